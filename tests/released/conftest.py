@@ -1,6 +1,6 @@
 """What every released version left in tests/testdata/released: a folder for each."""
 
-import tarfile
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -23,5 +23,5 @@ def masters(release: Path, tmp_path: Path) -> dict[str, Path]:
 
 def unpack(archive: Path, to: Path) -> None:
     """Puts an archive's files there, with their modes."""
-    with tarfile.open(archive) as file:
-        file.extractall(to, filter="tar")
+    to.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-xf", archive, "-C", to], check=True)

@@ -1,9 +1,7 @@
 """A cluster of 0.3.0 becomes one of today's version, process by process, while its pods run and are asked."""
 
-import io
 import subprocess
 import sys
-import tarfile
 from pathlib import Path
 
 from tests.released.conftest import RELEASED
@@ -51,8 +49,8 @@ def old_code(version: str, to: Path) -> Path:
         f"commit {commit}, which {version} was released from, is not in this clone: "
         f"run `git fetch --unshallow` ({found.stderr.decode().strip()})"
     )
-    with tarfile.open(fileobj=io.BytesIO(found.stdout)) as archive:
-        archive.extractall(to, filter="tar")
+    to.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-x", "-C", to], input=found.stdout, check=True)
     protos = sorted(str(path) for path in (to / "protos").rglob("*.proto"))
     out = f"-I{to / 'protos'}", f"--python_out={to}", f"--grpc_python_out={to}"
     subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *out, *protos], check=True)
