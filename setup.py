@@ -47,6 +47,8 @@ def dependencies() -> list[str]:
         "pyyaml>=6,<7",
         "uvloop>=0.21,<1",
         "google-crc32c>=1.6,<2",
+        "cryptography>=48",
+        "joserfc>=1.6,<2",
     ]
 
 

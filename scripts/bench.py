@@ -11,7 +11,7 @@ import uvloop
 
 import orchestra.aio.rpc  # noqa: F401 - sets the environment that gRPC reads when it is imported
 from orchestra.base import log as logging
-from scripts.benchmarks import etcd_benchmark, idle, node, placement, pods, reach, rolling, store
+from scripts.benchmarks import etcd_benchmark, idle, node, placement, pods, reach, rolling, security, store
 from scripts.benchmarks.figures import Figure
 
 Benchmark = Callable[[], Awaitable[list[Figure]]]
@@ -41,6 +41,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "calls_per_s": etcd_benchmark.calls_per_s,
     "etcd_benchmark": etcd_benchmark.etcd_benchmark,
     "leader_failover_ms": store.leader_failover_ms,
+    "security_cost": security.security_cost,
 }
 
 

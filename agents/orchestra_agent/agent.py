@@ -8,12 +8,15 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.aio.supervisor import SupervisedFailure, Supervisor
+from orchestra.aio.waiting import first_of
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.address_change import AddressChangeHandler
+from orchestra_agent.identity.node import NodeIdentity
+from orchestra_agent.identity.tokens import NodeTokens
 from orchestra_agent.lease import NodeLease
 from orchestra_agent.life import events, instructions
 from orchestra_agent.life.environment import NodeFacts
@@ -64,7 +67,11 @@ class Agent:
         self._registry = PodRegistry(self._supervisor)
         self._ports = PortReservations(settings.port_range)
         self._proxy = NodePortProxy(settings.name, settings.address or LOOPBACK)
-        self._session = MasterSession(settings.masters, self, token=settings.token)
+        self._identity = identity = NodeIdentity(settings)
+        self._tokens = NodeTokens(identity)
+        self._session = MasterSession(
+            settings.masters, self, known=identity.masters, unauthorized=identity.refused, dial=identity.dial
+        )
         self._streams = StreamServer(self._registry.get)
         self._events = EventCorrelator(settings.name, self._clock)
         self._store = LocalStore(settings.data_dir / "kept")
@@ -116,6 +123,9 @@ class Agent:
                 await self._static.sync()
                 self._supervisor.start("static", self._static.run)
                 self._supervisor.start("session", self._session.run)
+                self._supervisor.start(
+                    "identity", partial(self._identity.run, self._session, self._tokens.renew)
+                )
                 self._supervisor.start("pressure", self._evictions.run)
                 if settings.metrics_listen:
                     self._supervisor.start("metrics", self._serve_metrics, restart=False)
@@ -123,7 +133,7 @@ class Agent:
                 self._memory.schedule()
                 log.info("agent started", name=settings.name, runtime=runtime.isolation)
                 try:
-                    await self._wait_for_stop(stop)
+                    await self._wait_for_stop(stop, has_pods=bool(stored.pods))
                 except RuntimeLost:
                     # The next agent starts the pods here again: the master need not replace them.
                     await self._session.say_goodbye(restarting_s=RESTART_SECONDS)
@@ -135,6 +145,7 @@ class Agent:
                 stop_containers = await shutdown.run()
         finally:
             self._memory.close()
+            self._tokens.close()
             await self._streams.close()
             await self._proxy.close()
             await runtime.close(stop=stop_containers)
@@ -149,7 +160,7 @@ class Agent:
         vouch = wire.VouchRequest(
             node=self._settings.name, instance=self._instance, restart_seconds=awaited_s
         )
-        return DeathNoticeUpdater(self._session, self._runtime, vouch)
+        return DeathNoticeUpdater(self._session, self._runtime, vouch, self._identity.tls_files)
 
     async def _follow_address(self, former: str) -> None:
         """Tells the other parts of a new node address. Endless. former: the address of the previous agent."""
@@ -175,22 +186,14 @@ class Agent:
                 await self._orders.stop_duplicates()
             await registration.wait_for_change(seen)
 
-    async def _wait_for_stop(self, stop: asyncio.Event) -> None:
+    async def _wait_for_stop(self, stop: asyncio.Event, *, has_pods: bool) -> None:
         """Returns once `stop` is set. Raises the error of a part that failed for good."""
-        loop = asyncio.get_running_loop()
-        stopped = loop.create_task(stop.wait())
-        failed = loop.create_task(self._supervisor.failed())
         try:
-            await asyncio.wait((stopped, failed), return_when=asyncio.FIRST_COMPLETED)
-            if failed.done():
-                try:
-                    failed.result()
-                except SupervisedFailure as error:
-                    raise error.__cause__ or error from None
-        finally:
-            stopped.cancel()
-            failed.cancel()
-            await asyncio.gather(stopped, failed, return_exceptions=True)
+            await first_of(
+                stop.wait(), self._supervisor.failed(), self._identity.fail_if_refused(has_pods=has_pods)
+            )
+        except SupervisedFailure as error:
+            raise error.__cause__ or error from None
 
     def _assemble(self, runtime: LocalRuntime, lease_ns: int) -> None:
         """Creates the parts that need the runtime and the node's address."""
@@ -223,6 +226,7 @@ class Agent:
             resources_for=self._allocatable.resources_for,
             leased=lease.wait_until_held,
             address_assigned=self._address.assigned,
+            tokens=self._tokens,
         )
         self._address_change = AddressChangeHandler(self._address, self._registry, self.record)
         self._lease = lease

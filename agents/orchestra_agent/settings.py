@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from orchestra.auth.tokens import JoinString
 from orchestra_agent.node.pressure import Signal
 from orchestra_agent.services.host_ports import PORT_RANGE_DEFAULT
 
@@ -13,6 +14,7 @@ class AgentSettings:
     """The settings of one agent.
 
     masters: HOST:PORT of each known master.
+    joins_locally: without a join string, ask masters on this machine for a certificate before registering.
     address: where this node's pods and node ports answer; "" for the source address towards the masters.
     capacity: overrides measured values, as in `{"cpu": "4", "memory": "8Gi", "pods": "110"}`.
     reserved: the part of the capacity that pods cannot have, as in `{"cpu": "500m", "memory": "1Gi"}`.
@@ -45,7 +47,8 @@ class AgentSettings:
     reserved: Mapping[str, str] = field(default_factory=dict)
     labels: Mapping[str, str] = field(default_factory=dict)
     runtime: str = "auto"
-    token: str = ""
+    join: JoinString | None = None
+    joins_locally: bool = False
     port_range: tuple[int, int] = PORT_RANGE_DEFAULT
     stop_pods_on_exit: bool = False
     exit_grace_seconds: float = 3.0

@@ -5,13 +5,21 @@ soon as it is deleted.
 """
 
 import asyncio
+import contextlib
 import os
-from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from collections.abc import AsyncIterator, Mapping
+from typing import TYPE_CHECKING, Any
 
+from orchestra.aio.rpc.channel import open_channel
+from orchestra.aio.rpc.contract import CallError, Channel, Code, Tls
+from orchestra.aio.rpc.services import stub as stub_of
+from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.base.clock import Clock, SystemClock
+from orchestra.objects.pods.service_accounts import account_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra.pb import identity_v1_pb2 as identity
+from orchestra.pki.keys import new_key, public_key_of
 from orchestra_agent.life import events, instructions
 from orchestra_agent.life.environment import HostPort
 from orchestra_agent.life.machine import PodMachine
@@ -26,6 +34,7 @@ if TYPE_CHECKING:
 CAPACITY: Mapping[str, str] = {"cpu": "32", "memory": "128Gi", "pods": "250"}
 # Agents that connect at the same time. With all at once, benchmarks would measure handshakes.
 _DIAL_AT_ONCE = 50
+_IDENTITY = identity.DESCRIPTOR.services_by_name["Identity"]
 
 
 class SimulatedAgent:
@@ -34,13 +43,47 @@ class SimulatedAgent:
     def __init__(self, name: str, address: str, master: str, *, clock: Clock | None = None) -> None:
         self.name = name
         self.address = address
-        self.session = MasterSession([master], self)
+        self.session = MasterSession([master], self, dial=self._dial)
+        self._tls: Tls | None = None
+        self._identity: Any = None
         self.pods: dict[str, wire.PodReport] = {}
         self._clock = clock or SystemClock()
         self._instance = os.urandom(8).hex()
         self._backoff = BackoffPlan()
         # The uids in the initial list of a session, while that arrives.
         self._listed: set[str] | None = None
+
+    async def join(self, owner: Channel) -> None:
+        """Gets a certificate, unless the cluster is open. owner: a connection by the peer rule."""
+        key = new_key()
+        try:
+            made = await stub_of(owner, _IDENTITY).Join(
+                identity.JoinRequest(name=self.name, public_key=public_key_of(key))
+            )
+        except CallError as error:
+            if error.code is not Code.UNIMPLEMENTED:
+                raise
+        else:
+            self._tls = Tls(made.authorities, made.certificate, key, server_name=CLUSTER_NAME)
+
+    @contextlib.asynccontextmanager
+    async def _dial(self, master: str) -> AsyncIterator["AgentsAsyncStub"]:
+        async with open_channel(master, session=True, tls=self._tls) as channel:
+            await channel.connected()
+            self._identity = stub_of(channel, _IDENTITY)
+            yield stub_of(channel, wire.DESCRIPTOR.services_by_name["Agents"])
+
+    async def _fetch_token(self, pod: core.Pod) -> None:
+        """As a real agent does for each new pod. It starts the pod whatever the answer."""
+        metadata = pod.metadata
+        if self._tls is not None and metadata.uid and metadata.uid not in self.pods:
+            request = identity.TokenRequest(
+                namespace=metadata.namespace,
+                service_account=account_of(pod),
+                pod=metadata.name,
+                pod_uid=metadata.uid,
+            )
+            await self._identity.CreateToken(request).code()
 
     def register(self) -> wire.Register:
         """Registers with a fixed capacity."""
@@ -67,6 +110,7 @@ class SimulatedAgent:
     async def orders(self, orders: wire.Orders) -> None:
         """Runs or ends pods at once. Ignores Services and ConfigMaps."""
         for order in orders.orders:
+            await self._fetch_token(order.object.pod)
             if order.object.HasField("pod"):
                 self._pod(order.object.pod, order.removed)
         if orders.synced and self._listed is not None:
@@ -143,10 +187,11 @@ async def run_simulated(
 
     async def dial(agent: SimulatedAgent) -> None:
         async with dialling:
+            await agent.join(owner)
             tasks.create_task(agent.session.run(), name=agent.name)
             await agent.session.synced.wait()
 
-    async with asyncio.TaskGroup() as tasks:
+    async with open_channel(master) as owner, asyncio.TaskGroup() as tasks:
         await asyncio.gather(*(dial(agent) for agent in agents))
         if ready is not None:
             ready.set()

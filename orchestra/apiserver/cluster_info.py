@@ -14,12 +14,12 @@ from orchestra.apiserver.members import Members
 from orchestra.base.errors import NotSupported
 from orchestra.mvcc.keyindex import prefix_end
 from orchestra.mvcc.model import Range
+from orchestra.objects import kinds
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.election import Leader
 from orchestra.store.objects import ObjectStore
 
-# The prefix of all objects' keys.
-REGISTRY: Final = b"/registry/"
+REGISTRY: Final = kinds.REGISTRY.encode()
 _STATUS: Final = f"/{api.DESCRIPTOR.services_by_name['Cluster'].full_name}/Status"
 
 

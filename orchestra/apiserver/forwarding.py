@@ -4,10 +4,11 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 from typing import Final, NoReturn
 
-from orchestra.aio.rpc.channel import open_channel
-from orchestra.aio.rpc.contract import Call, CallError, Channel, Context, Metadata
+from orchestra.access.calls import CALLER
+from orchestra.aio.rpc.channel import TlsFor, no_tls, open_channel
+from orchestra.aio.rpc.contract import Call, CallError, Channel, Context, Metadata, Tls
 from orchestra.aio.rpc.limits import UNARY_SECONDS_DEFAULT
-from orchestra.aio.rpc.metadata import FORWARDED_BY
+from orchestra.aio.rpc.metadata import FORWARDED_BY, acting_as
 from orchestra.aio.rpc.status import from_call_error, is_from_orchestra
 from orchestra.base.errors import Unavailable
 from orchestra.store.election import Leader
@@ -21,7 +22,9 @@ class Forwarding:
     name: this master's. leader: the current leader.
     """
 
-    def __init__(self, name: str, leader: Callable[[], Leader | None]) -> None:
+    def __init__(self, name: str, leader: Callable[[], Leader | None], tls: TlsFor = no_tls) -> None:
+        self._tls = tls
+        self._channel_tls: Tls | None = None
         self._name = name
         self._leader = leader
         self._address = ""
@@ -99,7 +102,8 @@ class Forwarding:
             await channel.close()
 
     def _metadata(self) -> Metadata:
-        return ((FORWARDED_BY, self._name),)
+        """The leader checks the caller's rights again, and audits the call under its name."""
+        return ((FORWARDED_BY, self._name), *acting_as(*CALLER.get().user))
 
     async def _acquire(self, context: Context) -> Channel:
         """The channel to the leader, for one call; end it with _release()."""
@@ -114,9 +118,10 @@ class Forwarding:
             raise _unavailable("no master leads now: check that a majority of them runs")
         if leader.name == self._name:
             raise _unavailable("this master has just become the leader and is not ready yet")
-        if self._channel is None or leader.address != self._address:
-            before = self._channel
-            self._address, self._channel = leader.address, open_channel(leader.address, session=True)
+        tls = self._tls(leader.address)
+        if self._channel is None or (leader.address, tls) != (self._address, self._channel_tls):
+            before, self._channel_tls = self._channel, tls
+            self._address, self._channel = leader.address, open_channel(leader.address, session=True, tls=tls)
             if before is not None and before not in self._calls:
                 await before.close()
         channel = self._channel

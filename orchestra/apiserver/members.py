@@ -121,14 +121,15 @@ class Members:
             raise BadRequest("the new member has no name: set name")
         if not request.peer_addresses:
             raise BadRequest("the new member has no peer address: set peer_addresses to HOST:PORT")
-        self._check_reachable()
+        self.check_reachable()
         with _api_errors():
             await self._member.add_member(request.name, tuple(request.peer_addresses), request.learner)
         response = self.listed()
         response.added = hex_id(self._find(request.name).id)
         return response
 
-    def _check_reachable(self) -> None:
+    def check_reachable(self) -> None:
+        """Raises: PreconditionFailed unless a new master could reach all others."""
         for info in self._member.membership():
             if not info.peer_addresses:
                 raise PreconditionFailed(

@@ -50,13 +50,13 @@ class ObjectsService:
         return len(self._watches)
 
     async def Get(self, request: api.GetRequest, context: Context) -> Any:
-        kind = _kind(request.kind)
+        kind = requested_kind(request.kind)
         check_has(kind, request.subresource, request.name)
         found = await self._objects.get_encoded(kind, _scope(kind, request.namespace), request.name)
         return wire.envelope(kind, found)
 
     async def List(self, request: api.ListRequest, context: Context) -> Any:
-        kind = _kind(request.kind)
+        kind = requested_kind(request.kind)
         labels, fields = _selectors(kind, request)
         if request.limit < 0:
             raise BadRequest(f"limit must not be negative: {request.limit}")
@@ -82,7 +82,7 @@ class ObjectsService:
         return wire.list_response(kind, page.items, metadata)
 
     async def Watch(self, request: api.WatchRequest, context: Context) -> AsyncGenerator[Any, None]:
-        kind = _kind(request.kind)
+        kind = requested_kind(request.kind)
         labels, fields = _selectors(kind, request)
         if len(self._watches) >= self._watches_max:
             raise TooManyRequests(
@@ -104,7 +104,7 @@ class ObjectsService:
             self._watches.discard(watch)
 
     async def Create(self, request: api.CreateRequest, context: Context) -> Any:
-        created = await self._objects.create(_object(request.object), dry_run=request.dry_run)
+        created = await self._objects.create(requested_object(request.object), dry_run=request.dry_run)
         return wire.envelope_of(created)
 
     async def Update(self, request: api.UpdateRequest, context: Context) -> Any:
@@ -115,14 +115,14 @@ class ObjectsService:
 
     async def _update(self, request: api.UpdateRequest, subresource: str) -> bytes:
         updated = await self._objects.update(
-            _object(request.object),
+            requested_object(request.object),
             subresource=subresource,
             dry_run=request.dry_run,
         )
         return wire.envelope_of(updated)
 
     async def Patch(self, request: api.PatchRequest, context: Context) -> Any:
-        kind = _kind(request.kind)
+        kind = requested_kind(request.kind)
         patch_type = _PATCH_TYPES.get(request.type)
         if patch_type is None:
             raise BadRequest("the patch's type is not given: one of MERGE, JSON, STRATEGIC")
@@ -138,18 +138,20 @@ class ObjectsService:
         return wire.envelope_of(patched)
 
     async def Apply(self, request: api.ApplyRequest, context: Context) -> Any:
-        applied, outcome = await self._objects.apply(_object(request.object), dry_run=request.dry_run)
+        applied, outcome = await self._objects.apply(
+            requested_object(request.object), dry_run=request.dry_run
+        )
         return api.ApplyResponse(object=wrap(applied), outcome=_OUTCOMES[outcome])
 
     async def Delete(self, request: api.DeleteRequest, context: Context) -> Any:
-        kind = _kind(request.kind)
+        kind = requested_kind(request.kind)
         deleted, removed = await self._objects.delete(
             kind, _scope(kind, request.namespace), request.name, _options(request)
         )
         return api.DeleteResponse(object=wrap(deleted), removed=removed)
 
     async def DeleteCollection(self, request: api.DeleteCollectionRequest, context: Context) -> Any:
-        kind = _kind(request.kind)
+        kind = requested_kind(request.kind)
         labels, fields = _selectors(kind, request)
         count = await self._objects.delete_collection(
             kind, _scope(kind, request.namespace), labels, fields, _options(request)
@@ -157,13 +159,13 @@ class ObjectsService:
         return api.DeleteCollectionResponse(count=count)
 
     async def GetScale(self, request: api.GetRequest, context: Context) -> autoscaling.Scale:
-        kind = _kind(request.kind)
+        kind = requested_kind(request.kind)
         return await self._objects.scale(kind, request.namespace, request.name)
 
     async def UpdateScale(self, request: api.UpdateScaleRequest, context: Context) -> autoscaling.Scale:
         current = request.current_replicas if request.HasField("current_replicas") else None
         return await self._objects.update_scale(
-            _kind(request.kind), request.scale, current_replicas=current, dry_run=request.dry_run
+            requested_kind(request.kind), request.scale, current_replicas=current, dry_run=request.dry_run
         )
 
 
@@ -204,7 +206,8 @@ class _WatchEncoder:
         return self._bookmarks and not self._initial and self._now() - self._sent_at >= BOOKMARK_SECONDS
 
 
-def _kind(number: int) -> Kind:
+def requested_kind(number: int) -> Kind:
+    """The kind of a request. Raises: BadRequest, NotFound."""
     if number == api.KIND_UNSPECIFIED:
         raise BadRequest("the request names no kind: set kind to a value of orchestra.api.v1.Kind")
     return kind_numbered(number)
@@ -215,7 +218,8 @@ def _scope(kind: Kind, namespace: str) -> str:
     return namespace if kind.namespaced else ""
 
 
-def _object(envelope: api.Object) -> ApiObject:
+def requested_object(envelope: api.Object) -> ApiObject:
+    """The object of a request. Raises: BadRequest."""
     obj = unwrap(envelope)
     if obj is None:
         raise BadRequest("the request has no object: set one of the fields of object")

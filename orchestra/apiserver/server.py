@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from orchestra.aio.rpc.channel import TlsFor, no_tls
+from orchestra.aio.rpc.contract import Guard
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.apiserver.agents.hub import AgentHub
@@ -38,7 +40,7 @@ class ApiServer:
     its leadership.
     objects: writes without a leader's guards. leader: the current leader, this master included.
     leader_changed: returns when it is another (LeaderElection.changed). members: None when the store is an
-    external etcd cluster.
+    external etcd cluster. guard: None lets every caller in. tls: for calls to the leader.
     """
 
     def __init__(
@@ -50,17 +52,23 @@ class ApiServer:
         leader_changed: Changed | None = None,
         members: Members | None = None,
         keepalive: Keepalive = SESSION_KEEPALIVE,
+        guard: Guard | None = None,
+        tls: TlsFor = no_tls,
     ) -> None:
         self.objects = ObjectsService(objects)
         self._store = objects
         self._info = info
         self._agents = AgentsService(info.name, leader, leader_changed)
-        self._forwarding = Forwarding(info.name, leader)
+        self._forwarding = Forwarding(info.name, leader, tls)
         self._server = RpcServer(
-            translate={StoreUnavailable: api_error}, keepalive=keepalive, wall_ns=objects.clock.wall_ns
+            translate={StoreUnavailable: api_error},
+            keepalive=keepalive,
+            wall_ns=objects.clock.wall_ns,
+            guard=guard,
         )
         services = api.DESCRIPTOR.services_by_name
-        add = self._server.add
+        # Adds a service, before start().
+        self.add = add = self._server.add
         add(services["Objects"], self.objects)
         add(services["Logs"], LogsService(objects, self._agents, self._forwarding))
         add(

@@ -6,12 +6,14 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
+from orchestra.access.calls import CALLER
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.services import encoded
 from orchestra.apiserver.agents.hub import AgentHub
 from orchestra.apiserver.agents.service import AgentsService
 from orchestra.apiserver.forwarding import Forwarding
 from orchestra.apiserver.pod_streams import choose_container, find_pod, open_pod_stream
+from orchestra.auth.model import Attributes
 from orchestra.base.errors import BadRequest
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.phases import FINISHED
@@ -20,6 +22,7 @@ from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
 
 _OPEN: Final = f"/{streams.DESCRIPTOR.services_by_name['Streams'].full_name}/Open"
+_SUBRESOURCES: Final = {"exec": "exec", "attach": "attach", "port": "portforward"}
 _PORT_MAX: Final = 65535
 
 
@@ -33,17 +36,24 @@ class StreamsService:
 
     @encoded
     async def Open(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
+        first = await anext(requests, b"")
+        request = _request_in(first)
+        subresource = _SUBRESOURCES[str(request.WhichOneof("what"))]
+        await CALLER.get().require(
+            Attributes("create", "", "pods", request.namespace, request.pod, subresource)
+        )
         hub = self._agents.hub
         if hub is None:
-            outputs = self._forwarding.both(_OPEN, requests, context)
+            outputs = self._forwarding.both(_OPEN, _after(first, requests), context)
         else:
-            outputs = self._open(hub, requests)
+            outputs = self._open(hub, request, requests)
         async with aclosing(outputs) as open_outputs:
             async for message in open_outputs:
                 yield message
 
-    async def _open(self, hub: AgentHub, inputs: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-        request = await _first_request(inputs)
+    async def _open(
+        self, hub: AgentHub, request: streams.StreamRequest, inputs: AsyncIterator[bytes]
+    ) -> AsyncGenerator[bytes, None]:
         pod = await find_pod(self._objects, request.namespace, request.pod)
         what = _complete(request, pod)
 
@@ -57,9 +67,15 @@ class StreamsService:
                 yield message
 
 
-async def _first_request(inputs: AsyncIterator[bytes]) -> streams.StreamRequest:
+async def _after(first: bytes, others: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    yield first
+    async for message in others:
+        yield message
+
+
+def _request_in(message: bytes) -> streams.StreamRequest:
     try:
-        first = streams.StreamInput.FromString(await anext(inputs, b""))
+        first = streams.StreamInput.FromString(message)
     except DecodeError:
         raise BadRequest("the first message is no StreamInput") from None
     if not first.HasField("open") or first.open.WhichOneof("what") is None:

@@ -1,6 +1,18 @@
 """Formats addresses."""
 
+# Every master's certificate has this name. Clients check it in place of an address, which may change.
+CLUSTER_NAME = "orchestra.cluster"
+
 
 def host_port(host: str, port: int) -> str:
     """`10.0.0.1:80`, `[fd00::1]:80`."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def is_loopback(address: str) -> bool:
+    """Whether HOST:PORT or unix:PATH leads to this machine for certain."""
+    host = address.rpartition(":")[0].strip("[]").lower().removeprefix("::ffff:")
+    if address.startswith("unix:") or host in ("localhost", "::1"):
+        return True
+    first, *others = host.split(".")
+    return first == "127" and len(others) == 3 and all(part.isdecimal() for part in others)

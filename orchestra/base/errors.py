@@ -98,9 +98,15 @@ class BadRequest(ApiError):
 
 
 class Forbidden(ApiError):
-    """The request is not allowed in the current state, as when the namespace is being terminated."""
+    """The caller may not do this, or the current state forbids it, as in a terminating namespace."""
 
     reason = "Forbidden"
+
+
+class Unauthorized(Forbidden):
+    """The caller has no credentials that the cluster accepts."""
+
+    reason = "Unauthorized"
 
 
 class Expired(ApiError):
@@ -147,6 +153,7 @@ API_ERRORS: tuple[type[ApiError], ...] = (
     Invalid,
     BadRequest,
     Forbidden,
+    Unauthorized,
     Expired,
     TooManyRequests,
     Unavailable,

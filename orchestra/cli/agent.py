@@ -4,10 +4,13 @@ It imports little, since agents run on small machines.
 """
 
 import asyncio
+import contextlib
 import os
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from orchestra.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
 from orchestra.base import log as logging
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
@@ -17,7 +20,6 @@ from orchestra.cli.session import Session
 if TYPE_CHECKING:
     from orchestra_agent.settings import AgentSettings
 
-_TOKEN_UNUSED = "masters do not check tokens yet, and accept every agent"
 # The wait before the second restart; each further one waits twice as long.
 _RESTART_FIRST_MS = 10_000
 
@@ -34,10 +36,11 @@ def process(session: Session) -> int:
         asyncio.run(reset(_data_dir(session), session.say))
         return 0
     settings = settings_of(session)
-    if settings.token:
-        session.warn(f"warning: --token: {_TOKEN_UNUSED}")
     from orchestra.cli.processes import run_until_stopped
     from orchestra_agent.main import run_agent
+    from orchestra_agent.runtime.spawner.process_tags import tag_as_relay
+
+    tag_as_relay(True)
 
     async def main(stop: asyncio.Event) -> int:
         await run_agent(settings, stop)
@@ -75,9 +78,10 @@ def settings_of(session: Session) -> "AgentSettings":
     name = _name(session)
     if wrong := dns_subdomain(name):
         raise UsageError(f'the node name "{name}" is not valid: {wrong}')
+    join = _join_string(session)
     return AgentSettings(
         name=name,
-        masters=tuple(check_address(address) for address in options.master if address),
+        masters=tuple(check_address(address) for address in _masters(session, join) if address),
         data_dir=_data_dir(session),
         address=options.address,
         capacity=_quantities("--capacity", options.capacity),
@@ -87,7 +91,8 @@ def settings_of(session: Session) -> "AgentSettings":
         labels=_pairs("--labels", options.labels),
         runtime=options.runtime,
         manifest_dir=Path(options.manifest_dir).absolute() if options.manifest_dir else None,
-        token=options.token,
+        join=join,
+        joins_locally=True,
         port_range=_port_range(options.port_range),
         stop_pods_on_exit=options.stop_pods,
         log_bytes_max=_log_size(options.container_log_max_size),
@@ -97,6 +102,34 @@ def settings_of(session: Session) -> "AgentSettings":
         shutdown_seconds=options.shutdown_grace_period,
         shutdown_critical_seconds=options.shutdown_grace_period_critical_pods,
     )
+
+
+def _join_string(session: Session) -> JoinString | None:
+    options = session.options
+    token = options.token
+    if token and not is_join_string(token):
+        # 0.3.0 took any text here.
+        session.warn("warning: --token is ignored: it takes the whole string of `orchestra token create`")
+        token = ""
+    text = options.join or token or os.environ.get(JOIN_VARIABLE, "")
+    return parse_join_string(text) if text or "join" in session.given else None
+
+
+def _masters(session: Session, join: JoinString | None) -> Sequence[str]:
+    """Those of --master, of the join string, or of the agent's last run."""
+    from orchestra_agent.identity.files import IdentityFiles
+
+    named: list[str] = session.options.master
+    if "master" in session.given:
+        return named
+    if join is not None and join.masters:
+        return join.masters
+    # The agent reports a damaged file when it starts.
+    with contextlib.suppress(OSError, ValueError):
+        state = IdentityFiles(_data_dir(session)).load_state()
+        if state.masters and state.joined_by != ",".join(named):
+            return state.masters.split(",")
+    return named
 
 
 def _pairs(flag: str, words: list[str]) -> dict[str, str]:
@@ -153,7 +186,7 @@ COMMANDS = (
             Flag("name", "The node's name (default: the machine's host name)."),
             Flag(
                 "master",
-                "The masters' addresses (HOST:PORT,...).",
+                "The masters' addresses (HOST:PORT,...), in place of those in the join string.",
                 shape="list",
                 default=["127.0.0.1:7070"],
             ),
@@ -194,7 +227,12 @@ COMMANDS = (
             ),
             Flag("labels", "Labels of the node (k=v,...).", shape="list"),
             Flag("runtime", "How pods are isolated.", default="auto", choices=("auto", "host", "namespaces")),
-            Flag("token", f"The token to send to the masters. {_TOKEN_UNUSED.capitalize()}."),
+            Flag(
+                "join",
+                "The string of `orchestra token create` (else $ORCHESTRA_JOIN). Only the first "
+                "start needs it.",
+            ),
+            Flag("token", "The same as --join."),
             Flag(
                 "port-range",
                 "The host ports that are assigned to pods' declared ports (FIRST-LAST).",
@@ -229,8 +267,8 @@ COMMANDS = (
             Flag("with-parent", "Stop when standard input is closed.", shape="bool"),
         ),
         examples="""
-    # On a Raspberry Pi
-    orchestra agent --name pi-kitchen --master 192.168.1.10:7070 --labels place=kitchen
+    # On a Raspberry Pi, with the string that `orchestra token create` has printed
+    orchestra agent --name pi-kitchen --join "$STRING" --labels place=kitchen
 
     # To remove the node from the cluster, run orchestra delete node pi-kitchen, and then on its machine
     orchestra agent --name pi-kitchen --reset

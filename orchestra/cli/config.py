@@ -1,41 +1,24 @@
 """Finds the server and the namespace of a command: flags, environment and configuration file, in this order.
 
-The file is $ORCHESTRA_CONFIG or ~/.orchestra/config.yaml:
-
-    current-context: home
-    contexts:
-      home: {server: 10.0.0.5:7070, namespace: default}
+It also writes that file.
 """
 
+import binascii
 import os
 import stat
 from collections.abc import Mapping
 from errno import EACCES, EBUSY, EPERM, EROFS
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from orchestra.base import pod_account
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.client.contexts import PEM_KEYS, Config, Context, load_config
+from orchestra.client.credentials import DEFAULT_SERVER, Credentials, find_credentials, of_context, pod_file
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-DEFAULT_SERVER = "127.0.0.1:7070"
 DEFAULT_NAMESPACE = "default"
-_CONFIG_BYTES_MAX = 1 << 20
-
-
-class Context(NamedTuple):
-    """A context of the file. Empty strings mean the defaults."""
-
-    server: str = ""
-    namespace: str = ""
-
-
-class Config(NamedTuple):
-    """The content of the configuration file."""
-
-    path: str
-    current: str = ""
-    contexts: Mapping[str, Context] = {}
 
 
 class Settings(NamedTuple):
@@ -51,55 +34,27 @@ class Settings(NamedTuple):
     server_named: bool = True
 
 
-def config_path(environment: Mapping[str, str]) -> str:
-    """The path of the configuration file, which need not exist."""
-    return os.path.expanduser(environment.get("ORCHESTRA_CONFIG") or "~/.orchestra/config.yaml")
-
-
-def load_config(environment: Mapping[str, str] = os.environ) -> Config:
-    """Reads the configuration file; without one the configuration is empty.
-
-    Raises: OrchestraError for a file that cannot be read or has another form.
-    """
-    path = config_path(environment)
-    try:
-        with open(path, "rb") as file:
-            data = file.read(_CONFIG_BYTES_MAX + 1)
-    except FileNotFoundError:
-        return Config(path)
-    except OSError as error:
-        raise OrchestraError(f"cannot read the configuration {path}: {error.strerror}") from error
-    if len(data) > _CONFIG_BYTES_MAX:
-        raise OrchestraError(f"the configuration {path} is larger than {_CONFIG_BYTES_MAX} bytes")
-    # Imported here because most users have no such file.
-    from orchestra.objects.syntax.documents import read_value
-    from orchestra.objects.syntax.tree import Unreadable
-
-    try:
-        content = read_value(data)
-    except Unreadable as problem:
-        raise OrchestraError(
-            f"the configuration cannot be read: {path}:{problem.line}: {problem.message}"
-        ) from None
-    return _config(path, content)
-
-
-def _config(path: str, content: Any) -> Config:
-    wrong = OrchestraError(
-        f"the configuration {path} must be: current-context: NAME, contexts: {{NAME: {{server: HOST:PORT, "
-        "namespace: NAME}}"
-    )
-    if content is None:
-        return Config(path)
-    if not isinstance(content, dict) or not isinstance(content.get("contexts") or {}, dict):
-        raise wrong
+def config_content(config: Config, *, hides_secrets: bool = False) -> dict[str, Any]:
+    """The configuration as its file has it."""
     contexts = {}
-    for name, entry in (content.get("contexts") or {}).items():
-        entry = entry or {}
-        if not isinstance(name, str) or not isinstance(entry, dict):
-            raise wrong
-        contexts[name] = Context(str(entry.get("server") or ""), str(entry.get("namespace") or ""))
-    return Config(path, str(content.get("current-context") or ""), contexts)
+    for name, context in config.contexts.items():
+        entry = {"server": context.server, "namespace": context.namespace}
+        for key, pem in zip(PEM_KEYS, (context.authorities, context.certificate, context.key), strict=True):
+            if pem:
+                entry[key] = (
+                    "DATA+OMITTED" if hides_secrets else binascii.b2a_base64(pem, newline=False).decode()
+                )
+        if context.token:
+            entry["token"] = "REDACTED" if hides_secrets else context.token
+        contexts[name] = entry if hides_secrets else {key: value for key, value in entry.items() if value}
+    return {"current-context": config.current, "contexts": contexts}
+
+
+def config_text(config: Config) -> str:
+    """The text of its file."""
+    from orchestra.objects.syntax.yaml_writer import yaml_text
+
+    return yaml_text(config_content(config))
 
 
 def save_config(config: Config) -> None:
@@ -110,19 +65,17 @@ def save_config(config: Config) -> None:
     from pathlib import Path
 
     from orchestra.base.files import file_to_replace
-    from orchestra.objects.syntax.yaml_writer import yaml_text
 
-    content = {
-        "current-context": config.current,
-        "contexts": {
-            name: {key: value for key, value in (("server", c.server), ("namespace", c.namespace)) if value}
-            for name, c in config.contexts.items()
-        },
-    }
-    data = yaml_text(content).encode()
+    data = config_text(config).encode()
     path = file_to_replace(Path(config.path))
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
+        if (
+            any(each.token or each.key for each in config.contexts.values())
+            and path.exists()
+            and path.stat().st_mode & 0o077
+        ):
+            path.chmod(0o600)
         try:
             _replace(path, data)
         except OSError as error:
@@ -156,8 +109,9 @@ def _replace(path: "Path", data: bytes) -> None:
 def with_context(config: Config, name: str, server: str | None, namespace: str | None) -> Config:
     """The configuration with a context added or changed; None keeps a value."""
     before = config.contexts.get(name, Context())
-    changed = Context(
-        before.server if server is None else server, before.namespace if namespace is None else namespace
+    changed = before._replace(
+        server=before.server if server is None else server,
+        namespace=before.namespace if namespace is None else namespace,
     )
     return config._replace(contexts={**config.contexts, name: changed})
 
@@ -176,10 +130,27 @@ def settle(
         raise UsageError(f'context "{wanted}" does not exist in {config.path} (it has: {known})')
     chosen = config.contexts.get(wanted, Context())
     from_environment = "" if context else environment.get("ORCHESTRA_SERVER", "")
-    named = server or from_environment or chosen.server
+    named = server or from_environment or chosen.server or pod_file(pod_account.SERVER, environment)
     return Settings(
         named or DEFAULT_SERVER,
-        namespace or chosen.namespace or DEFAULT_NAMESPACE,
+        namespace or chosen.namespace or pod_file(pod_account.NAMESPACE, environment) or DEFAULT_NAMESPACE,
         bool(namespace),
         bool(named),
+    )
+
+
+def credentials_of(options: Any, server: str) -> Credentials:
+    """Those of the global flags, over those that a client finds by itself. Raises: OrchestraError."""
+    found = (
+        of_context(load_config().contexts[options.context]) if options.context else find_credentials(server)
+    )
+    return with_flags(found, options)._replace(
+        as_user=getattr(options, "as"), as_groups=tuple(options.as_group)
+    )
+
+
+def with_flags(credentials: Credentials, options: Any) -> Credentials:
+    """Raises: OrchestraError."""
+    return credentials.overridden(
+        options.certificate_authority, options.client_certificate, options.client_key, options.token
     )

@@ -241,6 +241,15 @@ GLOBALS: tuple[Flag, ...] = (
     ),
     Flag("namespace", "The namespace of this request.", "n"),
     Flag("context", "The context of the configuration file to use."),
+    Flag("token", "The bearer token to call with (else $ORCHESTRA_TOKEN, or the context's)."),
+    Flag(
+        "certificate-authority",
+        "A file with the cluster's authority (else $ORCHESTRA_CA_FILE, or the context's).",
+    ),
+    Flag("client-certificate", "A file with the certificate to call with."),
+    Flag("client-key", "A file with the key of that certificate."),
+    Flag("as", "Act as this user, or as system:serviceaccount:NAMESPACE:NAME."),
+    Flag("as-group", "With --as: a group of that user; may be repeated.", shape="array"),
     Flag("request-timeout", "How long to wait for one answer (0: the default of 10s).", shape="duration"),
     Flag("v", "Print more: the cause of errors; -v=2 also logs requests.", "v", shape="level"),
     Flag("help", "Show this help.", "h", shape="bool"),
@@ -285,4 +294,9 @@ NODE_EVICTION_GRACE = Flag(
     "How long a node whose agent is lost keeps its pods before they are replaced.",
     shape="duration",
     default=0.4,
+)
+INSECURE = Flag(
+    "insecure",
+    "Start a new cluster open, as 0.3.0 did: no TLS, and everybody may do everything.",
+    shape="bool",
 )

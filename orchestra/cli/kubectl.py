@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from typing import Final
 
 FLAGS: Final[Mapping[str, str]] = {
-    "as": "Orchestra has no users",
     "force-conflicts": "what is applied always wins, so leave it out",
     "kubeconfig": "name the file in ORCHESTRA_CONFIG",
     "kustomize": "let kustomize write the manifests: kustomize build DIR | orchestra apply -f -",
@@ -14,9 +13,8 @@ FLAGS: Final[Mapping[str, str]] = {
     "server-side": "the server always does the merging, so leave it out",
 }
 VERBS: Final[Mapping[str, str]] = {
-    "auth": "Orchestra has no users and no roles",
     "autoscale": "the number of replicas is set with orchestra scale",
-    "certificate": "Orchestra signs no certificates",
+    "certificate": "orchestra user create NAME --certificate-dir DIR makes one",
     "kustomize": "let kustomize write the manifests: kustomize build DIR | orchestra apply -f -",
     "plugin": "Orchestra has no plugins",
     "proxy": "programs talk to the masters over gRPC: see orchestra.client",

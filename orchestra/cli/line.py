@@ -55,7 +55,11 @@ class Line:
         from orchestra.client.blocking import BlockingReader
 
         assert self.command.run is not None
-        with self.session.blocking(BlockingReader(self.session.settings.server)):
+        try:
+            reader = BlockingReader(self.session.settings.server, self.session.credentials)
+        except OrchestraError as error:
+            return self._report(error)
+        with self.session.blocking(reader):
             request = self.command.run(self.session)
             try:
                 request.send(None)

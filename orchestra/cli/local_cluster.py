@@ -186,10 +186,10 @@ class LocalCluster:
 
         Raises: OrchestraError after LEADER_SECONDS.
         """
-        from orchestra.client import Client
+        from orchestra.client import Client, Credentials
 
         backoff = Backoff(5, 50)
-        async with Client(self.server) as client:
+        async with Client(self.server, credentials=Credentials()) as client:
             try:
                 async with asyncio.timeout(LEADER_SECONDS):
                     while True:

@@ -24,11 +24,12 @@ _GROUPS = (
     "Basic Commands",
     "Deploy Commands",
     "Cluster Management Commands",
+    "Access Commands",
     "Troubleshooting Commands",
     "Advanced Commands",
     "Settings Commands",
 )
-_RUN, _BASIC, _DEPLOY, _MANAGE, _TROUBLE, _ADVANCED, _OTHER = _GROUPS
+_RUN, _BASIC, _DEPLOY, _MANAGE, _ACCESS, _TROUBLE, _ADVANCED, _OTHER = _GROUPS
 VERBS: dict[str, tuple[str, str, str]] = {
     "up": ("up", _RUN, "Run a whole cluster on this machine, and an application on it"),
     "master": ("master", _RUN, "Run a master"),
@@ -53,6 +54,11 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "uncordon": ("verbs.cordon", _MANAGE, "Mark a node as schedulable"),
     "drain": ("verbs.drain", _MANAGE, "Evict all pods from a node"),
     "taint": ("verbs.taint", _MANAGE, "Update the taints of nodes"),
+    "token": ("verbs.credentials", _ACCESS, "Create, list and revoke join strings for new machines"),
+    "user": ("verbs.credentials", _ACCESS, "Create, list and revoke the credentials of people"),
+    "revoke": ("verbs.credentials", _ACCESS, "Shut a lost or stolen machine out"),
+    "auth": ("verbs.auth", _ACCESS, "Show who you are, and what you may do"),
+    "cluster": ("verbs.cluster", _ACCESS, "Close an open cluster, and replace its keys"),
     "describe": ("verbs.describe", _TROUBLE, "Show details of a resource or of a group of resources"),
     "logs": ("verbs.logs", _TROUBLE, "Print the output of a container"),
     "attach": ("verbs.attach", _TROUBLE, "Attach to a process that runs in a container"),

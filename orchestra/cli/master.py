@@ -37,11 +37,11 @@ COMMANDS = (
     orchestra master --listen 10.0.0.1:7070 --data-dir /var/lib/orchestra
 
     # The first of three masters. Run the others alike, each with its own --name and --listen
-    orchestra master --name m1 --listen 10.0.0.1:7070 \\
+    orchestra master --name m1 --listen 10.0.0.1:7070 --token "$SECRET" \\
       --initial-cluster m1=10.0.0.1:7071,m2=10.0.0.2:7071,m3=10.0.0.3:7071
 
-    # Another master for a running cluster, or one with a new disk after `orchestra member remove`
-    orchestra master --name m4 --listen 10.0.0.4:7070 --peer-listen 10.0.0.4:7071 --join 10.0.0.1:7070
+    # Another master for a running cluster, with the string of `orchestra token create --role master`
+    orchestra master --data-dir /var/lib/orchestra --join "$STRING"
 
     # With an etcd cluster as the store
     orchestra master --listen 10.0.0.1:7070 --store etcd://10.0.0.1:2379,10.0.0.2:2379

@@ -6,6 +6,7 @@ from typing import Any
 
 from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import UsageError
+from orchestra.cli import security_flags
 from orchestra.cli.etcd_flags import FLAGS as ETCD_FLAGS
 from orchestra.cli.etcd_flags import etcd_of
 from orchestra.cli.flags import METRICS_LISTEN, NODE_EVICTION_GRACE, NODE_LEASE, Flag
@@ -50,7 +51,9 @@ FLAGS = (
     ),
     Flag(
         "join",
-        "Join a running cluster: the API addresses of its masters (HOST:PORT,...).",
+        "Join a running cluster: the string of `orchestra token create --role master` (else "
+        "$ORCHESTRA_JOIN), "
+        "or the API addresses of its masters (HOST:PORT,...).",
         shape="list",
     ),
     Flag("learner", "With --join: stay a learner until `orchestra member promote`.", shape="bool"),
@@ -63,6 +66,7 @@ FLAGS = (
     ),
     METRICS_LISTEN,
     *ETCD_FLAGS,
+    *security_flags.FLAGS,
     NODE_EVICTION_GRACE,
     NODE_LEASE,
     Flag("with-parent", "Stop when standard input is closed.", shape="bool"),
@@ -71,6 +75,7 @@ FLAGS = (
 
 def settings_of(options: Any, given: set[str]) -> MasterSettings:
     """Converts and checks the flags. Raises: UsageError, with a correction."""
+    join = security_flags.take_join_string(options, given)
     if options.node_eviction_grace < 0:
         raise UsageError("--node-eviction-grace must not be negative")
     if options.node_lease < 1:
@@ -94,7 +99,7 @@ def settings_of(options: Any, given: set[str]) -> MasterSettings:
         raise UsageError(
             "--listen needs a port with --store=etcd://...: other masters redirect clients to it"
         )
-    return MasterSettings(
+    settings = MasterSettings(
         name=options.name,
         data_dir=Path(options.data_dir),
         listen=_address("--listen", options.listen),
@@ -113,6 +118,7 @@ def settings_of(options: Any, given: set[str]) -> MasterSettings:
         etcd=etcd,
         etcd_access=etcd_access,
     )
+    return security_flags.with_security(settings, options, join)
 
 
 def _etcd(options: Any, given: set[str]) -> tuple[tuple[str, ...], EtcdAccess]:

@@ -4,13 +4,15 @@ import sys
 import time
 from collections.abc import Coroutine, Iterable, Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, TextIO, TypeVar, cast
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.config import Settings
+from orchestra.cli.config import Settings, credentials_of
 from orchestra.cli.errors import is_unreached, sentences
 from orchestra.cli.flags import Parsed
 from orchestra.cli.sink import put
+from orchestra.client.credentials import Credentials
 
 if TYPE_CHECKING:
     from orchestra.client import Client
@@ -58,8 +60,18 @@ class Session:
             from orchestra.client import Client
 
             seconds = self.options.request_timeout
-            self._client = Client(self.settings.server, **({"deadline_seconds": seconds} if seconds else {}))
+            self._client = Client(
+                self.settings.server,
+                credentials=self.credentials,
+                on_warning=lambda text: self.warn(f"Warning: {text}"),
+                **({"deadline_seconds": seconds} if seconds else {}),
+            )
         return self._client
+
+    @cached_property
+    def credentials(self) -> Credentials:
+        """Of this command. Raises: OrchestraError."""
+        return credentials_of(self.options, self.settings.server)
 
     @contextmanager
     def blocking(self, reader: "BlockingReader") -> Iterator[None]:
@@ -110,6 +122,12 @@ class Session:
         """Checks that there are no arguments. Raises: UsageError."""
         if self.words:
             raise UsageError(f"unexpected args: {' '.join(self.words)}")
+
+    def one_word(self, what: str) -> str:
+        """The only argument. Raises: UsageError."""
+        if len(self.words) != 1:
+            raise UsageError(f"exactly one {what} is required, got {len(self.words)}")
+        return self.words[0]
 
     def say(self, text: str) -> None:
         """Prints a line on standard output and flushes."""

@@ -11,7 +11,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import FILENAME, NODE_EVICTION_GRACE, RECURSIVE, Flag
+from orchestra.cli.flags import FILENAME, INSECURE, NODE_EVICTION_GRACE, RECURSIVE, Flag
 from orchestra.cli.local_cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
 from orchestra.cli.processes import run_until_stopped
 from orchestra.cli.readiness import wait_for_node_ports, wait_for_nodes, wait_for_object
@@ -104,7 +104,10 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
         exact_port="port" in session.given,
         capacity=options.capacity,
         runtime=options.runtime,
-        master_flags=[f"--node-eviction-grace={options.node_eviction_grace:g}s"],
+        master_flags=[
+            f"--node-eviction-grace={options.node_eviction_grace:g}s",
+            *["--insecure"] * options.insecure,
+        ],
         verbosity=options.v,
         report=progress.say,
     )
@@ -135,9 +138,9 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
 
 
 async def _bring_up(cluster: LocalCluster, objects: Sequence[ApiObject], progress: _Progress) -> None:
-    from orchestra.client import Client
+    from orchestra.client import Client, Credentials
 
-    async with Client(cluster.server) as client:
+    async with Client(cluster.server, credentials=Credentials()) as client:
         await wait_for_nodes(client, cluster, progress.show)
         progress.say(await _listeners(client, cluster))
         for obj in objects:
@@ -220,6 +223,7 @@ COMMANDS = (
                 "The capacity of each node: cpu=4,memory=8Gi,pods=110 (default: that of the machine).",
             ),
             NODE_EVICTION_GRACE,
+            INSECURE,
             Flag("runtime", "How pods are isolated.", default="auto", choices=("auto", "host", "namespaces")),
         ),
         examples="""

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from orchestra.client.client import Client
+    from orchestra.client.credentials import Credentials
     from orchestra.client.exchange import CommandResult, Exchange, Output
     from orchestra.client.forward import PortForward
     from orchestra.client.types import ObjectList, WatchEvent
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 __all__ = (
     "Client",
     "CommandResult",
+    "Credentials",
     "Exchange",
     "ObjectList",
     "Output",
@@ -42,6 +44,7 @@ __all__ = (
 _MODULES = {
     "Client": "client",
     "CommandResult": "exchange",
+    "Credentials": "credentials",
     "Exchange": "exchange",
     "ObjectList": "types",
     "Output": "exchange",

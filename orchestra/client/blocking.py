@@ -9,6 +9,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
 from orchestra.aio.rpc.metadata import MASTER_TIME, clock_ahead_ns
+from orchestra.client.credentials import NO_CREDENTIALS, Credentials
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.pb import api_v1_reads_pb2 as api
 
@@ -29,7 +30,8 @@ class BlockingReader:
     ApiError: the caller repeats the read with a Client.
     """
 
-    def __init__(self, target: str) -> None:
+    def __init__(self, target: str, credentials: Credentials = NO_CREDENTIALS) -> None:
+        self._credentials = credentials
         self._target = target
         self._channel: BlockingChannel | None = None
         self._ahead_ns = 0
@@ -65,7 +67,7 @@ class BlockingReader:
         if self._channel is None:
             self._channel = self._connect()
         data, metadata = self._channel.unary(
-            f"/orchestra.api.v1.Objects/{method}", request.SerializeToString()
+            f"/orchestra.api.v1.Objects/{method}", request.SerializeToString(), self._credentials.metadata()
         )
         try:
             response.ParseFromString(data)
@@ -77,7 +79,7 @@ class BlockingReader:
     def _connect(self) -> BlockingChannel:
         for address in self._target.split(","):
             try:
-                return BlockingChannel(address.strip())
+                return BlockingChannel(address.strip(), self._credentials.tls(address.strip()))
             except ConnectionRefusedError:
                 continue
         raise Unanswered(f"cannot reach any master at {self._target}")

@@ -1,14 +1,16 @@
 """Client: objects, logs and the cluster's status; its base classes add members, streams and usage."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Self
 
 from orchestra.base.errors import BadRequest, Expired, InternalError
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, UNARY_SECONDS_DEFAULT, Connection
+from orchestra.client.credentials import Credentials, find_credentials, find_server
 from orchestra.client.masters import MastersCalls
 from orchestra.client.pods import PodCalls
+from orchestra.client.security import SecurityCalls
 from orchestra.client.streams import LogStream, Watch
 from orchestra.client.types import ObjectList, Outcome, PatchType, Propagation, kind_of_argument
 from orchestra.client.usage import UsageCalls
@@ -33,7 +35,7 @@ _OUTCOMES: dict[int, Outcome] = {
 }
 
 
-class Client(MastersCalls, PodCalls, UsageCalls):
+class Client(MastersCalls, PodCalls, SecurityCalls, UsageCalls):
     """A connection to a cluster, given by one or several masters' addresses: `Client("a:7070,b:7070")`.
 
     It switches to another address when a master cannot be reached. Returned objects belong to the caller, who
@@ -41,17 +43,29 @@ class Client(MastersCalls, PodCalls, UsageCalls):
 
     deadline_seconds: for calls without a timeout. retry_seconds: how long a call retries while no master can
     be reached, before it raises Unavailable. field_manager: recorded with this client's writes.
+    target, credentials: by default from the environment, the configuration file or the pod. on_warning: gets
+    the master's warnings in place of the log.
     """
 
     def __init__(
         self,
-        target: str,
+        target: str | None = None,
         *,
         deadline_seconds: float = UNARY_SECONDS_DEFAULT,
         retry_seconds: float = RETRY_SECONDS_DEFAULT,
         field_manager: str = "orchestra",
+        credentials: Credentials | None = None,
+        on_warning: Callable[[str], None] | None = None,
     ) -> None:
-        self._connection = Connection(target, deadline_seconds=deadline_seconds, retry_seconds=retry_seconds)
+        target = find_server() if target is None else target
+        credentials = find_credentials(target) if credentials is None else credentials
+        self._connection = Connection(
+            target,
+            deadline_seconds=deadline_seconds,
+            retry_seconds=retry_seconds,
+            credentials=credentials,
+            warn=on_warning,
+        )
         self._field_manager = field_manager
 
     @property

@@ -8,14 +8,16 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.racing import first_to_work
+from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.channel import check_address, open_channel
 from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.aio.rpc.limits import FAILOVER_KEEPALIVE, UNARY_SECONDS_DEFAULT
-from orchestra.aio.rpc.metadata import MASTER_TIME, clock_ahead_ns
+from orchestra.aio.rpc.metadata import MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error
-from orchestra.base.errors import ApiError, Unavailable, UsageError
+from orchestra.base.errors import ApiError, TooManyRequests, Unavailable, UsageError
 from orchestra.base.log import get_logger
+from orchestra.client.credentials import NO_CREDENTIALS, Credentials
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.pb import streams_v1_pb2 as streams
@@ -43,22 +45,29 @@ CLOSE_SECONDS = 2.0
 class Endpoint:
     """One master's channel and stubs. After retire() it can be closed when its last call has ended."""
 
-    def __init__(self, address: str, *, several: bool = False) -> None:
+    def __init__(self, address: str, credentials: Credentials, *, several: bool = False) -> None:
         self.address = address
-        self.channel = open_channel(address, keepalive=FAILOVER_KEEPALIVE if several else None)
+        self.channel = open_channel(
+            address, keepalive=FAILOVER_KEEPALIVE if several else None, tls=credentials.tls(address)
+        )
+        self.metadata = credentials.metadata if any(credentials) else None
         services = api.DESCRIPTOR.services_by_name
-        self.objects: ObjectsAsyncStub = stub(self.channel, services["Objects"])
-        self.logs: LogsAsyncStub = stub(self.channel, services["Logs"])
-        self.cluster: ClusterAsyncStub = stub(self.channel, services["Cluster"])
-        self.streams: StreamsAsyncStub = stub(self.channel, streams.DESCRIPTOR.services_by_name["Streams"])
-        self.metrics: MetricsAsyncStub = stub(self.channel, metrics.DESCRIPTOR.services_by_name["Metrics"])
+        self.objects: ObjectsAsyncStub = stub(self.channel, services["Objects"], self.metadata)
+        self.logs: LogsAsyncStub = stub(self.channel, services["Logs"], self.metadata)
+        self.cluster: ClusterAsyncStub = stub(self.channel, services["Cluster"], self.metadata)
+        self.streams: StreamsAsyncStub = stub(
+            self.channel, streams.DESCRIPTOR.services_by_name["Streams"], self.metadata
+        )
+        self.metrics: MetricsAsyncStub = stub(
+            self.channel, metrics.DESCRIPTOR.services_by_name["Metrics"], self.metadata
+        )
         self._calls = 0
         self._idle: Callable[[Endpoint], None] | None = None
 
     @classmethod
-    async def connect(cls, address: str) -> "Endpoint":
+    async def connect(cls, address: str, credentials: Credentials) -> "Endpoint":
         """Connects to one of several masters. Raises: ConnectionRefusedError."""
-        endpoint = cls(address, several=True)
+        endpoint = cls(address, credentials, several=True)
         try:
             await endpoint.channel.connected()
         except BaseException:
@@ -104,7 +113,19 @@ class Connection:
     `retry_seconds`; with several masters, after ELECTION_SECONDS as long as any of them answers.
     """
 
-    def __init__(self, target: str, *, deadline_seconds: float, retry_seconds: float) -> None:
+    def __init__(
+        self,
+        target: str,
+        *,
+        deadline_seconds: float,
+        retry_seconds: float,
+        credentials: Credentials = NO_CREDENTIALS,
+        warn: Callable[[str], None] | None = None,
+    ) -> None:
+        self._credentials = credentials
+        self._warn = warn or (lambda text: log.warning("the master warns", warning=text))
+        # Why a master that runs cannot be used.
+        self._mistrust = ""
         self._addresses = [check_address(part.strip()) for part in target.split(",") if part.strip()]
         if not self._addresses:
             raise UsageError("no master's address is given: use HOST:PORT")
@@ -126,10 +147,12 @@ class Connection:
         """The wall time of the master that answered last; this machine's before the first answer."""
         return time.time_ns() + self._ahead_ns
 
-    async def _compare_clocks(self, call: Call) -> None:
+    async def _read_trailers(self, call: Call) -> None:
         for key, value in await call.trailing_metadata():
             if key == MASTER_TIME:
                 self._ahead_ns = clock_ahead_ns(str(value))
+            elif key == WARNING and isinstance(value, bytes):
+                self._warn(value.decode(errors="replace"))
 
     @property
     def closed(self) -> bool:
@@ -143,7 +166,7 @@ class Connection:
         """
         while self._endpoint is None and not self._closed:
             if len(self._addresses) == 1:
-                self._endpoint = Endpoint(self._addresses[0])
+                self._endpoint = Endpoint(self._addresses[0], self._credentials)
                 break
             if self._choosing is None:
                 self._choosing = asyncio.ensure_future(self._choose())
@@ -153,16 +176,26 @@ class Connection:
                 if not choosing.cancelled():
                     choosing.result()
             if self._endpoint is None and not self._closed and not await attempts.again(tried_all=True):
-                raise Unavailable(f"cannot reach any master at {self.target}: do they run?", not_done=True)
+                raise Unavailable(
+                    self._mistrust or f"cannot reach any master at {self.target}: do they run?", not_done=True
+                )
         if self._closed or self._endpoint is None:
             raise UsageError("the client is closed")
         return self._endpoint
+
+    async def _connect(self, address: str) -> Endpoint:
+        try:
+            return await Endpoint.connect(address, self._credentials)
+        except ConnectionRefusedError as error:
+            if advice := causes.advice(str(error).partition(f"{address}: ")[2]):
+                self._mistrust = f"cannot connect to the master at {address}: {advice}"
+            raise
 
     async def _choose(self) -> None:
         addresses = [*self._addresses[self._at :], *self._addresses[: self._at]]
         try:
             at, chosen = await first_to_work(
-                [partial(Endpoint.connect, address) for address in addresses],
+                [partial(self._connect, address) for address in addresses],
                 (ConnectionRefusedError,),
                 Endpoint.close,
             )
@@ -212,7 +245,7 @@ class Connection:
             try:
                 call: Any = choose(endpoint)(request, timeout=attempts.seconds_left())
                 answer: Res = await call
-                await self._compare_clocks(call)
+                await self._read_trailers(call)
                 return answer
             except CallError as error:
                 api_error, unsent = self.api_error(error), not error.sent
@@ -220,6 +253,10 @@ class Connection:
                     raise api_error from None
             finally:
                 endpoint.ended()
+            if isinstance(api_error, TooManyRequests):
+                if await attempts.after_limit(api_error.retry_after_ms or 0):
+                    continue
+                raise api_error
             # An error that a master sent is more useful than one that says that another could not be reached.
             answered_error = api_error if answered_error is None or not unsent else answered_error
             self.leave(endpoint)
@@ -265,6 +302,15 @@ class Attempts:
     def seconds_left(self) -> float | None:
         """Until the deadline; None without one."""
         return None if self._deadline is None else max(0.001, self._deadline - self._loop.time())
+
+    async def after_limit(self, wait_ms: int) -> bool:
+        """Waits after a master's rate limit; False if the deadline is too near."""
+        self._backoff = self._backoff or Backoff(BACKOFF_MS_MIN, BACKOFF_MS_MAX)
+        wait = (wait_ms + self._backoff.next_ms()) / 1000
+        if self._deadline is not None and self._loop.time() + 2 * wait >= self._deadline:
+            return False
+        await asyncio.sleep(wait)
+        return True
 
     async def again(self, *, answered: bool = False, tried_all: bool = False) -> bool:
         """After a failed attempt: waits for the next one and returns True; False if there is no time for it.

@@ -153,6 +153,11 @@ def check_backup(path: Path, disk: Disk | None = None) -> BackupInfo:
     )
 
 
+def store_of(file: Path) -> Machine:
+    """The keys and values of a backup that has been checked. Raises: StorageError."""
+    return _read(SystemDisk(), file)[1]
+
+
 def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap) -> BackupInfo:
     """Makes the data directory of a new member from a backup. Its identity is written last.
 

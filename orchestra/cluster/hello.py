@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Protocol
 
-from orchestra.aio.rpc.channel import open_channel
+from orchestra.aio.rpc.channel import TlsFor, no_tls, open_channel
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.limits import PEER_KEEPALIVE
 from orchestra.aio.rpc.services import stub
@@ -32,19 +32,26 @@ class AskHello(Protocol):
 
 
 async def ask_hello(
-    addresses: Sequence[str], *, cluster: str = "", member: int = 0, timeout_seconds: float = HELLO_SECONDS
+    addresses: Sequence[str],
+    *,
+    cluster: str = "",
+    member: int = 0,
+    timeout_seconds: float = HELLO_SECONDS,
+    tls: TlsFor = no_tls,
 ) -> Mapping[str, pb.HelloResponse | ApiError]:
     """The answer, or the error, of each address. All are asked at once.
 
     cluster: "" for any. A member of another cluster answers with PreconditionFailed.
     """
     request = pb.HelloRequest(cluster=cluster, member=member)
-    answers = await asyncio.gather(*(_ask(address, request, timeout_seconds) for address in addresses))
+    answers = await asyncio.gather(*(_ask(address, request, timeout_seconds, tls) for address in addresses))
     return dict(zip(addresses, answers, strict=True))
 
 
-async def _ask(address: str, request: pb.HelloRequest, seconds: float) -> pb.HelloResponse | ApiError:
-    async with open_channel(address, keepalive=PEER_KEEPALIVE) as channel:
+async def _ask(
+    address: str, request: pb.HelloRequest, seconds: float, tls: TlsFor
+) -> pb.HelloResponse | ApiError:
+    async with open_channel(address, keepalive=PEER_KEEPALIVE, tls=tls(address)) as channel:
         peers: PeersAsyncStub = stub(channel, pb.DESCRIPTOR.services_by_name["Peers"])
         try:
             answer: pb.HelloResponse = await peers.Hello(request, timeout=seconds)

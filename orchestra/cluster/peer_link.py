@@ -4,12 +4,13 @@ import asyncio
 import random
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.rpc.channel import open_channel
-from orchestra.aio.rpc.contract import Call, CallError, Code
+from orchestra.aio.rpc.channel import TlsFor, no_tls, open_channel
+from orchestra.aio.rpc.contract import Call, CallError, Code, Tls
 from orchestra.aio.rpc.limits import PEER_BYTES_MAX, PEER_KEEPALIVE
 from orchestra.aio.rpc.status import from_call_error, is_from_orchestra
 from orchestra.base.log import get_logger
@@ -80,7 +81,9 @@ class PeerLink:
         opened: Callable[[int], None],
         lost: Callable[[int], None],
         rng: random.Random,
+        tls: TlsFor = no_tls,
     ) -> None:
+        self._tls = tls
         self.peer = peer
         self.addresses = tuple(addresses)
         self.dropped = 0
@@ -141,6 +144,10 @@ class PeerLink:
         """Ends the back-off: the peer is known to run."""
         self._redial.set()
 
+    def tls_changed(self) -> None:
+        """Moves an open stream to TLS, if it has none and can have it."""
+        self._filled.set()
+
     async def close(self) -> None:
         """Closes the stream without calling `lost`."""
         self._accepting = self._open = False
@@ -169,24 +176,20 @@ class PeerLink:
 
     async def _talk(self, address: str) -> None:
         """Runs one stream. Raises: the error that ends it."""
-        # A new channel each time: gRPC's own back-off would delay the next attempt.
-        channel = open_channel(address, keepalive=PEER_KEEPALIVE, request_bytes_max=PEER_BYTES_MAX)
+        channels = AsyncExitStack()
         try:
-            self._call = call = channel.stream_unary(TALK)(metadata=self._metadata)
-            async with asyncio.timeout(OPEN_SECONDS):
-                metadata = {str(key): str(value) for key, value in await call.initial_metadata()}
-                if ACCEPTED_KEY not in metadata:
-                    await call
-                    raise EOFError("the server at this address is not a master")
-            self.life = metadata.get(LIFE_KEY, "")
-            # Wakes the loop below when the stream ends.
-            call.add_done_callback(lambda _: self._filled.set())
+            tls = self._tls(address)
+            call = await self._dial(address, tls, channels)
             self._open = True
             self._logged = ""
             self._backoff.reset()
             log.info("connected to a peer", peer=f"{self.peer:x}", address=address)
             self._opened(self.peer)
             while not call.done():
+                if tls is None and (tls := self._tls(address)) is not None:
+                    # The new stream replaces the old one, so the peer never takes this member for lost.
+                    async with channels.pop_all():
+                        call = await self._dial(address, tls, channels)
                 batch = self._take()
                 if batch:
                     await call.write(encode(batch))
@@ -202,7 +205,23 @@ class PeerLink:
             raise
         finally:
             self._call = None
-            await channel.close()
+            await channels.aclose()
+
+    async def _dial(self, address: str, tls: Tls | None, channels: AsyncExitStack) -> Call:
+        """A stream that the peer has accepted. `channels` closes it."""
+        # A new channel each time: gRPC's own back-off would delay the next attempt.
+        channel = open_channel(address, keepalive=PEER_KEEPALIVE, request_bytes_max=PEER_BYTES_MAX, tls=tls)
+        channels.push_async_callback(channel.close)
+        self._call = call = channel.stream_unary(TALK)(metadata=self._metadata)
+        async with asyncio.timeout(OPEN_SECONDS):
+            metadata = {str(key): str(value) for key, value in await call.initial_metadata()}
+            if ACCEPTED_KEY not in metadata:
+                await call
+                raise EOFError("the server at this address is not a master")
+        self.life = metadata.get(LIFE_KEY, "")
+        # Wakes the sender when the stream ends.
+        call.add_done_callback(lambda _: self._filled.set())
+        return call
 
     def _take(self) -> list[PeerMessage]:
         """The next batch of queued messages."""

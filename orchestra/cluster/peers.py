@@ -7,6 +7,8 @@ import random
 import secrets
 from collections.abc import Callable, Mapping, Sequence
 
+from orchestra.aio.rpc.channel import TlsFor, no_tls
+from orchestra.aio.rpc.contract import Guard
 from orchestra.base.log import get_logger
 from orchestra.cluster.messages import PeerMessage
 from orchestra.cluster.peer_link import Identity, PeerLink
@@ -36,9 +38,12 @@ class PeerLinks:
         hello: Callable[[], pb.HelloResponse] = _empty_hello,
         *,
         rng: random.Random | None = None,
+        guard: Guard | None = None,
+        tls: TlsFor = no_tls,
     ) -> None:
-        """hello: answers Hello requests."""
-        self._server = PeersServer(hello)
+        """hello: answers Hello requests. guard: None lets every caller in. tls: for calls to peers."""
+        self._tls = tls
+        self._server = PeersServer(hello, guard)
         self._rng = rng or random.Random()
         self._identity: Identity | None = None
         self._hooks: tuple[Receive, Lost, Lost] | None = None
@@ -92,6 +97,11 @@ class PeerLinks:
             if link is not None:
                 link.send(message)
 
+    def tls_changed(self) -> None:
+        """Has links without TLS look whether they can have it."""
+        for link in self._links.values():
+            link.tls_changed()
+
     def connected(self) -> frozenset[int]:
         """The peers with an open link."""
         return frozenset(peer for peer, link in self._links.items() if link.is_open)
@@ -135,6 +145,7 @@ class PeerLinks:
                         opened=restored,
                         lost=lost,
                         rng=self._rng,
+                        tls=self._tls,
                     )
             elif link.addresses != addresses:
                 link.move(addresses)

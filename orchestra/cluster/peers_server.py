@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, cast
 
-from orchestra.aio.rpc.contract import Context
+from orchestra.aio.rpc.contract import Context, Guard
 from orchestra.aio.rpc.limits import PEER_BYTES_MAX, PEER_KEEPALIVE
 from orchestra.aio.rpc.server import RpcServer, end_call
 from orchestra.base.errors import BadRequest, PreconditionFailed, Unavailable
@@ -46,14 +46,14 @@ class PeersServer:
     hello: answers Hello requests.
     """
 
-    def __init__(self, hello: Callable[[], pb.HelloResponse]) -> None:
+    def __init__(self, hello: Callable[[], pb.HelloResponse], guard: Guard | None = None) -> None:
         self._hello = hello
         self._identity: Identity | None = None
         self._listener: Listener | None = None
         # The last logged refusal: a refused peer calls again and again.
         self._logged = ""
         self._streams: dict[int, asyncio.Task[Any]] = {}
-        self._server = RpcServer(keepalive=PEER_KEEPALIVE, request_bytes_max=PEER_BYTES_MAX)
+        self._server = RpcServer(keepalive=PEER_KEEPALIVE, request_bytes_max=PEER_BYTES_MAX, guard=guard)
         self._server.add(pb.DESCRIPTOR.services_by_name["Peers"], self)
 
     async def start(self, listen: str) -> int:

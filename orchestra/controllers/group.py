@@ -14,7 +14,9 @@ from orchestra.controllers.namespaces import NamespacesReconciler
 from orchestra.controllers.nodes import NodesReconciler
 from orchestra.controllers.pod_garbage import PodGarbageCollector
 from orchestra.controllers.replicas import ReplicasReconciler
+from orchestra.controllers.roles import RolesReconciler
 from orchestra.controllers.runner import Controller, Runnable
+from orchestra.controllers.service_accounts import ServiceAccountsReconciler
 from orchestra.controllers.settings import ControllerSettings
 from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER
 from orchestra.store.events import Recorder
@@ -53,6 +55,11 @@ class ControllerGroup:
             Controller("pod-garbage-collector", PodGarbageCollector(context), workers),
             Controller("namespace", NamespacesReconciler(context), 2),
         )
+        if settings.default_objects:
+            self.controllers += (
+                Controller("clusterrole", RolesReconciler(context), 1),
+                Controller("serviceaccount", ServiceAccountsReconciler(context), 2),
+            )
 
     def start(self, supervisor: Supervisor) -> None:
         """Starts every controller under the supervisor, which restarts those that crash."""

@@ -21,3 +21,5 @@ class ControllerSettings:
     disrupted_eviction_interval_ms: int = 10_000
     # How many objects each controller reconciles at a time. Concurrent writes share a commit.
     workers: int = 8
+    # Keep the default roles and ServiceAccounts. Only a master that has callers needs them.
+    default_objects: bool = False

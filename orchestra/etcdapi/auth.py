@@ -1,9 +1,14 @@
-"""etcd's Auth service, without users: it answers like an etcd on which authentication was never enabled.
+"""etcd's Auth service: a client logs in with a user's name, and that user's token as the password.
 
+The cluster's users and roles are not etcd's: otherwise it answers like an etcd that has none.
 Adding users and roles is refused with etcd's error for an unsupported feature.
 """
 
+from orchestra.access.calls import SOURCE
+from orchestra.access.gate import Gate
+from orchestra.base.errors import Unauthorized
 from orchestra.etcdapi.errors import (
+    AUTH_FAILED,
     AUTH_NOT_ENABLED,
     NOT_CAPABLE,
     PERMISSION_NOT_GIVEN,
@@ -16,25 +21,43 @@ from orchestra.etcdapi.errors import (
 )
 from orchestra.etcdapi.header import Headers
 from orchestra.pb import etcd_auth_pb2 as pb
+from orchestra.pb.trust_v1_pb2 import MOVING
 
 
 class AuthService:
     """Each method answers one request. Raises: EtcdError."""
 
-    def __init__(self, headers: Headers) -> None:
+    def __init__(self, headers: Headers, gate: Gate | None = None) -> None:
+        self._gate = gate
         self._headers = headers
+
+    @property
+    def _is_enabled(self) -> bool:
+        return self._gate is not None and self._gate.keys.is_secure
 
     async def enable(self, request: pb.AuthEnableRequest) -> pb.AuthEnableResponse:
         raise EtcdError(ROOT_USER_NOT_EXIST)
 
     async def disable(self, request: pb.AuthDisableRequest) -> pb.AuthDisableResponse:
+        if self._is_enabled:
+            raise EtcdError(NOT_CAPABLE)
         return pb.AuthDisableResponse(header=self._headers.now())
 
     async def status(self, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
-        return pb.AuthStatusResponse(header=self._headers.now(), enabled=False, authRevision=1)
+        return pb.AuthStatusResponse(header=self._headers.now(), enabled=self._is_enabled, authRevision=1)
 
     async def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
-        raise EtcdError(AUTH_NOT_ENABLED)
+        if self._gate is None or self._gate.keys.trust.stage < MOVING:
+            raise EtcdError(AUTH_NOT_ENABLED)
+        try:
+            user = await self._gate.review(request.password, "")
+        except Unauthorized as error:
+            self._gate.refused("Authenticate", SOURCE.get(), error)
+            raise EtcdError(AUTH_FAILED) from None
+        # etcdctl cuts --user at the first colon, so a ServiceAccount goes by its last name.
+        if request.name not in (user.name, user.name.rpartition(":")[2]):
+            raise EtcdError(AUTH_FAILED)
+        return pb.AuthenticateResponse(header=self._headers.now(), token=request.password)
 
     async def user_add(self, request: pb.AuthUserAddRequest) -> pb.AuthUserAddResponse:
         raise EtcdError(NOT_CAPABLE if request.name else USER_EMPTY)

@@ -6,8 +6,10 @@ Source: etcd's rpctypes (api/v3rpc/rpctypes/error.go).
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from orchestra.access.calls import Denied
 from orchestra.aio.rpc.contract import Code
-from orchestra.base.errors import OrchestraError
+from orchestra.aio.rpc.status import code_of
+from orchestra.base.errors import ApiError, OrchestraError, TooManyRequests
 from orchestra.cluster import membership
 from orchestra.mvcc import errors as mvcc
 from orchestra.store.contract import NoSpace
@@ -69,6 +71,10 @@ USER_EMPTY: Final = RpcStatus(Code.INVALID_ARGUMENT, "etcdserver: user name is e
 USER_NOT_FOUND: Final = RpcStatus(Code.FAILED_PRECONDITION, "etcdserver: user name not found")
 ROLE_EMPTY: Final = RpcStatus(Code.INVALID_ARGUMENT, "etcdserver: role name is empty")
 ROLE_NOT_FOUND: Final = RpcStatus(Code.FAILED_PRECONDITION, "etcdserver: role name not found")
+AUTH_FAILED: Final = RpcStatus(
+    Code.INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password"
+)
+PERMISSION_DENIED: Final = RpcStatus(Code.PERMISSION_DENIED, "etcdserver: permission denied")
 AUTH_NOT_ENABLED: Final = RpcStatus(Code.FAILED_PRECONDITION, "etcdserver: authentication is not enabled")
 PERMISSION_NOT_GIVEN: Final = RpcStatus(Code.INVALID_ARGUMENT, "etcdserver: permission not given")
 NOT_CAPABLE: Final = RpcStatus(Code.FAILED_PRECONDITION, "etcdserver: not capable")
@@ -128,6 +134,18 @@ STATUSES: Final[Mapping[type[Exception], RpcStatus]] = {
     membership.InvalidMember: MEMBER_BAD_URLS,
     membership.CannotLead: BAD_TRANSFEREE,
 }
+
+
+def status_of_refusal(error: ApiError) -> RpcStatus:
+    """etcd's clients know a denial and a rate limit by their exact words.
+
+    Other errors keep their sentence.
+    """
+    if isinstance(error, Denied):
+        return PERMISSION_DENIED
+    if isinstance(error, TooManyRequests):
+        return TOO_MANY_REQUESTS
+    return RpcStatus(code_of(error), f"etcdserver: {error.message[:2048]}")
 
 
 def status_of(error: Exception) -> RpcStatus | None:

@@ -14,6 +14,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from orchestra.aio.rpc.contract import Aborted, CallError, Code, Context, Method
 from orchestra.aio.rpc.services import method_of, takes_encoded
+from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.etcdapi.backend import Backend
 from orchestra.etcdapi.errors import (
@@ -23,6 +24,7 @@ from orchestra.etcdapi.errors import (
     TOO_MANY_REQUESTS,
     RpcStatus,
     status_of,
+    status_of_refusal,
 )
 from orchestra.etcdapi.requests import decoded
 from orchestra.store.contract import NotProposed, StoreUnavailable
@@ -138,6 +140,8 @@ class MethodFactory:
         status = status_of(error)
         if status is not None:
             return status
+        if isinstance(error, ApiError):
+            return status_of_refusal(error)
         if isinstance(error, StoreUnavailable):
             log.debug("the store is unavailable", why=error)
             if self._stopping:

@@ -4,6 +4,7 @@ from orchestra.aio.rpc.services import encoded
 from orchestra.etcdapi.backend import Backend
 from orchestra.etcdapi.encoding import KeyValueEncoder, encoded_txn
 from orchestra.etcdapi.header import Headers
+from orchestra.etcdapi.registry import RegistryWrites
 from orchestra.etcdapi.requests import (
     NEVER_COMPACTED,
     check_size,
@@ -14,6 +15,7 @@ from orchestra.etcdapi.requests import (
     txn_of,
 )
 from orchestra.etcdapi.responses import fill_delete, fill_put
+from orchestra.etcdapi.rules import OBJECTS
 from orchestra.mvcc.commands import put_command
 from orchestra.mvcc.errors import KeyNotFound, LeaseNotFound
 from orchestra.mvcc.model import DeleteResult, PutResult, Txn
@@ -23,7 +25,8 @@ from orchestra.pb import etcd_rpc_pb2 as pb
 class KvService:
     """Each method answers one request. Raises: EtcdError and what the store raises."""
 
-    def __init__(self, backend: Backend, headers: Headers) -> None:
+    def __init__(self, backend: Backend, headers: Headers, registry: RegistryWrites | None = None) -> None:
+        self._registry = registry
         self._store = backend.store
         self._headers = headers
         self._key_values = KeyValueEncoder()
@@ -41,6 +44,8 @@ class KvService:
         """Takes the encoded request, which becomes the log entry. Returns the encoded response."""
         put = put_of(decoded(pb.PutRequest, data))
         check_size(data)
+        if put.key.startswith(OBJECTS) and self._registry and await self._registry.are_checked():
+            return self._headers.encoded(await self._registry.put(put))
         try:
             result = await self._store.put(put, put_command(data))
         except KeyNotFound:
@@ -58,6 +63,9 @@ class KvService:
         return header + response.SerializeToString()
 
     async def delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
+        if request.key.startswith(OBJECTS) and self._registry and await self._registry.are_checked():
+            is_gone = await self._registry.delete(request.key)
+            return pb.DeleteRangeResponse(header=self._headers.now(), deleted=int(is_gone))
         result = await self._store.txn(Txn((), (delete_of(request),)))
         response = pb.DeleteRangeResponse()
         deleted = result.responses[0]

@@ -1,11 +1,16 @@
 """etcd's Lease service."""
 
+from collections.abc import Callable
+from functools import partial
 from typing import Final, Protocol
 
+from orchestra.access.calls import CALLER
 from orchestra.aio.rpc.contract import EOF, Context
+from orchestra.auth.model import Attributes
 from orchestra.base.varint import varint
 from orchestra.etcdapi.backend import Backend
 from orchestra.etcdapi.header import Headers
+from orchestra.etcdapi.rules import right_to, right_to_overwrite
 from orchestra.mvcc.errors import LeaseNotFound
 from orchestra.pb import etcd_rpc_pb2 as pb
 
@@ -42,8 +47,17 @@ class LeaseService:
         return pb.LeaseGrantResponse(header=self._headers.now(), ID=lease, TTL=ttl_seconds)
 
     async def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse:
+        await self._require_keys(request.ID, partial(right_to_overwrite, "delete"))
         await self._store.lease_revoke(request.ID)
         return pb.LeaseRevokeResponse(header=self._headers.now())
+
+    async def _require_keys(self, lease: int, right: Callable[[bytes], Attributes]) -> None:
+        caller = CALLER.get()
+        if not caller.user.is_superuser:
+            await self._store.read_barrier()
+            machine = self._store.machine
+            for asked in set(map(right, machine.lease_keys(lease) if lease in machine.leases else ())):
+                await caller.require(asked)
 
     async def keep_alive(self, _: object, context: Context) -> None:
         """Answers each request of the stream. TTL 0: the lease does not exist."""
@@ -73,6 +87,7 @@ class LeaseService:
             response.TTL = remaining
             response.grantedTTL = record.ttl_seconds
             if request.keys:
+                await self._require_keys(request.ID, partial(right_to, "get"))
                 response.keys.extend(self._store.machine.lease_keys(request.ID))
         return response
 

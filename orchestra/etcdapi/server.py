@@ -5,6 +5,8 @@ import random
 from collections.abc import Mapping
 from typing import Any
 
+from orchestra.access.gate import Gate
+from orchestra.access.guard import PortGuard
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.etcdapi.auth import AuthService
@@ -17,12 +19,15 @@ from orchestra.etcdapi.kv import KvService
 from orchestra.etcdapi.lease import LeaseService
 from orchestra.etcdapi.lock import LockService
 from orchestra.etcdapi.maintenance import MaintenanceService
+from orchestra.etcdapi.registry import RegistryWrites
+from orchestra.etcdapi.rules import RULES, refuse
 from orchestra.etcdapi.watch import PROGRESS_SECONDS, WatchService
 from orchestra.pb import etcd_auth_pb2 as auth_pb
 from orchestra.pb import etcd_cluster_pb2 as cluster_pb
 from orchestra.pb import etcd_election_pb2 as election_pb
 from orchestra.pb import etcd_lock_pb2 as lock_pb
 from orchestra.pb import etcd_rpc_pb2 as pb
+from orchestra.store.objects import ObjectStore
 
 # By the method's name: see MethodFactory.
 Behaviours = Mapping[str, Unary | Stream]
@@ -38,20 +43,25 @@ class EtcdServer:
         keepalive: Keepalive = CLIENT_KEEPALIVE,
         progress_seconds: float = PROGRESS_SECONDS,
         rng: random.Random | None = None,
+        access: tuple[Gate, ObjectStore] | None = None,
     ) -> None:
+        """access: the master's gate and the API's objects; None lets every caller in."""
+        gate = access[0] if access else None
         rng = rng or random.Random()
         headers = Headers(backend)
         self._methods = MethodFactory(backend)
         self._watching_leader: asyncio.Task[None] | None = None
         # The methods and requests enforce etcd's limits of requests; responses have none.
-        self._server = RpcServer(keepalive=keepalive, response_bytes_max=-1)
-        self._add(pb, "KV", _kv(KvService(backend, headers)))
+        self._server = RpcServer(
+            keepalive=keepalive, response_bytes_max=-1, guard=PortGuard(gate, RULES, refuse) if gate else None
+        )
+        self._add(pb, "KV", _kv(KvService(backend, headers, RegistryWrites(*access) if access else None)))
         watch = WatchService(backend, headers, progress_seconds=progress_seconds, rng=rng)
         self._add(pb, "Watch", {"Watch": watch.watch})
         self._add(pb, "Lease", _lease(LeaseService(backend, headers, rng)))
         self._add(cluster_pb, "Cluster", _cluster(ClusterService(backend, headers)))
         self._add(cluster_pb, "Maintenance", _maintenance(MaintenanceService(backend, headers)))
-        self._add(auth_pb, "Auth", _auth(AuthService(headers)))
+        self._add(auth_pb, "Auth", _auth(AuthService(headers, gate)))
         self._add(lock_pb, "Lock", _lock(LockService(backend, headers, rng)))
         self._add(election_pb, "Election", _election(ElectionService(backend, headers, rng)))
 

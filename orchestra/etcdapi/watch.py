@@ -7,15 +7,19 @@ Source: etcd's server/etcdserver/api/v3rpc/watch.go, mvcc/watcher.go.
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from typing import Final, Protocol
 
+from orchestra.access.calls import CALLER, Denied
 from orchestra.aio.rpc.contract import EOF, Context
+from orchestra.base.errors import TooManyRequests
 from orchestra.base.varint import varint
 from orchestra.etcdapi.backend import Backend
 from orchestra.etcdapi.encoding import EventEncoder
-from orchestra.etcdapi.errors import WATCH_DUPLICATE_ID, WATCH_RANGE_EMPTY
+from orchestra.etcdapi.errors import WATCH_DUPLICATE_ID, WATCH_RANGE_EMPTY, status_of_refusal
 from orchestra.etcdapi.header import Headers
 from orchestra.etcdapi.requests import NEVER_COMPACTED
+from orchestra.etcdapi.rules import right_to
 from orchestra.mvcc.errors import Compacted
 from orchestra.mvcc.model import Event, EventType
 from orchestra.pb import etcd_rpc_pb2 as pb
@@ -72,11 +76,23 @@ class _Watch:
     quiet: it has sent no event since the last progress timer. notify: it owes a progress notification.
     """
 
-    __slots__ = ("fragment", "history", "id", "notify", "prev_kv", "progress", "quiet", "tag", "unwanted")
+    __slots__ = (
+        "fragment",
+        "history",
+        "id",
+        "notify",
+        "prev_kv",
+        "progress",
+        "quiet",
+        "release",
+        "tag",
+        "unwanted",
+    )
 
     history: HistoryWatch
 
-    def __init__(self, id: int, request: pb.WatchCreateRequest) -> None:
+    def __init__(self, id: int, request: pb.WatchCreateRequest, release: Callable[[], None]) -> None:
+        self.release = release
         self.id = id
         self.tag = b"\x10" + varint(id) if id else b""
         self.prev_kv = request.prev_kv
@@ -87,6 +103,11 @@ class _Watch:
         self.unwanted = {
             EventType.PUT if each == _Filter.NOPUT else EventType.DELETE for each in request.filters
         }
+
+    def close(self) -> None:
+        """Ends the watch, which then does not count against its caller's limit."""
+        self.history.close()
+        self.release()
 
     def wanted(self, batch: WatchBatch) -> "list[Event] | tuple[()]":
         """A batch's events that pass the watch's filters."""
@@ -149,7 +170,7 @@ class _Stream:
             if self._timer is not None:
                 self._timer.cancel()
             for watch in self._watches.values():
-                watch.history.close()
+                watch.close()
             await asyncio.wait((reading,))
 
     # Requests.
@@ -158,7 +179,7 @@ class _Stream:
         while (request := await self._context.read()) is not EOF:
             which = request.WhichOneof("request_union")
             if which == "create_request":
-                self._create(request.create_request)
+                await self._create(request.create_request)
             elif which == "cancel_request":
                 self._cancel(request.cancel_request.watch_id)
             elif which == "progress_request" and self._watches:
@@ -168,22 +189,27 @@ class _Stream:
                 self._room.clear()
                 await self._room.wait()
 
-    def _create(self, request: pb.WatchCreateRequest) -> None:
-        revision = self._store.notified_revision
+    async def _create(self, request: pb.WatchCreateRequest) -> None:
         key = request.key or _FROM_KEY
         reason = ""
         if request.range_end not in (b"", _FROM_KEY) and key >= request.range_end:
             reason = WATCH_RANGE_EMPTY
         elif request.watch_id and request.watch_id in self._watches:
             reason = WATCH_DUPLICATE_ID
-        response = pb.WatchResponse(header=self._headers.at(revision), created=True)
+        else:
+            try:
+                await CALLER.get().require(right_to("watch", key, request.range_end))
+                release = CALLER.get().hold()
+            except (Denied, TooManyRequests) as error:
+                reason = status_of_refusal(error)[1]
+        response = pb.WatchResponse(header=self._headers.at(self._store.notified_revision), created=True)
         if reason:
             response.watch_id = NO_WATCH_ID
             response.canceled = True
             response.cancel_reason = reason
             self._respond(response)
             return
-        watch = _Watch(request.watch_id or self._choose_id(), request)
+        watch = _Watch(request.watch_id or self._choose_id(), request, release)
         response.watch_id = watch.id
         self._respond(response)
         start = request.start_revision
@@ -213,7 +239,7 @@ class _Stream:
     def _cancel(self, id: int) -> None:
         watch = self._watches.pop(id, None)
         if watch is not None:
-            watch.history.close()
+            watch.close()
             header = self._headers.at(self._store.notified_revision)
             self._respond(pb.WatchResponse(header=header, watch_id=id, canceled=True))
 
@@ -264,7 +290,7 @@ class _Stream:
 
     async def _send_compacted(self, watch: _Watch, compact_revision: int) -> None:
         del self._watches[watch.id]
-        watch.history.close()
+        watch.close()
         response = pb.WatchResponse(
             header=self._headers.without_revision(),
             watch_id=watch.id,

@@ -2,11 +2,13 @@
 
 from typing import Protocol
 
+from orchestra.access.gate import Gate
 from orchestra.aio.supervisor import Supervisor
 from orchestra.apiserver.members import Members
 from orchestra.store.contract import Store
 from orchestra.store.election import LeaderElection
 from orchestra.store.events import Recorder
+from orchestra.store.objects import ObjectStore
 
 
 class StoreBackend(Protocol):
@@ -14,6 +16,9 @@ class StoreBackend(Protocol):
 
     @property
     def store(self) -> Store: ...
+
+    @property
+    def gate(self) -> Gate: ...
 
     @property
     def election(self) -> LeaderElection: ...
@@ -30,7 +35,11 @@ class StoreBackend(Protocol):
         """The known API addresses of all masters."""
         ...
 
-    async def start(self, supervisor: Supervisor, api_address: str) -> None:
+    def names(self) -> tuple[str, ...]:
+        """The names of all masters; none on etcd."""
+        ...
+
+    async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Starts background tasks, and makes this master a candidate. api_address: its own."""
         ...
 

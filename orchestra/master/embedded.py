@@ -1,10 +1,16 @@
 """The embedded store: this master is a member of the masters' Raft group."""
 
 import asyncio
+from functools import partial
 
+from orchestra.access.calls import always
+from orchestra.access.gate import Gate
+from orchestra.access.guard import PortGuard
+from orchestra.aio.rpc.services import path_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.apiserver.members import Members
+from orchestra.auth.machines import CONNECT_PEER
 from orchestra.base.log import get_logger
 from orchestra.cluster.hello import AskHello, ask_hello
 from orchestra.cluster.member import Member
@@ -13,17 +19,24 @@ from orchestra.cluster.peers import PeerLinks
 from orchestra.etcdapi.server import EtcdServer
 from orchestra.master.health import MemberHealth
 from orchestra.master.hello import HelloResponder
-from orchestra.master.joining import bootstrap_of, has_run
+from orchestra.master.joining import bootstrap_of, has_run, make_data_dir
 from orchestra.master.own_member import OwnMember
+from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
+from orchestra.pb import raft_v1_pb2
 from orchestra.store.contract import Store, StoreUnavailable
 from orchestra.store.election import LeaderElection
 from orchestra.store.events import Recorder
+from orchestra.store.objects import ObjectStore
 
 log = get_logger("master")
 
 TRANSFER_SECONDS = 1.0
 STOP_GRACE_SECONDS = 0.5
+_PEER_RULES = {
+    path_of(method): always(CONNECT_PEER)
+    for method in raft_v1_pb2.DESCRIPTOR.services_by_name["Peers"].methods
+}
 
 
 class EmbeddedBackend:
@@ -35,7 +48,10 @@ class EmbeddedBackend:
         member: Member,
         links: PeerLinks | None,
         ask_hello: AskHello = ask_hello,
+        gate: Gate | None = None,
     ) -> None:
+        """gate: None for a member that serves no port, as in a simulation."""
+        self._gate = gate
         self._settings = settings
         self._member = member
         self._own = OwnMember(settings, member, ask_hello)
@@ -48,6 +64,12 @@ class EmbeddedBackend:
     def store(self) -> Store:
         """See StoreBackend."""
         return self._member.store
+
+    @property
+    def gate(self) -> Gate:
+        """See StoreBackend."""
+        assert self._gate is not None
+        return self._gate
 
     @property
     def election(self) -> LeaderElection:
@@ -63,13 +85,19 @@ class EmbeddedBackend:
         """See StoreBackend."""
         return tuple(info.api_address for info in self._member.membership() if info.api_address)
 
-    async def start(self, supervisor: Supervisor, api_address: str) -> None:
+    def names(self) -> tuple[str, ...]:
+        """See StoreBackend."""
+        return tuple(info.name for info in self._member.membership() if info.name)
+
+    async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Serves etcd's API if that is enabled, and publishes this master's addresses."""
         settings, etcd_address = self._settings, ""
         # Set before this member can win an election: the leader's key has its address.
         self._member.api_address = api_address
         if settings.etcd_listen:
-            self._etcd = EtcdServer(self._member, progress_seconds=settings.progress_seconds)
+            self._etcd = EtcdServer(
+                self._member, progress_seconds=settings.progress_seconds, access=(self.gate, objects)
+            )
             etcd_address = settings.etcd_address(await self._etcd.start(settings.etcd_listen))
         # `forget`: these tasks end by themselves, and are not restarted.
         supervisor.start("addresses", lambda: self._own.publish(api_address, etcd_address))
@@ -112,14 +140,21 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
 
     Raises: OrchestraError when the data directory, the other masters or the settings do not allow it.
     """
-    responder = HelloResponder(is_new=not await asyncio.to_thread(has_run, settings.data_dir))
-    links = PeerLinks(responder.hello) if settings.peer_listen else None
+    is_new = not await asyncio.to_thread(has_run, settings.data_dir)
+    responder, gate = HelloResponder(is_new=is_new), await open_gate(settings, is_new=is_new)
+    keys, links = gate.keys, None
+    if settings.peer_listen:
+        links = PeerLinks(responder.hello, guard=PortGuard(gate, _PEER_RULES), tls=keys.dial_tls)
+        keys.subscribe(links.tls_changed)
     try:
         if links is not None:
             await links.listen(settings.peer_listen)
-        member = await Member.open(
-            settings.data_dir, settings.name, bootstrap=await bootstrap_of(settings), transport=links
-        )
+        bootstrap = await bootstrap_of(settings, keys)
+        if is_new:
+            # Before the store: a data directory without keys would start as an open cluster's.
+            await asyncio.to_thread(make_data_dir, settings.data_dir)
+            await keys.save()
+        member = await Member.open(settings.data_dir, settings.name, bootstrap=bootstrap, transport=links)
     except BaseException:
         if links is not None:
             await links.close()
@@ -130,4 +165,4 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
         listed = settings.initial_cluster
         hints = {info.id: (listed[info.name],) for info in member.membership() if info.name in listed}
         links.identify(member.cluster_id, int(member.member_id, 16), [settings.peer_advertise], hints)
-    return EmbeddedBackend(settings, member, links)
+    return EmbeddedBackend(settings, member, links, partial(ask_hello, tls=keys.dial_tls), gate)

@@ -3,15 +3,21 @@
 import asyncio
 from contextlib import AsyncExitStack
 
+from orchestra.access.gate import Gate
 from orchestra.aio.supervisor import Supervisor
 from orchestra.apiserver.members import Members
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
+from orchestra.mvcc.model import Range
+from orchestra.objects.kinds import NAMESPACE
+from orchestra.objects.lifecycle import NAMESPACE_DEFAULT
 from orchestra.store.contract import NotProposed, Store, StoreUnavailable
 from orchestra.store.election import LeaderElection
 from orchestra.store.etcd import EtcdCompactor, EtcdElection, EtcdStore
 from orchestra.store.events import Recorder
+from orchestra.store.objects import ObjectStore
 
 log = get_logger("master")
 
@@ -25,7 +31,8 @@ class EtcdBackend:
     # The disk is etcd's.
     disk_bytes_written = 0
 
-    def __init__(self, store: EtcdStore, election: EtcdElection, stack: AsyncExitStack) -> None:
+    def __init__(self, store: EtcdStore, election: EtcdElection, stack: AsyncExitStack, gate: Gate) -> None:
+        self.gate = gate
         self._store = store
         self._election = election
         self._stack = stack
@@ -45,7 +52,11 @@ class EtcdBackend:
         leader = self._election.leader
         return () if leader is None or not leader.address else (leader.address,)
 
-    async def start(self, supervisor: Supervisor, api_address: str) -> None:
+    def names(self) -> tuple[str, ...]:
+        """See StoreBackend."""
+        return ()
+
+    async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """See StoreBackend."""
         await self._stack.enter_async_context(self._election)
 
@@ -79,5 +90,8 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
         port = int(settings.listen.rpartition(":")[2])
         election = EtcdElection(store, settings.name, settings.api_address(port))
         log.info("opened the store", etcd=",".join(settings.etcd), revision=store.revision)
-        return EtcdBackend(store, election, stack.pop_all())
+        # A new cluster stores its keys before its first namespace.
+        namespaces = await store.range(Range(NAMESPACE.key("", NAMESPACE_DEFAULT).encode(), count_only=True))
+        gate = await open_gate(settings, is_new=not namespaces.count)
+        return EtcdBackend(store, election, stack.pop_all(), gate)
     raise AssertionError("unreachable")

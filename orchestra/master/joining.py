@@ -3,12 +3,24 @@ one.
 """
 
 import asyncio
+from collections.abc import Awaitable
 from pathlib import Path
+from typing import TypeVar
 
+from orchestra.access.keys import MasterKeys
 from orchestra.aio.backoff import Backoff
-from orchestra.base.errors import ApiError, OrchestraError, PreconditionFailed, Unavailable
+from orchestra.aio.rpc import causes
+from orchestra.base.errors import (
+    AlreadyExists,
+    ApiError,
+    NotSupported,
+    OrchestraError,
+    PreconditionFailed,
+    Unauthorized,
+    Unavailable,
+)
 from orchestra.base.log import get_logger
-from orchestra.client import Client
+from orchestra.client import Client, Credentials
 from orchestra.cluster import bootstrap
 from orchestra.cluster.bootstrap import Bootstrap
 from orchestra.cluster.hello import ask_hello
@@ -16,11 +28,14 @@ from orchestra.cluster.membership import MemberInfo, encode
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import raft_v1_pb2 as pb
+from orchestra.pki.certificates import pinned_authority
 from orchestra.raft.model import Configuration
 from orchestra.storage.disk import SystemDisk
 from orchestra.storage.identity import load_identity
 
 log = get_logger("master")
+
+T = TypeVar("T")
 
 HELLO_MS = (50, 1_000)
 HELLO_SECONDS = 1.0
@@ -31,7 +46,7 @@ JOIN_MS = (200, 2_000)
 WARN_SECONDS = 2.0
 
 
-async def bootstrap_of(settings: MasterSettings) -> Bootstrap | None:
+async def bootstrap_of(settings: MasterSettings, keys: MasterKeys) -> Bootstrap | None:
     """How to make this master's data directory; None if it exists.
 
     Raises: OrchestraError when the master must not start with an empty disk, or could not join.
@@ -39,12 +54,12 @@ async def bootstrap_of(settings: MasterSettings) -> Bootstrap | None:
     if await asyncio.to_thread(has_run, settings.data_dir):
         return None
     if settings.join:
-        return await _join(settings)
+        return await _join(settings, keys)
     if settings.initial_cluster:
         members = {name: (address,) for name, address in settings.initial_cluster.items()}
         made = bootstrap.several_members(members, settings.name, settings.initial_cluster_token)
         if len(members) > 1:
-            await _check_new(settings, made)
+            await _check_new(settings, made, keys)
         return made
     return bootstrap.single_member(
         settings.name, (settings.peer_advertise,) if settings.peer_advertise else ()
@@ -57,10 +72,22 @@ def has_run(data_dir: Path) -> bool:
     try:
         return data_dir.is_dir() and load_identity(disk, data_dir) is not None
     except OSError as error:
-        raise OrchestraError(f"{data_dir}: cannot be used as data directory ({error.strerror})") from error
+        raise _unusable(data_dir, error) from error
 
 
-async def _check_new(settings: MasterSettings, made: Bootstrap) -> None:
+def make_data_dir(data_dir: Path) -> None:
+    """Blocks. Raises: OrchestraError."""
+    try:
+        SystemDisk().make_directory(data_dir)
+    except OSError as error:
+        raise _unusable(data_dir, error) from error
+
+
+def _unusable(data_dir: Path, error: OSError) -> OrchestraError:
+    return OrchestraError(f"{data_dir}: cannot be used as data directory ({error.strerror})")
+
+
+async def _check_new(settings: MasterSettings, made: Bootstrap, keys: MasterKeys) -> None:
     """Waits until a majority, which includes this master, confirms that it has never run in this cluster.
 
     A member that lost its disk has forgotten its votes, so with its old id it could let two masters lead.
@@ -69,13 +96,25 @@ async def _check_new(settings: MasterSettings, made: Bootstrap) -> None:
     others = {name: at for name, at in settings.initial_cluster.items() if name != settings.name}
     needed = len(settings.initial_cluster) // 2 + 1
     backoff = Backoff(*HELLO_MS)
-    logged = False
+    logged, untrusted = False, set[str]()
     while True:
-        answers = await ask_hello(list(others.values()), timeout_seconds=HELLO_SECONDS)
+        answers = await ask_hello(list(others.values()), timeout_seconds=HELLO_SECONDS, tls=keys.dial_tls)
         known = [answer for answer in answers.values() if not isinstance(answer, ApiError)]
         for address, answer in answers.items():
             if not isinstance(answer, ApiError):
                 _check_hello(settings, made, address, answer)
+            elif isinstance(answer, Unauthorized):
+                raise OrchestraError(
+                    f"the master at {address} does not let {settings.name} in. If this one has lost "
+                    "its disk, run "
+                    f"`orchestra member remove {settings.name}`, and start it with --join and the string of "
+                    "`orchestra token create --role master`"
+                )
+            elif causes.UNTRUSTED in answer.message and address not in untrusted:
+                untrusted.add(address)
+                log.warning(
+                    "a master has another secret: give all the same --token and names", address=address
+                )
         if len(known) + 1 >= needed:
             return
         if not logged:
@@ -107,11 +146,15 @@ def _check_hello(settings: MasterSettings, made: Bootstrap, address: str, answer
         raise OrchestraError(f"{name} has been removed from the cluster: to add it again, {join}")
 
 
-async def _join(settings: MasterSettings) -> Bootstrap:
+async def _join(settings: MasterSettings, keys: MasterKeys) -> Bootstrap:
     """Adds this master to a running cluster, as a learner, unless `orchestra member add` has done so."""
     log.info("joining the cluster", masters=",".join(settings.join))
-    async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS) as client:
-        answer = await _members(client)
+    if not keys.has_keyring:
+        await _fetch_keys(settings, keys)
+    tls = keys.server_tls
+    credentials = Credentials(tls.authorities, tls.certificate, tls.key) if tls else Credentials()
+    async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS, credentials=credentials) as client:
+        answer = await _patiently(client, client.members(timeout=JOIN_SECONDS))
         own = _named(answer, settings.name)
         if own is None:
             answer = await _add(client, settings)
@@ -119,11 +162,7 @@ async def _join(settings: MasterSettings) -> Bootstrap:
     if own is None:
         raise OrchestraError(f"{settings.name} was added to the cluster and removed at once: try again")
     if own.started:
-        raise OrchestraError(
-            f"the cluster already has a master named {settings.name}, and {settings.data_dir} is empty: "
-            "choose another --name, or, if the disk of that master is lost, remove it first with: orchestra "
-            f"member remove {settings.name}"
-        )
+        raise _name_taken(settings)
     if settings.peer_advertise not in own.peer_addresses:
         raise OrchestraError(
             f"{settings.name} was added with the peer address {','.join(own.peer_addresses)}, but listens at "
@@ -134,9 +173,36 @@ async def _join(settings: MasterSettings) -> Bootstrap:
     return Bootstrap(answer.cluster, int(own.id, 16), settings.name, _configuration(answer))
 
 
-async def _members(client: Client) -> api.MembersResponse:
+def _name_taken(settings: MasterSettings) -> OrchestraError:
+    return OrchestraError(
+        f"the cluster already has a master named {settings.name}, and {settings.data_dir} is empty: "
+        "choose another --name, or, if the disk of that master is lost, remove it first with: orchestra "
+        f"member remove {settings.name}"
+    )
+
+
+async def _fetch_keys(settings: MasterSettings, keys: MasterKeys) -> None:
+    """Gets the cluster's keys, by the join string or else by the peer rule."""
+    join = settings.join_string
+    credentials = Credentials(pinned_authority(join.pin), token=join.token) if join else Credentials()
+    async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS, credentials=credentials) as client:
+        try:
+            keys.adopt(
+                await _patiently(
+                    client, client.join_master(settings.name, keys.public_key, timeout=JOIN_SECONDS)
+                )
+            )
+        except NotSupported:
+            keys.stay_open()
+        except AlreadyExists:
+            raise _name_taken(settings) from None
+    # At once: the token may be used up.
+    await keys.save()
+
+
+async def _patiently(client: Client, call: Awaitable[T]) -> T:
     """Warns when no master answers for WARN_SECONDS."""
-    asking = asyncio.ensure_future(client.members(timeout=JOIN_SECONDS))
+    asking = asyncio.ensure_future(call)
     try:
         await asyncio.wait((asking,), timeout=WARN_SECONDS)
         if not asking.done():

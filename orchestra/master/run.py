@@ -3,21 +3,32 @@
 import asyncio
 import contextlib
 import gc
-import random
 from collections.abc import AsyncIterator
 
+from orchestra.access.guard import PortGuard
+from orchestra.access.keys import MasterKeys
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.apiserver.cluster_info import MasterInfo
+from orchestra.apiserver.security.administration import AccessService
+from orchestra.apiserver.security.identity import IdentityService
+from orchestra.apiserver.security.reviews import ReviewsService
+from orchestra.apiserver.security.rules import RULES
 from orchestra.apiserver.server import ApiServer
+from orchestra.base.addresses import host_port
 from orchestra.base.clock import NS_PER_SECOND, SystemClock
 from orchestra.base.descriptors import raise_open_files_limit
 from orchestra.base.errors import ApiError
+from orchestra.base.local_sockets import machine_addresses
 from orchestra.base.log import get_logger
 from orchestra.controllers.settings import ControllerSettings
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import LeaderRunner
+from orchestra.master.security import start_access
 from orchestra.master.settings import MasterSettings
+from orchestra.pb import access_v1_pb2 as access
+from orchestra.pb import identity_v1_pb2 as identity
+from orchestra.store.events import Recorder
 from orchestra.store.objects import ObjectStore
 
 log = get_logger("master")
@@ -26,6 +37,7 @@ STOP_GRACE_SECONDS = 1.0
 # How long the API server waits for a writable store. After that it starts anyway: it can list the members and
 # tell what is missing.
 WRITABLE_SECONDS = 2.0
+_ADDRESSES_MAX = 8
 
 
 async def run_master(settings: MasterSettings, stop: asyncio.Event) -> None:
@@ -76,8 +88,8 @@ async def serve(backend: StoreBackend, settings: MasterSettings, stop: asyncio.E
     clock = SystemClock()
     # The control plane has a supervisor of its own.
     async with Supervisor("master") as supervisor:
-        objects = ObjectStore(backend.store, clock=clock, rng=random.Random())
-        election = backend.election
+        objects, secrets = await start_access(backend, settings, supervisor, clock)
+        election, gate = backend.election, backend.gate
         info = MasterInfo(
             name=settings.name,
             started_seconds=clock.wall_ns() // NS_PER_SECOND,
@@ -90,7 +102,23 @@ async def serve(backend: StoreBackend, settings: MasterSettings, stop: asyncio.E
             leader=lambda: election.leader,
             leader_changed=election.changed,
             members=backend.members,
+            guard=PortGuard(gate, RULES),
+            tls=gate.keys.dial_tls,
         )
+        services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
+        server.add(services["Identity"], IdentityService(gate, objects))
+        server.add(services["Reviews"], ReviewsService(gate))
+        server.add(
+            services["Access"],
+            AccessService(
+                gate, objects, secrets, lambda: _addresses(backend, settings, port), backend.members
+            ),
+        )
+
+        def lead(tasks: Supervisor, recorder: Recorder) -> None:
+            backend.lead(tasks, recorder)
+            tasks.start("encryption", secrets.reseal)
+
         runner = LeaderRunner(
             election,
             objects,
@@ -98,15 +126,17 @@ async def serve(backend: StoreBackend, settings: MasterSettings, stop: asyncio.E
             settings.name,
             clock,
             ControllerSettings(
-                node_eviction_grace_ms=settings.node_eviction_grace_ms, node_lease_ms=settings.node_lease_ms
+                node_eviction_grace_ms=settings.node_eviction_grace_ms,
+                node_lease_ms=settings.node_lease_ms,
+                default_objects=True,
             ),
             masters=backend.addresses,
-            leader_tasks=backend.lead,
+            leader_tasks=lead,
         )
-        await _wait_writable(objects)
+        await _wait_writable(objects, gate.keys)
         port = await server.start(settings.listen)
         try:
-            await backend.start(supervisor, settings.api_address(port))
+            await backend.start(supervisor, settings.api_address(port), objects)
             supervisor.start("control-plane", runner.run)
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _metrics(settings.metrics_listen, server):
@@ -114,6 +144,15 @@ async def serve(backend: StoreBackend, settings: MasterSettings, stop: asyncio.E
                 await backend.transfer_leadership()
         finally:
             await server.stop(STOP_GRACE_SECONDS)
+
+
+def _addresses(backend: StoreBackend, settings: MasterSettings, port: int) -> list[str]:
+    """Where a new machine or a user finds the masters.
+
+    Without an advertised address: all of this machine's.
+    """
+    known = list(dict.fromkeys(filter(None, (*backend.addresses(), settings.api_address(port)))))
+    return known or [host_port(host, port) for host in machine_addresses()[:_ADDRESSES_MAX] or ["127.0.0.1"]]
 
 
 @contextlib.asynccontextmanager
@@ -129,10 +168,11 @@ async def _metrics(listen: str, server: ApiServer) -> AsyncIterator[None]:
         yield
 
 
-async def _wait_writable(objects: ObjectStore) -> None:
-    """Creates the initial namespaces, which needs a leader and a majority. Bound: WRITABLE_SECONDS."""
+async def _wait_writable(objects: ObjectStore, keys: MasterKeys) -> None:
+    """Waits for the keys and the initial namespaces, which need a majority. Bound: WRITABLE_SECONDS."""
     try:
         async with asyncio.timeout(WRITABLE_SECONDS):
+            await keys.until(lambda: keys.has_keyring or not keys.is_secure)
             await objects.ensure_namespaces()
     except (ApiError, TimeoutError) as error:
         why = str(error) or "no majority of masters answers"

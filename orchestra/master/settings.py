@@ -4,6 +4,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from orchestra.access.audit import AuditSettings
+from orchestra.auth.limits import CallerLimits
+from orchestra.auth.tokens import JoinString
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.store.etcd_access import OPEN_ACCESS, EtcdAccess
 
@@ -22,6 +25,10 @@ class MasterSettings:
     of an etcd cluster, empty for the embedded store. node_eviction_grace_ms: how long a node keeps its pods
     after its agent's stream closed. node_lease_ms: how long an agent without a master runs pods that must
     never run twice.
+
+    insecure: a new cluster is an open one. key_file: None on etcd, if the keys are to be kept there.
+    founding_token: the secret that the masters of `initial_cluster` share. tls_names: more names and
+    addresses for the certificate. trusts_local: the peer rule holds.
     """
 
     name: str
@@ -41,6 +48,14 @@ class MasterSettings:
     metrics_listen: str = ""
     etcd: tuple[str, ...] = ()
     etcd_access: EtcdAccess = OPEN_ACCESS
+    insecure: bool = False
+    key_file: Path | None = None
+    join_string: JoinString | None = None
+    founding_token: str = field(default="", repr=False)
+    tls_names: tuple[str, ...] = ()
+    trusts_local: bool = True
+    caller_limits: CallerLimits = field(default_factory=CallerLimits)
+    audit: AuditSettings = field(default_factory=AuditSettings)
 
     def api_address(self, port: int) -> str:
         """The API address for other machines, "" if it is not known. port: the API server's."""

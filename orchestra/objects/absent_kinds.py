@@ -10,11 +10,6 @@ ABSENT_KINDS: Final[Mapping[str, str]] = {
     **dict.fromkeys(("statefulset", "statefulsets", "sts"), "use a deployment with one replica for each"),
     **dict.fromkeys(("endpoints", "ep"), "use endpointslices"),
     **dict.fromkeys(("ingress", "ingresses", "ing"), "use a service with type: NodePort"),
-    **dict.fromkeys(("serviceaccount", "serviceaccounts", "sa"), "Orchestra has no users"),
-    **dict.fromkeys(("role", "roles", "clusterrole", "clusterroles"), "Orchestra has no users"),
-    **dict.fromkeys(
-        ("rolebinding", "rolebindings", "clusterrolebinding", "clusterrolebindings"), "Orchestra has no users"
-    ),
     **dict.fromkeys(
         ("horizontalpodautoscaler", "horizontalpodautoscalers", "hpa"),
         "set the replicas with orchestra scale",

@@ -11,13 +11,13 @@ from google.protobuf.message import Message
 
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.kinds.strategy import strategy_of
+from orchestra.objects.pods.service_accounts import TOKEN_SECONDS
 from orchestra.pb import core
 
 if TYPE_CHECKING:
     from orchestra.pb import resource, storage
 
 _FILE_MODE_DEFAULT = 0o644
-_TOKEN_EXPIRATION_SECONDS = 3_600
 
 
 def set_defaults(obj: ApiObject) -> None:
@@ -135,7 +135,7 @@ def _volume(source: core.VolumeSource) -> None:
     for projection in source.projected.sources:
         items.extend(projection.downwardAPI.items)
         if projection.HasField("serviceAccountToken"):
-            default_number(projection.serviceAccountToken, "expirationSeconds", _TOKEN_EXPIRATION_SECONDS)
+            default_number(projection.serviceAccountToken, "expirationSeconds", TOKEN_SECONDS)
     for item in items:
         if item.HasField("fieldRef"):
             default_text(item.fieldRef, "apiVersion", "v1")

@@ -107,6 +107,15 @@ def dns_subdomain(text: str) -> str | None:
     return None if _DNS_SUBDOMAIN.fullmatch(text) else _DNS_SUBDOMAIN_ERROR
 
 
+def path_segment(text: str) -> str | None:
+    """The name of a role or a binding: `system:discovery`."""
+    if len(text) > SUBDOMAIN_LENGTH_MAX:
+        return _too_long(SUBDOMAIN_LENGTH_MAX)
+    if text in (".", ".."):
+        return f"may not be '{text}'"
+    return next((f"may not contain '{each}'" for each in "/%" if each in text), None)
+
+
 def qualified_name(text: str) -> str | None:
     """The key of a label, an annotation or a taint: `name` or `example.com/name`."""
     prefix, slash, name = text.rpartition("/")

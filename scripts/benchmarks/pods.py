@@ -7,12 +7,14 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
+from orchestra.auth.model import SUPERUSERS
 from orchestra.cli.local_cluster import LocalCluster, free_port
 from orchestra.cli.readiness import follow, wait_for_nodes
-from orchestra.client import Client
+from orchestra.client import Client, Credentials
 from orchestra.objects.kinds import NODE, POD, ApiObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import apps, core
+from orchestra.pki.keys import new_key, public_key_of
 from scripts.benchmarks import anchors
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.processes import cpu_seconds
@@ -25,12 +27,28 @@ STOP_SECONDS = 20.0
 
 
 @contextlib.asynccontextmanager
-async def cluster_of(agents: int, **settings: object) -> AsyncIterator[tuple[LocalCluster, Client]]:
-    """Runs a cluster whose nodes are all ready, and a client of it."""
+async def cluster_of(
+    agents: int, *, insecure: bool = False, **settings: object
+) -> AsyncIterator[tuple[LocalCluster, Client]]:
+    """Runs a cluster whose nodes are all ready, and a client of it that calls as a remote one does."""
+    if insecure:
+        settings["master_flags"] = ["--insecure", "--audit-level=none"]
     cluster = LocalCluster(agents, port=free_port(), report=lambda line: None, **settings)  # type: ignore[arg-type]
-    async with cluster, Client(cluster.server) as client:
-        await wait_for_nodes(client, cluster, lambda line: None)
-        yield cluster, client
+    async with cluster, Client(cluster.server, credentials=Credentials()) as owner:
+        await wait_for_nodes(owner, cluster, lambda line: None)
+        credentials = Credentials()
+        if not insecure:
+            made = await owner.create_user("bench", [SUPERUSERS])
+            credentials = Credentials(made.certificate.authorities, token=made.token)
+        async with Client(cluster.server, credentials=credentials) as client:
+            yield cluster, client
+
+
+async def certified(client: Client) -> Credentials:
+    """A new user with a certificate, as etcd's clients have."""
+    key = new_key()
+    made = (await client.create_user("certified", [SUPERUSERS], public_key=public_key_of(key))).certificate
+    return Credentials(made.authorities, made.certificate, key)
 
 
 @contextlib.asynccontextmanager
@@ -88,43 +106,52 @@ def sleepers(name: str, replicas: int) -> apps.ReplicaSet:
 
 async def pod_start_ms() -> list[Figure]:
     """Creates one pod at a time on an idle cluster: from the apply call until a watcher sees it Running."""
-    taken: list[float] = []
     async with cluster_of(1) as (_, client):
-        running: dict[str, asyncio.Future[float]] = {}
-        gone: dict[str, asyncio.Future[None]] = {}
-
-        async def watch() -> None:
-            async for event in client.watch(POD, "default"):
-                if event.obj is None:
-                    continue
-                name = event.obj.metadata.name
-                if event.type == "DELETED":
-                    gone[name].set_result(None)
-                elif event.obj.status.phase == "Running" and name in running and not running[name].done():
-                    running[name].set_result(time.perf_counter())
-
-        watcher = asyncio.create_task(watch())
-        loop = asyncio.get_running_loop()
-        for number in range(STARTS + 3):
-            name = f"start-{number}"
-            running[name], gone[name] = loop.create_future(), loop.create_future()
-            began = time.perf_counter()
-            await client.apply(sleeper(name))
-            async with asyncio.timeout(30):
-                ended = await running[name]
-            if number >= 3:  # The first few fill caches.
-                taken.append((ended - began) * 1000)
-            await client.delete(POD, "default", name, grace_seconds=0)
-            async with asyncio.timeout(30):
-                await gone[name]
-        watcher.cancel()
-        await asyncio.wait([watcher])
+        taken = await start_times(client, STARTS)
     return [latency("pod_start_ms", taken, anchor="posix_spawn_ms", anchor_value=anchors.spawn_ms())]
 
 
-async def pods_per_s() -> list[Figure]:
+async def start_times(client: Client, count: int) -> list[float]:
+    """The milliseconds of each start."""
+    taken: list[float] = []
+    running: dict[str, asyncio.Future[float]] = {}
+    gone: dict[str, asyncio.Future[None]] = {}
+
+    async def watch() -> None:
+        async for event in client.watch(POD, "default"):
+            if event.obj is None:
+                continue
+            name = event.obj.metadata.name
+            if event.type == "DELETED":
+                gone[name].set_result(None)
+            elif event.obj.status.phase == "Running" and name in running and not running[name].done():
+                running[name].set_result(time.perf_counter())
+
+    watcher = asyncio.create_task(watch())
+    loop = asyncio.get_running_loop()
+    for number in range(count + 3):
+        name = f"start-{number}"
+        running[name], gone[name] = loop.create_future(), loop.create_future()
+        began = time.perf_counter()
+        await client.apply(sleeper(name))
+        async with asyncio.timeout(30):
+            ended = await running[name]
+        if number >= 3:  # The first few fill caches.
+            taken.append((ended - began) * 1000)
+        await client.delete(POD, "default", name, grace_seconds=0)
+        async with asyncio.timeout(30):
+            await gone[name]
+    watcher.cancel()
+    await asyncio.wait([watcher])
+    return taken
+
+
+async def pods_per_s(*, insecure: bool = False) -> list[Figure]:
     """Creates a ReplicaSet of 5,000 pods on 1,000 simulated agents and waits until all are Running."""
-    async with cluster_of(0) as (cluster, client), simulated_agents(cluster, SIMULATED_AGENTS):
+    async with (
+        cluster_of(0, insecure=insecure) as (cluster, client),
+        simulated_agents(cluster, SIMULATED_AGENTS),
+    ):
         await follow(
             client,
             NODE,

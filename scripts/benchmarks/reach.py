@@ -35,17 +35,23 @@ for n in range({LOG_BYTES} // {LINE << 12}):
 
 async def exec_ms() -> list[Figure]:
     """Runs `true` in a container: from the client's call to the exit code."""
-    taken: list[float] = []
     async with cluster_of(1) as (_, client):
-        await _run_pod(client, sleeper("box"), "Running")
-        for number in range(COMMANDS + 5):
-            began = time.perf_counter()
-            async with client.exec("default", "box", ["true"]) as command:
-                code = (await command.communicate()).exit_code
-            assert code == 0
-            if number >= 5:  # The first few fill caches.
-                taken.append((time.perf_counter() - began) * 1000)
+        await run_pod(client, sleeper("box"), "Running")
+        taken = await exec_times(client, COMMANDS)
     return [latency("exec_ms", taken, anchor="posix_spawn_ms", anchor_value=anchors.spawn_ms())]
+
+
+async def exec_times(client: Client, count: int) -> list[float]:
+    """The milliseconds of commands in the pod `box`."""
+    taken: list[float] = []
+    for _ in range(count + 5):
+        began = time.perf_counter()
+        async with client.exec("default", "box", ["true"]) as command:
+            code = (await command.communicate()).exit_code
+        assert code == 0
+        taken.append((time.perf_counter() - began) * 1000)
+    # The first few fill caches.
+    return taken[5:]
 
 
 async def command_cpu_ms() -> list[Figure]:
@@ -78,7 +84,7 @@ async def log_mb_per_s() -> list[Figure]:
         pod.spec.restartPolicy = "Never"
         pod.spec.containers[0].command[:] = [sys.executable, "-ISc", WRITER]
         began = time.perf_counter()
-        await _run_pod(client, pod, "Succeeded")
+        await run_pod(client, pod, "Succeeded")
         written = LOG_BYTES / 1e6 / (time.perf_counter() - began)
         words = [
             "-c",
@@ -121,7 +127,7 @@ async def grpc_bytes_mb_per_s() -> float:
         await server.wait()
 
 
-async def _run_pod(client: Client, pod: core.Pod, phase: str) -> None:
+async def run_pod(client: Client, pod: core.Pod, phase: str) -> None:
     await client.create(pod)
     await follow(
         client,

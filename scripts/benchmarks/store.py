@@ -37,7 +37,7 @@ _KV = rpc.DESCRIPTOR.services_by_name["KV"]
 Work = Callable[[int, int], Awaitable[object]]
 
 
-async def _rate(work: Work, clients: int = CLIENTS, seconds: float = SECONDS) -> float:
+async def rate(work: Work, clients: int = CLIENTS, seconds: float = SECONDS) -> float:
     """Calls per second of concurrent clients. Each client makes one call at a time."""
     done = 0
     loop = asyncio.get_running_loop()
@@ -64,7 +64,7 @@ async def _kv(running: Running) -> AsyncIterator["KVAsyncStub"]:
         yield stub(channel, _KV)
 
 
-def _put(call: "Callable[..., Awaitable[object]]") -> Work:
+def puts(call: "Callable[..., Awaitable[object]]") -> Work:
     """A put. call: the Put method of a store, or the echo method."""
 
     async def put(client: int, number: int) -> None:
@@ -95,7 +95,7 @@ def _range(kv: "KVAsyncStub") -> Work:
     return read
 
 
-def _ratio(ours: list[float], theirs: list[float]) -> float:
+def ratio(ours: list[float], theirs: list[float]) -> float:
     """The median of the rounds' ratios."""
     return round(median(a / b for a, b in zip(ours, theirs, strict=True)), 3)
 
@@ -112,23 +112,23 @@ async def _puts_per_s(members: int) -> Figure:
         call = echo.unary_unary(
             "/bench.Echo/Echo", rpc.PutRequest.SerializeToString, rpc.PutRequest.FromString
         )
-        works = {"echo": _put(call)}
+        works = {"echo": puts(call)}
         ours = await stack.enter_async_context(stores.orchestra(members))
-        works["ours"] = _put((await stack.enter_async_context(_kv(ours))).Put)
+        works["ours"] = puts((await stack.enter_async_context(_kv(ours))).Put)
         if stores.has_etcd():
             real = await stack.enter_async_context(stores.etcd(members))
-            works["etcd"] = _put((await stack.enter_async_context(_kv(real))).Put)
+            works["etcd"] = puts((await stack.enter_async_context(_kv(real))).Put)
         rates: dict[str, list[float]] = {name: [] for name in works}
         for _ in range(ROUNDS):
             for name, work in works.items():
-                rates[name].append(await _rate(work))
+                rates[name].append(await rate(work))
     notes: dict[str, float | int | str] = {
         "members": members,
-        "to_echo": _ratio(rates["ours"], rates["echo"]),
+        "to_echo": ratio(rates["ours"], rates["echo"]),
     }
     if "etcd" in rates:
         notes["etcd"] = round(median(rates["etcd"]))
-        notes["to_etcd"] = _ratio(rates["ours"], rates["etcd"])
+        notes["to_etcd"] = ratio(rates["ours"], rates["etcd"])
     value, anchor = median(rates["ours"]), median(rates["echo"])
     return Figure("store_put_per_s", value, "put/s", None, "grpc.aio echo", anchor, notes)
 
@@ -148,12 +148,12 @@ async def _beside_etcd(
                 await kv.Put(rpc.PutRequest(key=b"range/%d" % number, value=VALUE), timeout=CALL_SECONDS)
         for _ in range(ROUNDS):
             for key, kv in kvs.items():
-                rates[key].append(await _rate(make(kv), clients) * each)
+                rates[key].append(await rate(make(kv), clients) * each)
     ours = median(rates["ours"])
     if not rates["etcd"]:
         return [Figure(name, ours, unit)]
     theirs = median(rates["etcd"])
-    notes: dict[str, float | int | str] = {"to_etcd": _ratio(rates["ours"], rates["etcd"])}
+    notes: dict[str, float | int | str] = {"to_etcd": ratio(rates["ours"], rates["etcd"])}
     return [Figure(name, ours, unit, None, "etcd", theirs, notes)]
 
 
@@ -177,7 +177,7 @@ async def watch_fanout_per_s() -> list[Figure]:
     value = median(rates["ours"])
     if "etcd" not in rates:
         return [Figure("watch_fanout_per_s", value, "event/s")]
-    notes: dict[str, float | int | str] = {"to_etcd": _ratio(rates["ours"], rates["etcd"])}
+    notes: dict[str, float | int | str] = {"to_etcd": ratio(rates["ours"], rates["etcd"])}
     return [Figure("watch_fanout_per_s", value, "event/s", None, "etcd", median(rates["etcd"]), notes)]
 
 

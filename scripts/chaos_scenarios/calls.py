@@ -8,13 +8,13 @@ from collections.abc import Awaitable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.limits import FAILOVER_KEEPALIVE
 from orchestra.aio.rpc.services import stub
 from orchestra.mvcc.model import Put, Range, RangeResult, Txn, TxnResult
 from orchestra.pb import etcd_rpc_pb2 as pb
 from scripts.chaos_scenarios import wire
+from scripts.chaos_scenarios.dialling import dial
 from tests.simulation.group.history import Call, History
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ class Endpoint:
     def __init__(self, client: str, address: str, call_log: CallLog) -> None:
         self._client = client
         self._call_log = call_log
-        self.channel = open_channel(address, keepalive=FAILOVER_KEEPALIVE)
+        self.channel = dial(address, keepalive=FAILOVER_KEEPALIVE)
         services = pb.DESCRIPTOR.services_by_name
         self._kv: KVAsyncStub = stub(self.channel, services["KV"])
         self.leases: LeaseAsyncStub = stub(self.channel, services["Lease"])

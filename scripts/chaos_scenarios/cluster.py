@@ -1,17 +1,19 @@
 """The masters and agents of one trial, each in its own network namespace."""
 
 import asyncio
+import os
 import random
 import shutil
 import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
+from orchestra.auth.tokens import JOIN_VARIABLE
 from orchestra.client import Client
 from orchestra.pb import etcd_cluster_pb2 as cluster_pb
+from scripts.chaos_scenarios.dialling import dial
 from scripts.chaos_scenarios.network import Network
 from scripts.chaos_scenarios.processes import Program
 
@@ -21,6 +23,11 @@ READY_SECONDS = 120.0
 STATUS_SECONDS = 5.0
 POLL_SECONDS = 0.02
 RETRY_SECONDS = 0.1
+_CREDENTIALS = {
+    "ORCHESTRA_CA_FILE": "ca.crt",
+    "ORCHESTRA_CERT_FILE": "client.crt",
+    "ORCHESTRA_KEY_FILE": "client.key",
+}
 
 
 class Cluster:
@@ -33,10 +40,12 @@ class Cluster:
         self._grace = grace
         self.masters: dict[str, Program] = {}
         self.agents: dict[str, Program] = {}
+        self._for_masters = ""
+        secret = os.urandom(16).hex()
         first = [f"m{number}" for number in (1, 2, 3)]
         self._initial = ",".join(f"{name}={network.address(name)}:{PEER}" for name in first)
         for name in first:
-            self._master(name, ["--initial-cluster", self._initial])
+            self._master(name, ["--initial-cluster", self._initial, "--token", secret])
         for number in range(1, agents + 1):
             name = f"n{number}"
             words = ["agent", "--name", name, "--master", self.api(first), "--stop-pods"]
@@ -83,7 +92,18 @@ class Cluster:
 
     async def start(self) -> None:
         """Starts all programs and waits for a leader. Raises: TimeoutError."""
-        await asyncio.gather(*(program.start() for program in self.programs))
+        for name in (*_CREDENTIALS, JOIN_VARIABLE):
+            os.environ.pop(name, None)
+        await asyncio.gather(*(master.start() for master in self.masters.values()))
+        folder = self._folder / "client"
+        await self.retry_orchestra(
+            "user", "create", "chaos", "--groups=system:masters", f"--certificate-dir={folder}", on="m1"
+        )
+        os.environ.update({name: str(folder / file) for name, file in _CREDENTIALS.items()})
+        async with self.client() as client:
+            os.environ[JOIN_VARIABLE] = (await client.create_join_token()).join_string
+            self._for_masters = (await client.create_join_token(master=True)).join_string
+        await asyncio.gather(*(agent.start() for agent in self.agents.values()))
         await self.leader()
 
     async def stop(self) -> None:
@@ -118,14 +138,14 @@ class Cluster:
         """Joins a master with an empty disk to the running group."""
         shutil.rmtree(self.data_dir(name), ignore_errors=True)
         others = [other for other in self.masters if other != name]
-        how = ["--join", self.api(others), *(["--learner"] if learner else [])]
+        how = ["--join", self.api(others), "--token", self._for_masters, *(["--learner"] if learner else [])]
         joining = self._master(name, how)
         await joining.start()
         return joining
 
     async def status(self, name: str) -> cluster_pb.StatusResponse | None:
         """The status of a master, None if it does not answer."""
-        async with open_channel(self.etcd(name)) as channel:
+        async with dial(self.etcd(name)) as channel:
             maintenance = stub(channel, cluster_pb.DESCRIPTOR.services_by_name["Maintenance"])
             try:
                 return await maintenance.Status(cluster_pb.StatusRequest(), timeout=STATUS_SECONDS)
@@ -161,15 +181,16 @@ class Cluster:
         """A client of some masters, by default of all."""
         return Client(self.api(names), deadline_seconds=10.0)
 
-    async def orchestra(self, *words: str, seconds: float = READY_SECONDS) -> str:
-        """Runs `orchestra …` and returns its output. Raises: OSError when it fails."""
+    async def orchestra(self, *words: str, seconds: float = READY_SECONDS, on: str = "") -> str:
+        """Runs `orchestra …` and returns its output. on: a master's machine. Raises: OSError when it fails."""
         process = await asyncio.create_subprocess_exec(
+            *(("nsenter", f"--net={self._network.namespace(on)}") if on else ()),
             sys.executable,
             "-m",
             "orchestra.cli.main",
             *words,
             "--server",
-            self.api(),
+            self.api([on] if on else ()),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
@@ -184,13 +205,13 @@ class Cluster:
             raise OSError(f"orchestra {' '.join(words)}: {output.decode(errors='replace').strip()}")
         return output.decode()
 
-    async def retry_orchestra(self, *words: str, seconds: float = READY_SECONDS) -> str:
+    async def retry_orchestra(self, *words: str, seconds: float = READY_SECONDS, on: str = "") -> str:
         """Runs `orchestra …` until it succeeds. Raises: OSError, the last one, after `seconds`."""
         loop = asyncio.get_running_loop()
         end = loop.time() + seconds
         while True:
             try:
-                return await self.orchestra(*words)
+                return await self.orchestra(*words, on=on)
             except OSError:
                 if loop.time() > end:
                     raise

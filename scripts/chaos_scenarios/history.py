@@ -10,7 +10,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError, Channel, Code
 from orchestra.aio.rpc.services import stub
 from orchestra.mvcc.model import Event, EventType, Put, Txn
@@ -18,6 +17,7 @@ from orchestra.pb import etcd_cluster_pb2 as cluster_pb
 from orchestra.pb import etcd_rpc_pb2 as pb
 from scripts.chaos_scenarios import wire
 from scripts.chaos_scenarios.calls import CallLog
+from scripts.chaos_scenarios.dialling import dial
 from scripts.chaos_scenarios.leasing import HeldLease
 from scripts.chaos_scenarios.watching import PREFIX, next_of
 from tests.simulation.group.history import History
@@ -61,7 +61,7 @@ class Findings:
 async def read_history(address: str, revision: int) -> WatchedRecord:
     """Reads a member's history up to a revision. Raises: Violation, OSError."""
     record = WatchedRecord()
-    async with open_channel(address) as channel:
+    async with dial(address) as channel:
         await _connect(channel)
         stream = stub(channel, pb.DESCRIPTOR.services_by_name["Watch"]).Watch()
         create = pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=1, prev_kv=True)
@@ -100,7 +100,7 @@ async def _connect(channel: Channel) -> None:
 async def _read(address: str, request: pb.RangeRequest) -> pb.RangeResponse:
     """A linearizable read. Raises: OSError."""
     end = time.monotonic() + READ_SECONDS
-    async with open_channel(address) as channel:
+    async with dial(address) as channel:
         kv = stub(channel, pb.DESCRIPTOR.services_by_name["KV"])
         while True:
             try:
@@ -118,7 +118,7 @@ async def newest_revision(address: str) -> int:
 
 async def hash_at(address: str, revision: int) -> tuple[int, int]:
     """(hash, compact revision) of a member's store. Raises: OSError."""
-    async with open_channel(address) as channel:
+    async with dial(address) as channel:
         maintenance = stub(channel, cluster_pb.DESCRIPTOR.services_by_name["Maintenance"])
         try:
             answer = await maintenance.HashKV(

@@ -60,10 +60,16 @@ def start_agent(cluster: NetnsCluster, *flags: str) -> None:
     cluster.start("a", "agent", "--name=pi", f"--master={server}", f"--data-dir={data_dir}", *flags)
 
 
-def start(cluster: NetnsCluster, *flags: str) -> None:
+def start_master(cluster: NetnsCluster) -> str:
+    """Returns the flag with which an agent joins."""
     server = os.environ["ORCHESTRA_SERVER"]
     cluster.start("m", "master", "--listen", server, "--data-dir", str(cluster.directory / "master"))
-    start_agent(cluster, *flags)
+    until(lambda: "serving" in cluster.log_of("m"))
+    return "--join=" + cluster.orchestra("m", "token", "create").strip()
+
+
+def start(cluster: NetnsCluster, *flags: str) -> None:
+    start_agent(cluster, start_master(cluster), *flags)
     until(lambda: bool(cluster.get("m", "node", "pi")))
     cluster.orchestra("m", "apply", "-f", str(cluster.directory / "web.yaml"))
 
@@ -89,11 +95,9 @@ def test_a_node_follows_its_machines_address(cluster: NetnsCluster) -> None:
 def test_a_node_that_starts_without_an_address_waits_for_it(cluster: NetnsCluster) -> None:
     address = cluster.network.address("a")
     cluster.run("a", "ip", "address", "flush", "dev", "eth0")
-    server = os.environ["ORCHESTRA_SERVER"]
-    start_agent(cluster, "--stop-pods")
+    start_agent(cluster, start_master(cluster), "--stop-pods")
     until(lambda: "does not have the node's address yet" in cluster.log_of("a"))
     cluster.run("a", "ip", "address", "add", f"{address}/24", "dev", "eth0")
-    cluster.start("m", "master", "--listen", server, "--data-dir", str(cluster.directory / "master"))
     until(lambda: bool(cluster.get("m", "node", "pi")))
     # The node may register before the agent has noticed the address.
     until(lambda: cluster.get("m", "node", "pi")["status"]["addresses"][0]["address"] == address)

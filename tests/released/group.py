@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from tests.released.site import ROOT, Site
+from tests.released.stored import objects
 
 MASTERS = {"m1": "127.84.0.1", "m2": "127.84.0.2", "m3": "127.84.0.3"}
 SERVER = ",".join(f"{address}:7170" for address in MASTERS.values())
@@ -28,3 +29,12 @@ async def reset_agent(site: Site, name: str) -> None:
     """Ends the agent with its pods."""
     await site.stop(name)
     await site.printed("agent", "--name", name, "--data-dir", name, "--reset")
+
+
+async def pods(site: Site) -> dict[str, list[tuple[str, int]]]:
+    """Each pod's containers, with how often they were started."""
+    found = objects(await site.printed("get", "pods", "-n", "shop", "-o", "yaml", "-s", SERVER))
+    return {
+        name: [(each["containerID"], each["restartCount"]) for each in pod["status"]["containerStatuses"]]
+        for (_, _, name), pod in found.items()
+    }

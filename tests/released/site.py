@@ -78,6 +78,7 @@ class Site:
             "-c",
             program,
             *words,
+            stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
         )

@@ -4,8 +4,9 @@ import asyncio
 import random
 from pathlib import Path
 
+from tests.integration.access import load
 from tests.released.conftest import unpack
-from tests.released.group import MASTERS, SERVER, reset_agent, start_agent, start_master
+from tests.released.group import MASTERS, SERVER, pods, reset_agent, start_agent, start_master
 from tests.released.site import Site
 from tests.released.stored import KINDS, lost, objects, released_objects
 
@@ -34,9 +35,9 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
         await start_agent(site, "n1", "127.84.0.11", 21000)
         try:
             await site.until_done("wait", "node/n1", "--for=condition=Ready", "--timeout=30s", "-s", SERVER)
-            pods = "pods", "-n", "shop", "-l", "app", "--timeout=60s", "-s", SERVER
-            await site.printed("wait", "--for=jsonpath={.status.containerStatuses[0].restartCount}=1", *pods)
-            await site.printed("wait", "--for=condition=Ready", *pods)
+            apps = "pods", "-n", "shop", "-l", "app", "--timeout=60s", "-s", SERVER
+            await site.printed("wait", "--for=jsonpath={.status.containerStatuses[0].restartCount}=1", *apps)
+            await site.printed("wait", "--for=condition=Ready", *apps)
             now = objects(await site.printed("get", KINDS, "-A", "-o", "yaml", "-s", SERVER))
             assert now.keys() == before.keys()
             for key, each in before.items():
@@ -49,8 +50,26 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
             await site.printed("rollout", "status", "-n", "shop", "deploy/front", "-s", SERVER)
             words = "exec", "-n", "shop", "deploy/front", "-s", SERVER, "--", "cat", "/etc/shop/greeting"
             assert await site.printed(*words) == "Grüße, 世界"
+            await close_under_load(site)
         finally:
             await reset_agent(site, "n1")
+
+
+async def close_under_load(site: Site) -> None:
+    """`cluster secure` fails no request and restarts no container."""
+    assert all("this cluster is open" in site.log(name).read_text() for name in MASTERS)
+    secrets = "get", "secrets", "-n", "shop", "-o", "jsonpath={.items[*].data}", "-s", SERVER
+    before = await pods(site), await site.printed(*secrets)
+    using = await site.python(Path(load.__file__).read_text(), SERVER, "http://127.84.0.11:31080/")
+    assert await using.stdout.readline() == b"begun\n"
+    assert "Nodes: n1\n" in await site.printed("cluster", "secure", "-s", SERVER)
+    assert "system:local:" in await site.printed("auth", "whoami", "-s", SERVER)
+    after = await pods(site), await site.printed(*secrets)
+    rounds, *failures = (await using.communicate(b"\n"))[0].splitlines()
+    assert (int(rounds) > 1, failures) == (True, [])
+    # Pods of the rollout before may have been ending.
+    assert len(after[0]) >= 4
+    assert after == ({name: before[0][name] for name in after[0]}, before[1])
 
 
 async def test_a_backup_begins_a_new_cluster(release: Path, tmp_path: Path) -> None:

@@ -5,9 +5,8 @@ import sys
 from pathlib import Path
 
 from tests.released.conftest import RELEASED
-from tests.released.group import MASTERS, SERVER, reset_agent, start_agent, start_master
+from tests.released.group import MASTERS, SERVER, pods, reset_agent, start_agent, start_master
 from tests.released.site import ROOT, Site
-from tests.released.stored import objects
 
 COMMITS = {"0.3.0": "cc5876a1"}
 FIRST, SECOND = "127.84.0.11", "127.84.0.12"
@@ -55,15 +54,6 @@ def old_code(version: str, to: Path) -> Path:
     out = f"-I{to / 'protos'}", f"--python_out={to}", f"--grpc_python_out={to}"
     subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *out, *protos], check=True)
     return to
-
-
-async def pods(site: Site) -> dict[str, list[tuple[str, int]]]:
-    """Each pod's containers, with how often they were started."""
-    found = objects(await site.printed("get", "pods", "-n", "shop", "-o", "yaml", "-s", SERVER))
-    return {
-        name: [(each["containerID"], each["restartCount"]) for each in pod["status"]["containerStatuses"]]
-        for (_, _, name), pod in found.items()
-    }
 
 
 async def test_pods_and_requests_go_on(tmp_path: Path) -> None:

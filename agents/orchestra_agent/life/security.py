@@ -8,10 +8,10 @@ from collections.abc import Iterable
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.pods.capabilities import CAPABILITIES, capability
+from orchestra.objects.pods.isolation import DEVICES
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import Security
 
-DEVICES = "orchestra.dev/devices"
 RUNTIME_DEFAULT, UNCONFINED = "default", ""
 
 ALL_CAPABILITIES = (1 << len(CAPABILITIES)) - 1

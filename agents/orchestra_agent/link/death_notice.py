@@ -3,7 +3,7 @@
 The spawner has no gRPC, so the agent encodes the call in advance: all the bytes of one HTTP/2 connection.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from orchestra.http2 import frames
 from orchestra.http2.grpc.heads import request_block, request_block_rest
@@ -18,7 +18,7 @@ _SERVICE = wire.DESCRIPTOR.services_by_name["Agents"].full_name
 def encode_call(
     authority: str, method: str, message: bytes, metadata: Iterable[tuple[str, str]] = ()
 ) -> bytes:
-    """All bytes that a client sends for one unary gRPC call on a new connection without TLS."""
+    """All bytes that a client sends for one unary gRPC call on a new connection."""
     block = request_block(method, authority, b"http", "orchestra") + request_block_rest(None, tuple(metadata))
     return b"".join(
         (
@@ -37,7 +37,15 @@ class DeathNoticeUpdater:
     agent from a dead machine.
     """
 
-    def __init__(self, session: MasterSession, runtime: Runtime, vouch: wire.VouchRequest) -> None:
+    def __init__(
+        self,
+        session: MasterSession,
+        runtime: Runtime,
+        vouch: wire.VouchRequest,
+        tls: Callable[[], Sequence[str]],
+    ) -> None:
+        """tls: what the spawner needs for it; empty in an open cluster."""
+        self._tls = tls
         self._session = session
         self._runtime = runtime
         self._request = vouch.SerializeToString()
@@ -47,11 +55,14 @@ class DeathNoticeUpdater:
     async def run(self) -> None:
         """Updates the notice when another master accepts the agent. Endless. Raises: RuntimeLost."""
         registration = self._session.registration
-        current: tuple[str, bool] = ("", False)
+        current: object = None
         while True:
             seen = registration.version
-            if (registration.master, registration.supports_attend) != current:
-                current = registration.master, registration.supports_attend
+            if (
+                registration.master
+                and (registration.master, registration.supports_attend, self._tls()) != current
+            ):
+                current = registration.master, registration.supports_attend, self._tls()
                 self.stays_open = registration.supports_attend and await self._set("Attend", self._hold_s)
                 if not self.stays_open:
                     # The master or the spawner is of version 0.3 and does not know Attend.
@@ -62,5 +73,5 @@ class DeathNoticeUpdater:
         """Returns whether the spawner would hold the call open for `hold_s`."""
         master = self._session.registration.master
         host, _, port = master.rpartition(":")
-        call = encode_call(master, f"/{_SERVICE}/{method}", self._request, self._session.token)
-        return await self._runtime.set_death_notice(host.strip("[]"), int(port), call, hold_s)
+        call = encode_call(master, f"/{_SERVICE}/{method}", self._request)
+        return await self._runtime.set_death_notice(host.strip("[]"), int(port), call, hold_s, self._tls())

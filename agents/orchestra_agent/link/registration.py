@@ -30,6 +30,8 @@ class Registration:
     def __init__(self, now: Callable[[], int] = boot_time_ns) -> None:
         self.now = now
         self.master = ""
+        # The addresses of all masters, as that one has sent them.
+        self.masters: tuple[str, ...] = ()
         self.supports_attend = False
         self.taken = self.displaced = False
         self.lease_ns = self._refused_ns = 0

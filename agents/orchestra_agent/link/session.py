@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 from orchestra.aio.racing import first_to_work
 from orchestra.aio.rpc.channel import open_channel
-from orchestra.aio.rpc.contract import Call, CallError
+from orchestra.aio.rpc.contract import Call, CallError, Code
 from orchestra.aio.rpc.metadata import LOST_MASTER
 from orchestra.aio.rpc.services import stub as stub_of
 from orchestra.base.log import get_logger
@@ -33,6 +33,7 @@ log = get_logger("agent.session")
 _WELCOME_TIMEOUT_S = 5.0
 _HEARTBEAT_DEFAULT_S = 10.0
 _GOODBYE_TIMEOUT_S = 1.0
+_BACK_AT_ONCE = wire.Goodbye(restarting=True, restart_seconds=15)
 # What a master that is lost or does not answer raises.
 _BROKEN = (CallError, OSError, EOFError)
 # Connects to a master's address; leaving the context closes the connection.
@@ -79,6 +80,7 @@ class MasterSession:
     """Keeps one stream to the leading master. Give `run` to a supervisor.
 
     wall_ns: the clock of the agent's timestamps, which each message carries so that masters can compare.
+    known: more addresses of masters, from an earlier run. unauthorized: a master has refused the credentials.
     """
 
     def __init__(
@@ -86,7 +88,8 @@ class MasterSession:
         masters: Sequence[str],
         handler: SessionHandler,
         *,
-        token: str = "",
+        known: Sequence[str] = (),
+        unauthorized: Callable[[], None] = lambda: None,
         rng: random.Random | None = None,
         dial: Dial | None = None,
         registration: Registration | None = None,
@@ -95,9 +98,10 @@ class MasterSession:
         self._dial = dial or _dial
         self._handler = handler
         self._wall_ns = wall_ns
-        self.token = (("authorization", f"Bearer {token}"),) if token else ()
+        self._unauthorized = unauthorized
         self._rng = rng or random.Random()
         self._masters = Masters(masters, self._rng)
+        self._masters.welcomed(known)
         # Set when there is something to send, or the stream has to end.
         self._wake = asyncio.Event()
         self.outbox = Outbox(self._wake)
@@ -114,7 +118,7 @@ class MasterSession:
         self._warned: set[tuple[str, str]] = set()
         self._goodbye: wire.Goodbye | None = None
         self._said_goodbye = asyncio.Event()
-        self._heartbeat_now = self._reconnect = False
+        self._heartbeat_now = self._reconnect = self._replacing = False
 
     @property
     def connected(self) -> bool:
@@ -129,6 +133,11 @@ class MasterSession:
     def reconnect(self) -> None:
         """Replaces the stream, because the machine has lost the address that it uses."""
         self._reconnect = True
+        self._wake.set()
+
+    def replace_stream(self) -> None:
+        """Replaces a stream that works, after telling the master to wait for the next one."""
+        self._replacing = True
         self._wake.set()
 
     def request_lease(self) -> None:
@@ -155,12 +164,17 @@ class MasterSession:
         """Opens one stream after another, until the goodbye."""
         while True:
             master = self._masters.take()
-            self._reached = self._stream_synced = self._reconnect = False
+            self._reached = self._stream_synced = self._reconnect = self._replacing = False
             try:
                 async with contextlib.AsyncExitStack() as stack:
                     master, stub = await self._connect(master, stack)
                     wait_ms = await self._register(master, stub)
             except _BROKEN as error:
+                if isinstance(error, CallError) and error.code in (
+                    Code.UNAUTHENTICATED,
+                    Code.PERMISSION_DENIED,
+                ):
+                    self._unauthorized()
                 if self._reached or isinstance(error, TimeoutError):
                     self._warn_once("cannot connect to the master", master, _cause(error))
                 if self._connected:
@@ -209,6 +223,7 @@ class MasterSession:
             welcome = first.welcome
             log.info("registered", master=welcome.master or master)
             self._connected = True
+            self.registration.masters = tuple(welcome.masters)
             self.registration.welcomed(master, int(welcome.lease_ms), supports_attend=welcome.attends)
             self._masters.welcomed(welcome.masters)
             self._applied = self._applied_sent = 0
@@ -220,8 +235,7 @@ class MasterSession:
             call.cancel()
 
     def _metadata(self) -> tuple[tuple[str, str], ...] | None:
-        lost = ((LOST_MASTER, self._masters.lost),) if self._masters.lost else ()
-        return (*self.token, *lost) or None
+        return ((LOST_MASTER, self._masters.lost),) if self._masters.lost else None
 
     def _warn_once(self, message: str, master: str, why: str) -> None:
         """Logs each master and cause once, until the agent is in sync with a master again."""
@@ -258,6 +272,8 @@ class MasterSession:
             if sending in done and sending.exception() is None:
                 # Cancelling the call could overtake the goodbye: the master ends the stream when it has it.
                 await asyncio.wait((receiving,), timeout=_GOODBYE_TIMEOUT_S)
+                if self._goodbye is None:
+                    return self._masters.redirected(master)
                 self._said_goodbye.set()
                 return 0
             for task in done:
@@ -332,8 +348,8 @@ class MasterSession:
                 await self._write(call, wire.AgentMessage(applied=wire.Applied(sequence=self._applied)))
             await self.outbox.gather(closing=self._goodbye is not None)
             await self.outbox.send(partial(self._write, call))
-            if self._goodbye is not None:
-                await self._write(call, wire.AgentMessage(goodbye=self._goodbye))
+            if self._goodbye is not None or self._replacing:
+                await self._write(call, wire.AgentMessage(goodbye=self._goodbye or _BACK_AT_ONCE))
                 await call.done_writing()
                 return
 

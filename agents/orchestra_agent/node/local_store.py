@@ -5,6 +5,7 @@ lasting has changed, to spare SD cards. The folder has mode 0700, because Secret
 """
 
 import asyncio
+import contextlib
 import ipaddress
 from collections.abc import Callable
 from pathlib import Path
@@ -17,6 +18,7 @@ from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.storage.disk import Disk, SystemDisk, replace_file
+from orchestra_agent.node import sealed_configs
 from orchestra_agent.node.damaged_files import SUFFIX, move_aside
 
 log = get_logger("agent.store")
@@ -112,6 +114,8 @@ class LocalStore:
                     self._disk.remove(self._folder / name)
                     continue
                 content = self._disk.read(self._folder / name)
+                if name == _CONFIGS:
+                    content = self._open_configs(content)
                 if name.startswith(_POD):
                     pods[name.removeprefix(_POD)] = _pod_of(name, content)
                 else:
@@ -135,6 +139,16 @@ class LocalStore:
             address,
             self._written.get(_ROUTES, b""),
         )
+
+    def _open_configs(self, stored: bytes) -> bytes:
+        """Raises: OSError, ValueError, DecodeError."""
+        content = sealed_configs.opened(stored, self._folder.parent)
+        if content == stored:
+            # An agent of 0.3.0 has left Secrets in plain text. On a full disk they stay so until they change.
+            with contextlib.suppress(OSError):
+                if (sealed := sealed_configs.sealed(content, self._folder.parent)) != content:
+                    replace_file(self._disk, self._folder / _CONFIGS, sealed)
+        return content
 
     def save_pod(self, pod: core.Pod, status: core.PodStatus) -> None:
         """Stores a pod with its newest status."""
@@ -209,7 +223,8 @@ class LocalStore:
                 self._disk.remove(self._folder / name)
                 del self._written[name]
             else:
-                replace_file(self._disk, self._folder / name, content)
+                stored = sealed_configs.sealed(content, self._folder.parent) if name == _CONFIGS else content
+                replace_file(self._disk, self._folder / name, stored)
                 self._written[name] = content
         # So that deleted files stay deleted after a power cut.
         self._disk.sync_directory(self._folder)

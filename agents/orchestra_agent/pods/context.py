@@ -8,6 +8,7 @@ from typing import Protocol
 from orchestra.base.clock import Clock
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra_agent.identity.tokens import NodeTokens, PodTokens
 from orchestra_agent.life import instructions
 from orchestra_agent.life.configs import Configs
 from orchestra_agent.life.environment import NodeFacts
@@ -16,6 +17,7 @@ from orchestra_agent.life.resize import NodeResources
 from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.services.host_ports import PortReservations
 from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.directory import PodDirectory
 
 
 class Reporter(Protocol):
@@ -79,3 +81,12 @@ class WorkerContext:
     resources_for: Callable[[str], NodeResources] = _unlimited
     leased: Callable[[], Awaitable[None]] = _always
     address_assigned: asyncio.Event = field(default_factory=_set)
+    tokens: NodeTokens = field(default_factory=NodeTokens)
+
+    def tokens_of(self, pod: core.Pod, directory: PodDirectory, changed: Callable[[], None]) -> PodTokens:
+        """A pod's tokens, not started yet."""
+
+        def warn(message: str) -> None:
+            self.reporter.record(pod, instructions.RecordEvent("Warning", "TokenMissing", message, ""))
+
+        return PodTokens(pod, self.tokens, directory, self.runtime.spawner_root, changed, warn)

@@ -5,6 +5,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from orchestra.base import pod_account
+from orchestra.objects.pods.isolation import DEVICES
 from orchestra.pb import core
 from orchestra_agent.life import events
 from orchestra_agent.life.environment import (
@@ -16,7 +18,7 @@ from orchestra_agent.life.environment import (
     environment_of,
 )
 from orchestra_agent.life.resources import container_limits, oom_score
-from orchestra_agent.life.security import DEVICES, RUNTIME_DEFAULT, UNCONFINED, SecurityFailure, security_of
+from orchestra_agent.life.security import RUNTIME_DEFAULT, UNCONFINED, SecurityFailure, security_of
 from orchestra_agent.pods.termination_message import VARIABLE, make_message_file
 from orchestra_agent.runtime.contract import ContainerSpec, Exit, Security, VolumeMount
 from orchestra_agent.settings import AgentSettings
@@ -35,6 +37,8 @@ class StartContext:
     directory: PodDirectory
     spawner_root: str = ""
     origins: Origins = field(default_factory=Origins)
+    # The files of the pod's ServiceAccount.
+    account: Path | None = None
 
 
 def base_environment() -> dict[str, str]:
@@ -75,6 +79,10 @@ def container_spec(
     run = int(name.rpartition("/")[2])
     message_path, message_mounts = make_message_file(container, context.directory, run, mounted=mounted)
     environment.setdefault(VARIABLE, message_path)
+    if context.account is not None and not (mounted and any(map(_covers_account, mounts))):
+        source = str(context.account)
+        mounts.append(VolumeMount(source, pod_account.MOUNT_PATH, True, source))
+        environment.setdefault(pod_account.VARIABLE, pod_account.MOUNT_PATH if mounted else source)
     argv = command_of(container, environment)
     if not argv:
         raise EnvironmentFailure(
@@ -106,6 +114,14 @@ def container_spec(
         tty=container.tty,
         target=target,
         security=security,
+    )
+
+
+def _covers_account(mount: VolumeMount) -> bool:
+    """Whether a volume is at or above the place of the token, which would change the volume's files."""
+    return any(
+        f"{path}/".startswith(f"{mount.target.rstrip('/')}/")
+        for path in (pod_account.MOUNT_PATH, pod_account.MOUNT_PATH.removeprefix("/var"))
     )
 
 

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from orchestra.base.log import get_logger
 from orchestra.pb import core
+from orchestra_agent.identity.tokens import PodTokens
 from orchestra_agent.life import events, instructions
 from orchestra_agent.life.configs import NotKnownYet
 from orchestra_agent.life.environment import EnvironmentFailure, HostPort, Origins, port_mismatch
@@ -41,7 +42,9 @@ class Runs:
         context: WorkerContext,
         directory: PodDirectory,
         tell: Callable[[events.Event], Awaitable[None]],
+        tokens: PodTokens,
     ) -> None:
+        self._tokens = tokens
         self.pod = pod
         self.ports: Mapping[str, Sequence[HostPort]] = {}
         self._context = context
@@ -60,6 +63,7 @@ class Runs:
 
     async def start(self, order: instructions.Start) -> None:
         """Starts a container. Sends Started or StartFailed."""
+        await self._tokens.tried.wait()
         container = self.spec(order.container)
         context = self._context
         namespace = self.pod.metadata.namespace
@@ -74,6 +78,7 @@ class Runs:
                 context.configs.lookup(namespace),
                 env_files(self.pod, self._directory, context.runtime.spawner_root),
             ),
+            self._tokens.folder,
         )
         name = self.name(order.container, order.run)
         try:

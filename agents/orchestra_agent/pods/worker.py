@@ -83,9 +83,12 @@ class PodWorker(Actor[Message]):
         self._ports = ports
         self._directory = PodDirectory.of(context.settings.data_dir, pod)
         root = context.runtime.spawner_root
-        self._volumes = PodVolumes(pod, self._directory, context.node, context.configs, root)
+        self._tokens = tokens = context.tokens_of(pod, self._directory, self._sources_changed)
+        self._volumes = PodVolumes(
+            pod, self._directory, context.node, context.configs, root, tokens.projected
+        )
         self._unsubscribe: Callable[[], None] = lambda: None
-        self._runs = Runs(pod, context, self._directory, self.tell)
+        self._runs = Runs(pod, context, self._directory, self.tell, tokens)
         self._tasks: set[asyncio.Task[None]] = set()
         self._timers = Timers(self._fire)
         self.resizing = Resizing(self.state, pod, context, self.tell, self._spawn, self._report)
@@ -167,6 +170,7 @@ class PodWorker(Actor[Message]):
     async def started(self) -> None:
         now = self._now()
         self._unsubscribe = self._context.configs.subscribe(self._config_changed)
+        self._tokens.start()
         if self._started or self._resumes:
             self._resumes, self._started = False, True
             if self.state.stage is not Stage.OPENING:
@@ -361,6 +365,7 @@ class PodWorker(Actor[Message]):
         if self._opening is not None:
             await asyncio.wait([self._opening])
         await self._sandbox.close()
+        self._tokens.remove()
         release_ports(self._ports or {}, self._context.ports)
         await self.tell(events.SandboxClosed())
 
@@ -375,6 +380,7 @@ class PodWorker(Actor[Message]):
 
     async def _finish(self) -> None:
         self._finished = True
+        self._tokens.remove()
         await asyncio.to_thread(self._directory.remove)
         self._context.reporter.report(self.pod_report())
         await self._ignore_failure(self._context.runtime.delete_checkpoint(self.uid))

@@ -319,9 +319,12 @@ class Runtime(Protocol):
         """When leased pods are killed, with or without an agent. Units: CLOCK_BOOTTIME."""
         ...
 
-    async def set_death_notice(self, host: str, port: int, call: bytes, hold_s: float) -> bool:
+    async def set_death_notice(
+        self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
+    ) -> bool:
         """Has the spawner make this call if the agent ends while containers run.
 
         hold_s: how long the call is held open. False: a spawner of version 0.3.0 cannot do that.
+        tls: see DeathNotice.
         """
         ...

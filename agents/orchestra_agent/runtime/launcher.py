@@ -1,6 +1,7 @@
 """Starts the node's spawner, finds a living one, and clears away what a dead one left."""
 
 import contextlib
+import glob
 import os
 import socket
 import subprocess
@@ -137,11 +138,13 @@ def clear_leftovers(data_dir: Path) -> int:
 def _other_data(directory: Path) -> list[str]:
     """Data of Orchestra that containers must not see: of masters, with all Secrets, and of other agents."""
     above = directory.parent
-    found = [_MASTERS_DATA, *above.glob("orchestra-*")]
+    # Contexts, with their users' tokens.
+    homes = {Path(os.path.expanduser("~/.orchestra")), *map(Path, glob.glob("/home/*/.orchestra"))}
+    found = [_MASTERS_DATA, *homes, *above.glob("orchestra-*")]
     if (above / "masters.json").exists():
         # Of `orchestra up`.
         found.append(above)
-    return [str(path) for path in found if path.is_dir() and path != directory]
+    return [str(path) for path in found if os.path.isdir(path) and path != directory]
 
 
 def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[int, socket.socket]:

@@ -271,9 +271,11 @@ class LocalRuntime:
     async def set_lease(self, until_ns: int) -> None:
         await self._client.call("lease", until_ns=until_ns)
 
-    async def set_death_notice(self, host: str, port: int, call: bytes, hold_s: float) -> bool:
+    async def set_death_notice(
+        self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
+    ) -> bool:
         reply = await self._client.call(
-            "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s
+            "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s, tls=list(tls)
         )
         return bool(reply.get("stays"))
 

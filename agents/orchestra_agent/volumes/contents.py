@@ -3,7 +3,7 @@
 Source: Kubernetes, "Projected Volumes", "Downward API".
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
@@ -32,6 +32,13 @@ class File:
 
 # By path in the volume.
 Files: TypeAlias = dict[str, File]
+# Returns the token for a projection. Raises: VolumeFailure.
+Tokens: TypeAlias = Callable[[core.ServiceAccountTokenProjection], bytes]
+
+
+def no_tokens(wanted: core.ServiceAccountTokenProjection) -> bytes:
+    """The Tokens of a pod that has none."""
+    raise VolumeFailure("projected: this node does not support serviceAccountToken")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +48,7 @@ class Sources:
     pod: core.Pod
     node: NodeFacts
     configs: Lookup
+    tokens: Tokens = no_tokens
 
 
 def has_contents(source: core.VolumeSource) -> bool:
@@ -49,8 +57,10 @@ def has_contents(source: core.VolumeSource) -> bool:
 
 
 def is_secret(source: core.VolumeSource) -> bool:
-    """Whether a volume has a Secret in it, which must not be written to a disk."""
-    return source.HasField("secret") or any(part.HasField("secret") for part in source.projected.sources)
+    """Whether a volume has a Secret or a token in it, which must not be written to a disk."""
+    return source.HasField("secret") or any(
+        part.HasField("secret") or part.HasField("serviceAccountToken") for part in source.projected.sources
+    )
 
 
 def contents_of(source: core.VolumeSource, of: Sources) -> Files:
@@ -98,6 +108,13 @@ def _projected(part: core.VolumeProjection, default: File, of: Sources) -> Files
         return _config(SECRET, secret.localObjectReference.name, secret.items, secret.optional, default, of)
     if part.HasField("downwardAPI"):
         return _downward(part.downwardAPI.items, default, of)
+    if part.HasField("serviceAccountToken"):
+        token = part.serviceAccountToken
+        return {
+            token.path: File(
+                of.tokens(token), default.mode, token.user if token.HasField("user") else default.user
+            )
+        }
     kinds = ", ".join(field.name for field, _ in part.ListFields()) or "an empty source"
     raise VolumeFailure(f"projected: this node does not support {kinds}: remove that source from the volume")
 

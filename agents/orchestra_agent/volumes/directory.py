@@ -43,6 +43,17 @@ class PodDirectory:
         """The volumes with Secrets."""
         return self.path / "secrets"
 
+    def account(self, pod: core.Pod, *, in_memory: bool) -> Path:
+        """The files of the pod's ServiceAccount.
+
+        in_memory: in the spawner's own tmpfs, which saves a mount.
+        """
+        return (
+            self.path.parents[1] / "spawner" / f"account-{pod.metadata.uid}"
+            if in_memory
+            else self.path / "account"
+        )
+
     def volume(self, name: str) -> Path:
         """A volume that belongs to the pod."""
         return self.path / "volumes" / name

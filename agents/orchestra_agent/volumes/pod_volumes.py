@@ -14,7 +14,15 @@ from orchestra.pb import core
 from orchestra_agent.life.configs import Configs, NotKnownYet
 from orchestra_agent.life.environment import NodeFacts
 from orchestra_agent.volumes.atomic_writer import remove_replaced, write_files
-from orchestra_agent.volumes.contents import File, Sources, contents_of, has_contents, is_secret
+from orchestra_agent.volumes.contents import (
+    File,
+    Sources,
+    Tokens,
+    contents_of,
+    has_contents,
+    is_secret,
+    no_tokens,
+)
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.empty_dir import MEMORY, memory_limit, provide_empty_dir
 from orchestra_agent.volumes.failures import VolumeFailure
@@ -53,7 +61,9 @@ class PodVolumes:
         node: NodeFacts,
         configs: Configs,
         spawner_root: str = "",
+        tokens: Tokens = no_tokens,
     ) -> None:
+        self._tokens = tokens
         self.pod = pod
         self._directory = directory
         self._node = node
@@ -161,7 +171,7 @@ class PodVolumes:
                     self._write(volume)
 
     def _sources(self) -> Sources:
-        return Sources(self.pod, self._node, self._configs.lookup(self.pod.metadata.namespace))
+        return Sources(self.pod, self._node, self._configs.lookup(self.pod.metadata.namespace), self._tokens)
 
     def _group(self) -> int:
         """The pod's fsGroup, -1 for none. Changing a file's group takes root."""

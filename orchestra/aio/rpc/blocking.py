@@ -7,7 +7,7 @@ over, retry and decode errors.
 
 import socket
 import time
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
 from orchestra.http2.connection import DATA, HEADERS, ROOM, Connection
@@ -18,6 +18,9 @@ from orchestra.http2.grpc.messages import PREFIX, BadMessage
 from orchestra.http2.grpc.metadata import Metadata
 from orchestra.http2.grpc.status import Code
 
+if TYPE_CHECKING:
+    from orchestra.aio.rpc.contract import Tls
+
 # After these times the caller repeats the call on a channel, with the full deadline.
 CONNECT_SECONDS: Final = 0.25
 ANSWER_SECONDS: Final = 2.0
@@ -26,7 +29,11 @@ _READ_BYTES: Final = 1 << 18
 
 
 class Unanswered(Exception):
-    """The call failed. Only reads may be repeated."""
+    """The call failed. Only reads may be repeated. code: the server's, if it has answered."""
+
+    def __init__(self, why: str, code: Code = Code.UNAVAILABLE) -> None:
+        super().__init__(why)
+        self.code = code
 
 
 class BlockingChannel:
@@ -35,14 +42,18 @@ class BlockingChannel:
     Raises: ConnectionRefusedError when nothing listens at the address, Unanswered when it cannot be reached.
     """
 
-    def __init__(self, address: str) -> None:
+    def __init__(
+        self, address: str, tls: "Tls | None" = None, seconds: tuple[float, float] | None = None
+    ) -> None:
+        """seconds: for connecting, and for an answer."""
+        connect_seconds, self._seconds = seconds or (CONNECT_SECONDS, ANSWER_SECONDS)
         host, _, port = address.rpartition(":")
         if not host or not port.isdecimal() or int(port) > 65535:
             raise Unanswered(f"{address} is not HOST:PORT")
         try:
             # As bytes, because for a str Python imports the codec of international names.
             destination: Any = (host.strip("[]").encode("ascii"), int(port))
-            self._socket = socket.create_connection(destination, CONNECT_SECONDS)
+            self._socket = socket.create_connection(destination, connect_seconds)
         except ConnectionRefusedError:
             raise
         except (OSError, ValueError) as error:
@@ -50,22 +61,44 @@ class BlockingChannel:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._authority = address
         self._http2 = Connection(client=True)
+        self._scheme = b"http" if tls is None else b"https"
+        if tls is not None:
+            self._start_tls(tls)
+
+    def _start_tls(self, tls: "Tls") -> None:
+        import ssl
+
+        from orchestra.aio.rpc.http2.certificates import cause_of, client_context
+
+        with self._socket as plain:
+            plain.settimeout(self._seconds)
+            try:
+                self._socket = client_context(tls).wrap_socket(plain, server_hostname=tls.server_name)
+            except ssl.SSLError as error:
+                raise Unanswered(cause_of(error, server_side=False)) from error
+            except OSError as error:
+                raise Unanswered("it has ended the TLS handshake") from error
+
+    @property
+    def ends(self) -> tuple[Any, Any]:
+        """The socket's own address, and the server's. Raises: OSError."""
+        return self._socket.getsockname(), self._socket.getpeername()
 
     def close(self) -> None:
         """Ends the connection."""
         self._socket.close()
 
-    def unary(self, method: str, request: bytes) -> tuple[bytes, Metadata]:
+    def unary(self, method: str, request: bytes, metadata: Metadata = ()) -> tuple[bytes, Metadata]:
         """The response message of a call, and the metadata that came after it.
 
         method: "/package.Service/Method".
         Raises: Unanswered, also when the server answers with an error.
         """
         http2 = self._http2
-        deadline = time.monotonic() + ANSWER_SECONDS
+        deadline = time.monotonic() + self._seconds
         stream = http2.sender.open()
-        block = request_block(method, self._authority, b"http", "orchestra")
-        http2.sender.send_headers(stream, block + request_block_rest(ANSWER_SECONDS, ()))
+        block = request_block(method, self._authority, self._scheme, "orchestra")
+        http2.sender.send_headers(stream, block + request_block_rest(self._seconds, metadata))
         http2.sender.send_data(stream, PREFIX.pack(0, len(request)) + request, end=True)
         call = _Response(Inbox(http2.sender, stream, RESPONSE_BYTES_MAX, single=True, compressible=True))
         try:
@@ -85,7 +118,9 @@ class BlockingChannel:
                 if http2.failure is not None:
                     raise http2.failure
             if call.trailers.code is not Code.OK:
-                raise Unanswered("the server answers with an error")
+                raise Unanswered(
+                    call.trailers.details or "the server answers with an error", call.trailers.code
+                )
             call.inbox.end()
             return call.inbox.take(), call.trailers.metadata
         except (OSError, Http2Error, BadMessage) as error:

@@ -1,9 +1,19 @@
 """Opens gRPC channels: all channels are made by open_channel."""
 
+from collections.abc import Callable
+
 from orchestra.aio.rpc.contract import Channel, Tls
 from orchestra.aio.rpc.engine import new_channel
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, REQUEST_BYTES_MAX, SESSION_KEEPALIVE, Keepalive
 from orchestra.base.errors import UsageError
+
+# The current settings for calls to an address; None for plain text.
+TlsFor = Callable[[str], Tls | None]
+
+
+def no_tls(address: str) -> Tls | None:
+    """The TlsFor of an open cluster."""
+    return None
 
 
 def open_channel(

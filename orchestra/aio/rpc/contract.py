@@ -62,7 +62,23 @@ class CallError(OrchestraError):
 
 
 class Aborted(Exception):
-    """Raised by Context.abort(), to end the handler. Handlers let it pass."""
+    """Raised by Context.abort(), to end the handler. Handlers let it pass. Its argument is the Code."""
+
+
+class Origin:
+    """The connection on which calls arrive.
+
+    socket: None if the engine does not show it. authority: as DER, the trusted certificate that the caller's
+    leads to. state: for the server's Guard, to remember the caller by.
+    """
+
+    __slots__ = ("__weakref__", "authority", "has_tls", "socket", "state")
+
+    def __init__(self, socket: Any = None, has_tls: bool = False, authority: bytes | None = None) -> None:
+        self.socket = socket
+        self.has_tls = has_tls
+        self.authority = authority
+        self.state: Any = None
 
 
 class Context(Protocol):
@@ -87,12 +103,20 @@ class Context(Protocol):
         """The caller's certificate as DER, signed by one of the server's authorities; None without one."""
         ...
 
+    def origin(self) -> Origin:
+        """The call's connection."""
+        ...
+
     async def send_initial_metadata(self, metadata: Metadata) -> None:
         """Sends the response's headers. Without it they go with the first message."""
         ...
 
     def set_trailing_metadata(self, metadata: Metadata) -> None:
         """Sent with the status."""
+        ...
+
+    def trailing_metadata(self) -> Metadata:
+        """What is to be sent with the status so far."""
         ...
 
     async def read(self) -> Any:
@@ -217,6 +241,10 @@ class Tls:
     certificate, key: this end's own; a server needs them.
     requires_client: the server refuses clients without a certificate; False: it only asks for one.
     allows_plain_text: the server also takes connections without TLS, on the same port.
+    server_name: what the server's certificate has to be for; "": the dialled host. Clusters set it, on both
+    ends, and then speak only TLS 1.3.
+    check: gets the server's certificate and the authority that it leads to, as DER; returns a reason to hang
+    up, or "".
     """
 
     authorities: bytes = b""
@@ -224,6 +252,30 @@ class Tls:
     key: bytes = field(default=b"", repr=False)
     requires_client: bool = True
     allows_plain_text: bool = False
+    server_name: str = ""
+    check: Callable[[bytes, bytes], str] | None = None
+
+
+class Guard(Protocol):
+    """Decides who may call a server."""
+
+    @property
+    def tls(self) -> Tls | None:
+        """The server's current settings; None for plain text only."""
+        ...
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it lets everybody in, so that it needs no Origin."""
+        ...
+
+    def on_renewal(self, renew: Callable[[Tls], None]) -> None:
+        """Calls back whenever `tls` changes."""
+        ...
+
+    def protect(self, method: Method) -> Method:
+        """The method behind its checks. Raises: KeyError if there is no rule for it."""
+        ...
 
 
 class Server(Protocol):
@@ -231,6 +283,10 @@ class Server(Protocol):
 
     async def start(self, listen: str) -> int:
         """Listens on HOST:PORT (port 0: a free one) or unix:PATH; returns the port. Raises: OSError."""
+        ...
+
+    def renew_tls(self, tls: Tls) -> None:
+        """Takes other settings for new connections; those that are open go on. Raises: UsageError."""
         ...
 
     async def stop(self, grace_seconds: float) -> None:

@@ -18,7 +18,8 @@ def new_channel(
     target: str, *, keepalive: Keepalive, request_bytes_max: int, tls: Tls | None = None
 ) -> Channel:
     """A channel of the chosen engine. tls: None for a connection without. Raises: UsageError."""
-    if _uses_http2():
+    # A cluster's TLS needs checks that grpcio does not offer.
+    if _uses_http2() or (tls is not None and tls.server_name):
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
         return Http2Channel(target, keepalive=keepalive, request_bytes_max=request_bytes_max, tls=tls)
@@ -35,12 +36,14 @@ def new_server(
     request_bytes_max: int,
     response_bytes_max: int,
     tls: Tls | None = None,
+    needs_origin: bool = False,
 ) -> Server:
     """A server of the chosen engine. methods: by path. response_bytes_max: -1 for no limit.
 
+    needs_origin: takes Orchestra's own engine, the only one that shows a call's connection.
     Raises: UsageError.
     """
-    if _uses_http2():
+    if _uses_http2() or needs_origin:
         from orchestra.aio.rpc.http2.server import Http2Server
 
         return Http2Server(

@@ -1,6 +1,7 @@
 """Metadata keys of calls between agents, masters and clients."""
 
 import time
+from collections.abc import Iterable
 from typing import Final
 
 # Sent with an agent's Session call: the address of the master that the agent has just lost.
@@ -11,9 +12,26 @@ FORWARDED_BY: Final = "orchestra-forwarded-by"
 MASTER_TIME: Final = "orchestra-time"
 # Sent with a stream that an agent opens: the id of the master's request (OpenStream) that it belongs to.
 RELAY: Final = "orchestra-relay"
+# Sent with a call: "Bearer TOKEN".
+AUTHORIZATION: Final = "authorization"
+# Sent with a call: the user to act as, and once for each of its groups. Percent-encoded.
+IMPERSONATE_USER: Final = "impersonate-user"
+IMPERSONATE_GROUP: Final = "impersonate-group"
+# Sent with the status of a response, once for each warning. UTF-8.
+WARNING: Final = "orchestra-warning-bin"
 
 # Smaller differences may be the response's travel time.
 _CLOCKS_APART_NS: Final = 2_000_000_000
+
+
+def acting_as(user: str, groups: Iterable[str]) -> tuple[tuple[str, str], ...]:
+    """The metadata of a call on behalf of another user."""
+    from urllib.parse import quote
+
+    return (
+        (IMPERSONATE_USER, quote(user, ":@")),
+        *((IMPERSONATE_GROUP, quote(group, ":@")) for group in groups),
+    )
 
 
 def clock_ahead_ns(master_time: str) -> int:

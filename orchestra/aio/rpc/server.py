@@ -15,7 +15,7 @@ from typing import Any, Final, NoReturn, cast
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 
 from orchestra.aio.rpc.channel import check_address
-from orchestra.aio.rpc.contract import Aborted, CallError, Context, Method, Server, Tls
+from orchestra.aio.rpc.contract import Aborted, CallError, Context, Guard, Method, Server, Tls
 from orchestra.aio.rpc.engine import new_server
 from orchestra.aio.rpc.limits import (
     CALLS_MAX,
@@ -60,6 +60,7 @@ class RpcServer:
 
     translate: maps exceptions other than ApiErrors to the ApiErrors that callers get.
     wall_ns: the clock; its time is sent with each response. tls: None for plain text only.
+    guard: checks every call, and has the TLS settings in place of `tls`.
     """
 
     def __init__(
@@ -72,7 +73,9 @@ class RpcServer:
         response_bytes_max: int = RESPONSE_BYTES_MAX,
         wall_ns: Callable[[], int] | None = None,
         tls: Tls | None = None,
+        guard: Guard | None = None,
     ) -> None:
+        self._guard = guard
         self._calls = _Calls(translate or {}, wall_ns)
         self._methods: dict[str, Method] = {}
         self._names: set[str] = set()
@@ -105,6 +108,8 @@ class RpcServer:
 
     def add_methods(self, service: ServiceDescriptor, methods: Iterable[Method]) -> None:
         """Adds a service whose methods handle errors, deadlines and the end of streams themselves."""
+        if self._guard is not None:
+            methods = map(self._guard.protect, methods)
         self._methods.update((method.path, method) for method in methods)
         self._names.add(service.full_name)
 
@@ -115,7 +120,11 @@ class RpcServer:
         """
         address = check_address(listen)
         self._add_health_and_reflection()
-        server = self._make_server()
+        if self._guard is None:
+            server = self._make_server()
+        else:
+            server = self._make_server(tls=self._guard.tls, needs_origin=not self._guard.is_open)
+            self._guard.on_renewal(server.renew_tls)
         try:
             port = await server.start(address)
         except OSError as error:
@@ -194,7 +203,9 @@ class _Calls:
                         answer = await inner(request, context)
                 self._count(method, "OK")
                 if self._wall_ns is not None:
-                    context.set_trailing_metadata(((MASTER_TIME, str(self._wall_ns())),))
+                    context.set_trailing_metadata(
+                        (*context.trailing_metadata(), (MASTER_TIME, str(self._wall_ns())))
+                    )
                 return answer
             except Exception as error:  # noqa: BLE001 - the outermost frame of a call answers everything
                 await self._fail(method, context, error)

@@ -1,12 +1,13 @@
 """The two ends of a service, made from its descriptor: what a server offers, and a stub to call it."""
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, TypeVar
 
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 from google.protobuf.message_factory import GetMessageClass
 
-from orchestra.aio.rpc.contract import Call, Channel, Context, Method
+from orchestra.aio.rpc.contract import Call, Channel, Context, Metadata, Method
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -42,7 +43,10 @@ def method_of(
 
 
 class _Stub:
-    def __init__(self, channel: Channel, service: ServiceDescriptor) -> None:
+    def __init__(
+        self, channel: Channel, service: ServiceDescriptor, metadata: Callable[[], Metadata] | None
+    ) -> None:
+        self._metadata = metadata
         self._channel = channel
         self._service = service
 
@@ -63,13 +67,26 @@ class _Stub:
             GetMessageClass(method.input_type).SerializeToString,
             GetMessageClass(method.output_type).FromString,
         )
+        if self._metadata is not None:
+            call = partial(_with_metadata, call, self._metadata)
         self.__dict__[name] = call
         return call
 
 
-def stub(channel: Channel, service: ServiceDescriptor) -> Any:
+def _with_metadata(
+    call: Callable[..., Call],
+    more: Callable[[], Metadata],
+    *request: Any,
+    metadata: Metadata | None = None,
+    **options: Any,
+) -> Call:
+    return call(*request, metadata=(*(metadata or ()), *more()), **options)
+
+
+def stub(channel: Channel, service: ServiceDescriptor, metadata: Callable[[], Metadata] | None = None) -> Any:
     """Calls a service's methods, its attributes: `await stub(channel, service).Get(request, timeout=1)`.
 
     Annotate the variable with the generated type, such as ObjectsAsyncStub, which only type checkers import.
+    metadata: returns what to send with each call.
     """
-    return _Stub(channel, service)
+    return _Stub(channel, service, metadata)

@@ -31,6 +31,7 @@ from orchestra.base.errors import (
     NotSupported,
     PreconditionFailed,
     TooManyRequests,
+    Unauthorized,
     Unavailable,
     Violation,
     invalid,
@@ -53,6 +54,7 @@ CODES: Final[Mapping[type[ApiError], Code]] = {
     Invalid: Code.INVALID_ARGUMENT,
     BadRequest: Code.INVALID_ARGUMENT,
     Forbidden: Code.PERMISSION_DENIED,
+    Unauthorized: Code.UNAUTHENTICATED,
     Expired: Code.OUT_OF_RANGE,
     TooManyRequests: Code.RESOURCE_EXHAUSTED,
     Unavailable: Code.UNAVAILABLE,
@@ -64,8 +66,7 @@ CODES: Final[Mapping[type[ApiError], Code]] = {
 _BY_REASON: Final = {cls.reason: cls for cls in API_ERRORS}
 # For a status without our details, from gRPC itself or another server.
 _BY_CODE: Final[Mapping[Code, type[ApiError]]] = {
-    **{code: cls for cls, code in CODES.items() if cls is not Invalid},
-    Code.UNAUTHENTICATED: Forbidden,
+    code: cls for cls, code in CODES.items() if cls is not Invalid
 }
 _NAMED: Final = (NotFound, AlreadyExists, Conflict)
 _PRECONDITIONS: Final = (PreconditionFailed, Conflict)
@@ -101,7 +102,7 @@ def to_status(error: ApiError) -> Status:
 
 def code_of(error: ApiError) -> Code:
     """The gRPC code of an error."""
-    return CODES.get(type(error), Code.INTERNAL)
+    return CODES[_BY_REASON[error.reason]]
 
 
 async def abort(context: Context, error: ApiError) -> NoReturn:
@@ -213,6 +214,8 @@ def _without_details(error: CallError, target: str) -> ApiError:
     code, details = error.code, error.details
     where = f" at {target}" if target else ""
     if code is Code.UNAVAILABLE and not error.sent:
+        if advice := causes.advice(details):
+            return Unavailable(f"cannot connect to the master{where}: {advice}")
         if "," in target:
             return Unavailable(f"cannot reach any master{where}: do they run?")
         if details.startswith(causes.UNKNOWN_HOST):

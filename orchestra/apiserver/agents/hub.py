@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from typing import Any, Final
 
+from orchestra.access.calls import CALLER
 from orchestra.aio.rpc.contract import CallError, Context
 from orchestra.aio.supervisor import Supervisor
 from orchestra.apiserver.agents.drain_notifier import DrainNotifier
@@ -22,6 +23,7 @@ from orchestra.apiserver.agents.session import AgentSession
 from orchestra.apiserver.agents.sessions import Sessions
 from orchestra.apiserver.agents.usage import UsageQueries
 from orchestra.apiserver.agents.vouching import Vouching
+from orchestra.auth.machines import CONNECT_AGENT
 from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
@@ -127,7 +129,8 @@ class AgentHub:
         clock = NodeClock()
         clock.translate_received(first, self._objects.clock.wall_ns())
         register = first.register
-        if refused := refusal(register):
+        await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
+        if refused := refusal(register, is_restricted=bool(CALLER.get().user.node)):
             yield refused_message(register, refused)
             return
         if refused := await self._sessions.claim(register):
@@ -166,7 +169,9 @@ class AgentHub:
             register,
             clock,
             Outbox(node, lambda: self._draining.drains.version),
-            PodReportWriter(self._objects, self._feed.pods, node, self._writes),
+            PodReportWriter(
+                self._objects, self._feed.pods, node, self._writes, is_restricted=bool(CALLER.get().user.node)
+            ),
             NodeStatusWriter(self._objects, node),
         )
 

@@ -11,6 +11,7 @@ from orchestra.base.errors import (
     ApiError,
     Conflict,
     DeadlineExceeded,
+    Forbidden,
     InternalError,
     NotFound,
     PreconditionFailed,
@@ -19,6 +20,7 @@ from orchestra.base.errors import (
 )
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.static_pods import mirror_of, mirrored
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import agent_v1_pb2 as agent
@@ -41,7 +43,17 @@ class PodReportWriter:
     Bound: PENDING_MAX pods.
     """
 
-    def __init__(self, objects: ObjectStore, pods: Informer, node: str, writes: asyncio.Semaphore) -> None:
+    def __init__(
+        self,
+        objects: ObjectStore,
+        pods: Informer,
+        node: str,
+        writes: asyncio.Semaphore,
+        *,
+        is_restricted: bool = False,
+    ) -> None:
+        """is_restricted: the agent has only a node's rights."""
+        self._is_restricted = is_restricted
         self._objects = objects
         self._pods = pods
         self._node = node
@@ -172,11 +184,27 @@ class PodReportWriter:
         if report.finished:
             return
         if found is None:
+            self._check_mirror(wanted, report)
             found = await self._objects.create(wanted)
         mirror_report = agent.PodReport()
         mirror_report.CopyFrom(report)
         mirror_report.uid = found.metadata.uid
         await self._write_status(mirror_report)
+
+    def _check_mirror(self, mirror: ApiObject, report: agent.PodReport) -> None:
+        """Without this, a node could start pods elsewhere, and have any Secret sent to it.
+
+        Raises: Forbidden.
+        """
+        metadata = mirror.metadata
+        if (metadata.namespace, metadata.name, mirror.spec.nodeName) != (
+            report.namespace,
+            report.name,
+            self._node,
+        ) or not mirrored(mirror):
+            raise Forbidden("a node can only mirror a static pod of its own")
+        if self._is_restricted and (config_references(mirror) or metadata.ownerReferences):
+            raise Forbidden("a static pod cannot refer to Secrets, ConfigMaps or owners: give it a hostPath")
 
     async def _write_status(self, report: agent.PodReport) -> None:
         now = time_from_ns(self._objects.clock.wall_ns())

@@ -22,13 +22,21 @@ ANNOTATION_LABELS: Final = "orchestra.dev/agent-labels"
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable"
 )  # fmt: skip
+# Pods can rely on labels of this domain to keep them off a stolen node.
+_RESERVED_LABELS: Final = ".node-restriction.kubernetes.io"
 _INSTANCE_CHARS_MAX: Final = 128
 REFUSED_RETRY_MS: Final = 1000
 DISPLACED_RETRY_MS: Final = 10_000
 
 
-def refusal(register: agent.Register) -> str:
-    """What is wrong with the registration, "" if nothing."""
+def refusal(register: agent.Register, *, is_restricted: bool = False) -> str:
+    """What is wrong with the registration, "" if nothing.
+
+    is_restricted: the caller has only a node's rights.
+    """
+    for key in register.labels if is_restricted else ():
+        if f".{key.rpartition('/')[0]}".endswith(_RESERVED_LABELS):
+            return f'a node cannot give itself the label "{key[:128]}": set it with `orchestra label node`'
     wrong = dns_subdomain(register.name)
     if wrong:
         return f'the node name "{register.name[:64]}" is not valid: {wrong}'

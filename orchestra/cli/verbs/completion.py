@@ -186,7 +186,7 @@ async def _values(session: Session, flag: Flag, current: str, before: Sequence[s
     if flag.name == "namespace":
         return await _names(session, NAMESPACE, current, "")
     if flag.name == "context":
-        from orchestra.cli.config import load_config
+        from orchestra.client.contexts import load_config
 
         return [name for name in load_config(os.environ).contexts if name.startswith(current)]
     fixed = flag.choices or (("json", "yaml", "name", "wide", "jsonpath=", "custom-columns=")

@@ -4,11 +4,13 @@ import os
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.config import Config, load_config, save_config, with_context
+from orchestra.cli.config import config_content, save_config, with_context, with_flags
 from orchestra.cli.flags import NO_HEADERS, OUTPUT, Flag
 from orchestra.cli.printing.structured import STRUCTURED
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
+from orchestra.client.contexts import Config, Context, load_config
+from orchestra.client.credentials import of_context
 
 
 def _one_name(session: Session) -> str:
@@ -76,8 +78,66 @@ async def _set_context(session: Session) -> int:
     server = session.options.server if "server" in session.given else None
     namespace = session.options.namespace if "namespace" in session.given else None
     existed = name in config.contexts
-    save_config(with_context(config, name, server, namespace))
+    config = with_context(config, name, server, namespace)
+    context = config.contexts[name]
+    _save(
+        config,
+        name,
+        Context(context.server, context.namespace, *with_flags(of_context(context), session.options)[:4]),
+    )
     session.say(f'Context "{name}" {"modified" if existed else "created"}.')
+    return 0
+
+
+def _save(config: Config, name: str, context: Context) -> None:
+    save_config(config._replace(contexts={**config.contexts, name: context}))
+
+
+async def _import(session: Session) -> int:
+    path, config = session.one_word("FILE"), load_config()
+    found = load_config({"ORCHESTRA_CONFIG": "/dev/stdin" if path == "-" else path or "/"})
+    if not found.contexts:
+        raise OrchestraError(
+            f"{path}: does not exist, or has no context: name a file from `orchestra user create`"
+        )
+    if session.options.name and len(found.contexts) > 1:
+        raise UsageError(f"--name is for a file with one context, and {path} has {len(found.contexts)}")
+    new = {session.options.name or name: context for name, context in found.contexts.items()}
+    for name, context in new.items():
+        if config.contexts.get(name, context) != context and not session.options.overwrite:
+            raise OrchestraError(f'another context is named "{name}": add --name NAME, or --overwrite')
+    current = config.current or next(iter(new))
+    save_config(config._replace(current=current, contexts={**config.contexts, **new}))
+    for name in new:
+        use = ", and in use." if name == current else f". To use it: orchestra config use-context {name}"
+        session.say(f'Context "{name}" imported{use}')
+    return 0
+
+
+async def _rename_context(session: Session) -> int:
+    if len(session.words) != 2 or not session.words[1]:
+        raise UsageError("the context's NAME and its NEW_NAME are required")
+    (old, new), config = session.words, load_config()
+    _known(config, old)
+    if new in config.contexts:
+        raise OrchestraError(f'cannot rename the context "{old}": the context "{new}" already exists')
+    contexts = {new if name == old else name: context for name, context in config.contexts.items()}
+    save_config(Config(config.path, new if config.current == old else config.current, contexts))
+    session.say(f'Context "{old}" renamed to "{new}".')
+    return 0
+
+
+async def _refresh(session: Session) -> int:
+    session.take_no_words()
+    config = load_config()
+    name = session.options.context or config.current
+    context = config.contexts.get(name, Context())
+    if not context.authorities:
+        raise OrchestraError("the context has no authority to refresh: see `orchestra config get-contexts`")
+    # Only a master that the context trusts may name its next authority.
+    session.credentials = of_context(context)
+    _save(config, name, context._replace(authorities=await session.client.authorities()))
+    session.say(f'Context "{name}" trusts the cluster\'s current authority.')
     return 0
 
 
@@ -94,13 +154,7 @@ async def _delete_context(session: Session) -> int:
 async def _view(session: Session) -> int:
     session.take_no_words()
     config = load_config(os.environ)
-    data = {
-        "current-context": config.current,
-        "contexts": {
-            name: {"server": context.server, "namespace": context.namespace}
-            for name, context in config.contexts.items()
-        },
-    }
+    data = config_content(config, hides_secrets=not session.options.raw)
     form = session.options.output or "yaml"
     if form not in STRUCTURED:
         raise UsageError("--output must be 'yaml' or 'json'")
@@ -124,13 +178,22 @@ COMMANDS = (
                     "orchestra config delete-context home", _delete_context),
             Command("config get-contexts", "List the contexts.", "[NAME...]", (NO_HEADERS, OUTPUT),
                     "orchestra config get-contexts", _get_contexts),
-            Command("config set-context", "Set a context's server and namespace.",
+            Command("config import", "Add the context of a file from `orchestra user create`.", "(FILE | -)",
+                    (Flag("name", "The name for the context (default: the file's)."),
+                     Flag("overwrite", "Replace a context of the same name.", shape="bool")),
+                    "orchestra config import ada.yaml --name home", _import),
+            Command("config refresh", "Trust only the cluster's current authority.", "", (),
+                    "orchestra config refresh", _refresh),
+            Command("config rename-context", "Rename a context.", "NAME NEW_NAME", (),
+                    "orchestra config rename-context ada home", _rename_context),
+            Command("config set-context", "Set a context's server, namespace and credentials.",
                     "(NAME | --current) [--server=HOST:PORT] [--namespace=NAMESPACE]",
                     (Flag("current", "Change the current context.", shape="bool"),),
                     "orchestra config set-context --current --namespace=shop", _set_context),
             Command("config use-context", "Make a context the current one.", "NAME", (),
                     "orchestra config use-context home", _use_context),
-            Command("config view", "Display the configuration.", "[-o json|yaml]", (OUTPUT,),
+            Command("config view", "Display the configuration.", "[-o json|yaml]",
+                    (OUTPUT, Flag("raw", "Also show tokens, keys and certificates.", shape="bool")),
                     "orchestra config view", _view),
         ),
     ),

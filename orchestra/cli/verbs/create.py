@@ -9,6 +9,7 @@ from orchestra.cli.files import load, set_namespaces
 from orchestra.cli.finding import filenames
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, Flag
 from orchestra.cli.session import Session
+from orchestra.cli.verbs.create_access import ACCESS
 from orchestra.cli.verbs.create_config import CONFIG_MAP, SECRET
 from orchestra.cli.verbs.create_service import SERVICE
 from orchestra.objects.kinds import NAMESPACE, kind_of
@@ -114,7 +115,7 @@ COMMANDS = (
     Command(
         "create",
         "Create a resource from a file, from standard input, or from flags.",
-        "(-f FILE | configmap | deployment | namespace | priorityclass | secret | service) [options]",
+        "(-f FILE | SUBCOMMAND) [options]",
         (*_COMMON, FILENAME, RECURSIVE),
         """
         # Objects of a file, which must not exist yet
@@ -141,6 +142,6 @@ COMMANDS = (
                     _PRIORITY_FLAGS, "orchestra create priorityclass high --value=1000", _priority_class)
             for word in ("priorityclass", "pc")
         )
-        + (*CONFIG_MAP, SECRET, *SERVICE),
+        + (*CONFIG_MAP, SECRET, *SERVICE, *ACCESS),
     ),
 )  # fmt: skip

@@ -2,7 +2,8 @@
 
 import asyncio
 
-from orchestra.base.errors import ApiError, NotFound, OrchestraError, UsageError
+from orchestra.base.addresses import is_loopback
+from orchestra.base.errors import ApiError, NotFound, OrchestraError, Unauthorized, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.members import COLUMNS, WIDE, data, name, ordered, role, row, wide_row
@@ -70,11 +71,11 @@ async def members_seen(session: Session) -> api.MembersResponse:
     if leader is not None:
         if leader.HasField("active"):
             return answer
-        seen = await _members_at(leader.api_address) if leader.api_address else None
-        if seen is not None:
+        seen = await _members_at(session, leader.api_address) if leader.api_address else None
+        if seen is not None and seen.members:
             return seen
     reached = [member for member in answer.members if member.api_address]
-    answers = await asyncio.gather(*(_members_at(member.api_address) for member in reached))
+    answers = await asyncio.gather(*(_members_at(session, member.api_address) for member in reached))
     for member, seen in zip(reached, answers, strict=True):
         member.active = seen is not None
         own = next((each for each in seen.members if each.id == member.id), None) if seen else None
@@ -83,13 +84,16 @@ async def members_seen(session: Session) -> api.MembersResponse:
     return answer
 
 
-async def _members_at(address: str) -> api.MembersResponse | None:
+async def _members_at(session: Session, address: str) -> api.MembersResponse | None:
     """The members as one master sees them, None if it does not answer."""
     from orchestra.client import Client
 
     try:
-        async with Client(address, retry_seconds=0) as client:
+        async with Client(address, retry_seconds=0, credentials=session.credentials) as client:
             return await client.members(timeout=LEADER_SECONDS)
+    except Unauthorized:
+        # The peer rule holds only on a master's own machine. This one runs, and says no more.
+        return api.MembersResponse()
     except ApiError:
         return None
 
@@ -119,6 +123,10 @@ async def _add(session: Session) -> int:
         f"Start it with:\n  orchestra master --name {new} --listen HOST:PORT "
         f"--peer-listen {options.peer_addresses[0]} --join {apis}"
     )
+    if not all(map(is_loopback, options.peer_addresses)):
+        session.say(
+            "Unless the cluster is open, add --token with the string of: orchestra token create --role master"
+        )
     return 0
 
 

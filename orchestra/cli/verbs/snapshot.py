@@ -4,17 +4,19 @@ import asyncio
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.errors import Forbidden, NotSupported, OrchestraError, UsageError
 from orchestra.base.files import file_to_replace
 from orchestra.cli.command import Command
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.session import Session
+from orchestra.pb.trust_v1_pb2 import Keyring
 
 if TYPE_CHECKING:
     from orchestra.cluster.backup import BackupInfo
     from orchestra.cluster.bootstrap import Bootstrap
 
 _OUTPUT = Flag("output", "json or yaml.", "o")
+_KEY_FILE = Flag("key-file", "The file with the keys of the backup's Secrets (default: FILE.keys).")
 _COLUMNS = ("HASH", "REVISION", "KEYS", "SIZE")
 
 
@@ -89,6 +91,8 @@ async def _save(session: Session) -> int:
             raise OrchestraError(
                 "the master sent an empty snapshot: try again, or name another master with --server"
             )
+        # After the backup, so that they are not older than it.
+        keys = _save_keys(session, path, await _keyring(session))
         info = await asyncio.to_thread(writer.commit)
     except BaseException:
         if writer is not None:
@@ -99,16 +103,51 @@ async def _save(session: Session) -> int:
     if not session.options.output:
         session.say(f"Snapshot saved at {path}")
     _tell(session, info)
+    _tell_keys(session, keys)
     return 0
+
+
+async def _keyring(session: Session) -> Keyring:
+    if session.options.no_keys:
+        return Keyring()
+    try:
+        return await session.client.export_keyring()
+    except NotSupported:
+        # A master of 0.3.0.
+        return Keyring()
+    except Forbidden:
+        raise OrchestraError("only a cluster-admin gets the keys that open a backup: add --no-keys") from None
+
+
+def _key_file(session: Session, backup: Path) -> Path:
+    return Path(session.options.key_file or f"{backup}.keys")
+
+
+def _save_keys(session: Session, backup: Path, keyring: Keyring) -> Path | None:
+    from orchestra.access.backups import save_keyring
+
+    if not keyring.version or session.options.no_keys:
+        return None
+    save_keyring(file_to_replace(_key_file(session, backup)), keyring)
+    return _key_file(session, backup)
+
+
+def _tell_keys(session: Session, keys: Path | None) -> None:
+    if keys is not None and session.err.isatty():
+        session.warn(
+            f"A restore also needs {keys}. Keep it in another place: it opens the Secrets, and the cluster."
+        )
 
 
 async def _save_offline(session: Session, path: Path, place: Path) -> int:
     """Saves the store of a master that is not running. place: `path` without symbolic links."""
     if not session.options.data_dir:
         raise UsageError("--data-dir names no directory")
+    from orchestra.access.backups import keyring_in
     from orchestra.cluster.salvage import save_offline
 
     saved = await asyncio.to_thread(save_offline, Path(session.options.data_dir), place)
+    keys = _save_keys(session, path, keyring_in(Path(session.options.data_dir)))
     info, uncommitted = saved.info, saved.uncommitted
     if not session.options.output:
         session.say(f"Snapshot saved at {path}")
@@ -121,6 +160,7 @@ async def _save_offline(session: Session, path: Path, place: Path) -> int:
             )
         session.say(committed)
     _tell(session, info, {"member": saved.name, "uncommitted": uncommitted})
+    _tell_keys(session, keys)
     return 0
 
 
@@ -138,11 +178,16 @@ async def _restore(session: Session) -> int:
     _form(session)
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
-    from orchestra.cluster.backup import check_backup, restore_backup
+    from orchestra.access import key_file
+    from orchestra.access.backups import restored_keys
+    from orchestra.cluster.backup import check_backup, restore_backup, store_of
     from orchestra.storage.disk import SystemDisk
 
     bootstrap = _bootstrap(session, check_backup(path).hash)
+    keys = restored_keys(store_of(path), _key_file(session, path))
     info = restore_backup(SystemDisk(), path, Path(options.data_dir), bootstrap)
+    if keys is not None:
+        key_file.save_keys(Path(options.data_dir) / key_file.NAME, keys)
     if not options.output:
         session.say(
             f"Snapshot restored to {options.data_dir}, as member {bootstrap.member_id:016x} "
@@ -211,6 +256,7 @@ COMMANDS = (
                         "A token that differs between clusters with the same file and list.",
                     ),
                     Flag("name", "The master's name.", default="m1"),
+                    _KEY_FILE,
                     NO_HEADERS,
                     _OUTPUT,
                 ),
@@ -227,6 +273,8 @@ COMMANDS = (
                         "The data directory of a stopped master. It is only read. For use after the majority "
                         "of masters is lost permanently.",
                     ),
+                    _KEY_FILE,
+                    Flag("no-keys", "Write no key file: one that is as new is kept elsewhere.", shape="bool"),
                     NO_HEADERS,
                     _OUTPUT,
                 ),

@@ -77,7 +77,7 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
         "configMap": "The keys of a config map.",
         "downwardAPI": "Fields of the pod.",
         "secret": "The keys of a secret.",
-        "serviceAccountToken": "A token for the API. Not supported yet.",
+        "serviceAccountToken": "A token of the pod's ServiceAccount, renewed while the pod runs.",
     },
     "ConfigMapProjection": {
         "": "The keys of a config map.",

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 # A generated message of one of the kinds: it has `metadata`, and by kind `spec` and `status`. The generated
 # classes share no base that says so, hence Any.
 ApiObject: TypeAlias = Any
+# The prefix of all objects' keys.
+REGISTRY = "/registry/"
 
 
 class Kind:
@@ -85,7 +87,7 @@ class Kind:
     @cached_property
     def prefix(self) -> str:
         """The prefix of the keys under which the store keeps the kind's objects."""
-        return f"/registry/{self.plural}/"
+        return f"{REGISTRY}{self.plural}/"
 
     def key(self, namespace: str, name: str) -> str:
         """The store key of one object (`/registry/pods/default/web`, `/registry/nodes/n1`)."""
@@ -115,6 +117,7 @@ class Kind:
 # A new kind is a row here, the module named after it, its message, and its number in api.Kind and api.Object.
 _ALL = ("all",)
 _DEVICES = "resource.k8s.io/v1"
+_RBAC = "rbac.authorization.k8s.io/v1"
 _STORAGE = "storage.k8s.io/v1"
 
 NAMESPACE = Kind(1, "Namespace", "namespaces", namespaced=False, short_names=("ns",))
@@ -151,6 +154,11 @@ DEVICE_TAINT_RULE = Kind(23, "DeviceTaintRule", "devicetaintrules", _DEVICES, na
 PRIORITY_CLASS = Kind(
     24, "PriorityClass", "priorityclasses", "scheduling.k8s.io/v1", namespaced=False, short_names=("pc",)
 )
+SERVICE_ACCOUNT = Kind(25, "ServiceAccount", "serviceaccounts", short_names=("sa",))
+ROLE = Kind(26, "Role", "roles", _RBAC)
+ROLE_BINDING = Kind(27, "RoleBinding", "rolebindings", _RBAC)
+CLUSTER_ROLE = Kind(28, "ClusterRole", "clusterroles", _RBAC, namespaced=False)
+CLUSTER_ROLE_BINDING = Kind(29, "ClusterRoleBinding", "clusterrolebindings", _RBAC, namespaced=False)
 
 # Every kind defined above, in that order.
 KINDS: tuple[Kind, ...] = tuple(kind for kind in list(globals().values()) if isinstance(kind, Kind))

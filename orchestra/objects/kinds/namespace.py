@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.strategy import Strategy, Subresource, copy_field
+from orchestra.objects.pods.security_levels import LABEL_PREFIX, LEVELS, MODES
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.validation.findings import Findings
@@ -75,6 +76,9 @@ class NamespaceStrategy(Strategy[core.Namespace]):
 
     def validate(self, found: Findings, obj: core.Namespace) -> None:
         validate_finalizers(found, list(obj.spec.finalizers), "spec.finalizers")
+        for key in (LABEL_PREFIX + mode for mode in MODES):
+            if key in obj.metadata.labels:
+                found.one_of(f"metadata.labels[{key}]", obj.metadata.labels[key], LEVELS, optional=False)
 
     def validate_status_update(self, found: Findings, new: core.Namespace, old: core.Namespace) -> None:
         is_deleted = new.metadata.HasField("deletionTimestamp")

@@ -52,7 +52,7 @@ class Strategy(Generic[T]):
     # The generated class of the kind's objects.
     message: type[T]
     # The syntax of metadata.name: a check in orchestra.objects.names.
-    name_syntax: Literal["dns_subdomain", "dns_label", "dns_1035_label"] = "dns_subdomain"
+    name_syntax: Literal["dns_subdomain", "dns_label", "dns_1035_label", "path_segment"] = "dns_subdomain"
     # Whether a create keeps the status that the object comes with. Otherwise the status starts empty.
     keeps_status = False
     # Whether changes of the content raise metadata.generation. None: if the kind has a spec.

@@ -12,6 +12,8 @@ RUNTIME_LABEL = "orchestra.dev/runtime"
 # Set on nodes whose agent does not run as root: the only user that containers can run as there.
 USER_LABEL = "orchestra.dev/user"
 NAMESPACES = "namespaces"
+# The annotation that gives all containers devices of the node; with ".NAME", one container.
+DEVICES = "orchestra.dev/devices"
 
 
 def needs(pod: core.Pod) -> tuple[str, ...]:

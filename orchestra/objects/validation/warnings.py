@@ -12,7 +12,7 @@ from orchestra.pb import core
 
 _IN_BYTES = ("memory", "ephemeral-storage")
 _VOLUMES = ("emptyDir", "hostPath", "configMap", "secret", "downwardAPI", "projected")
-_PROJECTIONS = ("configMap", "secret", "downwardAPI")
+_PROJECTIONS = ("configMap", "secret", "downwardAPI", "serviceAccountToken")
 _MEDIA = ("", "Memory")
 
 

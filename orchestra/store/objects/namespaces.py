@@ -1,4 +1,4 @@
-"""Lets objects be created only in namespaces that exist and are not being deleted.
+"""Lets objects be created only in namespaces that exist, are not being deleted, and allow such a pod.
 
 A create compares the namespace's mod revision with the one at which this cache last saw it active. Marking
 the namespace for deletion changes the revision, so a create with a stale cache fails.
@@ -6,7 +6,10 @@ the namespace for deletion changes the revision, so a create with a stale cache 
 
 from orchestra.base.errors import Forbidden, not_found
 from orchestra.mvcc.model import Compare, KeyValue, Result, Target
-from orchestra.objects.kinds import NAMESPACE, Kind
+from orchestra.objects.kinds import NAMESPACE, POD, Kind
+from orchestra.objects.pods.isolation import DEVICES
+from orchestra.objects.pods.security_levels import level_of, violations
+from orchestra.pb import core
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.guarded_store import GuardedStore
 
@@ -17,12 +20,15 @@ PERMANENT = ("default", "kube-system")
 
 
 class Namespaces:
-    """The revisions at which namespaces were last seen active. Bound: CACHED_NAMESPACES."""
+    """The revisions at which namespaces were last seen active, and their pod security levels.
+
+    Bound: CACHED_NAMESPACES.
+    """
 
     def __init__(self, store: GuardedStore, decoder: Decoder) -> None:
         self._store = store
         self._decoder = decoder
-        self._active: dict[str, int] = {}
+        self._active: dict[str, tuple[int, str]] = {}
 
     @staticmethod
     def key(namespace: str) -> bytes:
@@ -36,7 +42,24 @@ class Namespaces:
         """
         if namespace not in self._active:
             self.saw(namespace, await self._store.get(self.key(namespace)), kind, name)
-        return Compare(self.key(namespace), Target.MOD, Result.EQUAL, self._active[namespace])
+        return Compare(self.key(namespace), Target.MOD, Result.EQUAL, self._active[namespace][0])
+
+    async def admitting(self, pod: core.Pod) -> Compare:
+        """`active`, for a pod. Raises: Forbidden also when it violates the namespace's security level."""
+        namespace, name = pod.metadata.namespace, pod.metadata.name
+        if namespace in self._active and violations(pod, self._active[namespace][1]):
+            # The level may have been lowered since.
+            del self._active[namespace]
+        compare = await self.active(namespace, POD, name)
+        _enforce(pod, self._active[namespace][1])
+        return compare
+
+    async def check_update(self, new: core.Pod, old: core.Pod) -> None:
+        """Raises: Forbidden if an update adds a container or a device that the namespace does not allow."""
+        if _additions(new) != _additions(old) and (
+            kv := await self._store.get(self.key(new.metadata.namespace))
+        ):
+            _enforce(new, level_of(self._decoder.decode(NAMESPACE, kv).metadata.labels, "enforce"))
 
     def saw(self, namespace: str, kv: KeyValue | None, kind: Kind, name: str) -> None:
         """Caches the namespace as it is now.
@@ -46,7 +69,8 @@ class Namespaces:
         if kv is None:
             self._active.pop(namespace, None)
             raise not_found(NAMESPACE.resource, namespace)
-        if self._decoder.decode(NAMESPACE, kv).metadata.HasField("deletionTimestamp"):
+        metadata = self._decoder.decode(NAMESPACE, kv).metadata
+        if metadata.HasField("deletionTimestamp"):
             self._active.pop(namespace, None)
             raise Forbidden(
                 f'{kind.resource} "{name}" is forbidden: unable to create new content in namespace '
@@ -57,4 +81,16 @@ class Namespaces:
 
         while len(self._active) >= CACHED_NAMESPACES and namespace not in self._active:
             self._active.pop(next(iter(self._active)))
-        self._active[namespace] = kv.mod_revision
+        self._active[namespace] = kv.mod_revision, level_of(metadata.labels, "enforce")
+
+
+def _additions(pod: core.Pod) -> tuple[int, dict[str, str]]:
+    """What can give a running pod more privileges."""
+    devices = {key: value for key, value in pod.metadata.annotations.items() if key.startswith(DEVICES)}
+    return len(pod.spec.ephemeralContainers), devices
+
+
+def _enforce(pod: core.Pod, level: str) -> None:
+    if wrong := violations(pod, level):
+        name = pod.metadata.name
+        raise Forbidden(f'pods "{name}" is forbidden: violates {wrong}', kind=POD.resource, name=name)

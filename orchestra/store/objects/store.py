@@ -20,7 +20,7 @@ from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import EncodedPage, Filter, Lister, Page
 from orchestra.store.objects.watch import ObjectWatch
-from orchestra.store.objects.writing import WriteConflict, Writer, Written, modified
+from orchestra.store.objects.writing import Review, WriteConflict, Writer, Written, modified
 
 Outcome = Literal["created", "configured", "unchanged"]
 # Makes the new object from the stored one; None: nothing to write.
@@ -41,6 +41,7 @@ class ObjectStore:
     revision. Passed objects are copied. Every method raises errors.ApiError only.
     rng: the source of randomness, also for informers and controllers that use this store.
     guards: comparisons added to every write; a write whose guard fails raises Unavailable.
+    review: checks creates and updates on behalf of their caller.
     """
 
     def __init__(
@@ -51,6 +52,7 @@ class ObjectStore:
         rng: random.Random | None = None,
         guards: Sequence[Compare] = (),
         decoder: Decoder | None = None,
+        review: Review | None = None,
     ) -> None:
         self.store = store
         self.clock = clock
@@ -58,7 +60,7 @@ class ObjectStore:
         self._guarded_store = GuardedStore(store, guards)
         self.decoder = decoder or Decoder()
         self._lister = Lister(self._guarded_store, self.decoder)
-        self._writer = Writer(self._guarded_store, self.decoder, clock, self.rng)
+        self._writer = Writer(self._guarded_store, self.decoder, clock, self.rng, review)
 
     def guarded(self, guards: Sequence[Compare]) -> "ObjectStore":
         """The same store and cache, with these guards on every write."""
@@ -157,7 +159,7 @@ class ObjectStore:
         If `obj` has a metadata.resourceVersion, it must be the newest. Raises: Conflict, Invalid, NotFound.
         """
         kind = kind_of(obj)
-        namespace, name = _namespaced_name(kind, obj)
+        namespace, name = namespaced_name(kind, obj)
         written = await self._rewrite(kind, namespace, name, lambda _: obj, subresource, dry_run)
         return written.obj
 
@@ -244,7 +246,7 @@ class ObjectStore:
         Raises: BadRequest, Invalid, Conflict, and what create() raises.
         """
         kind = kind_of(obj)
-        namespace, name = _namespaced_name(kind, obj)
+        namespace, name = namespaced_name(kind, obj)
         if not name:
             raise BadRequest("apply needs metadata.name: a generateName works with create only")
         manifest = patching.applied_manifest(obj)
@@ -362,7 +364,8 @@ class ObjectStore:
         return await self._writer.put_events(namespace, events)
 
 
-def _namespaced_name(kind: Kind, obj: ApiObject) -> tuple[str, str]:
+def namespaced_name(kind: Kind, obj: ApiObject) -> tuple[str, str]:
+    """Where an object is written: its namespace, "" for a cluster-scoped kind, and its name."""
     namespace = obj.metadata.namespace or lifecycle.NAMESPACE_DEFAULT
     return (namespace if kind.namespaced else ""), obj.metadata.name
 

@@ -6,7 +6,7 @@ WriteConflict with the object as it is now, and ObjectStore tries again.
 
 import random
 import uuid
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 from orchestra.base.clock import Clock
@@ -14,7 +14,7 @@ from orchestra.base.errors import AlreadyExists, Conflict, Unavailable, Violatio
 from orchestra.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Result, Target
 from orchestra.objects import lifecycle
 from orchestra.objects.defaults import set_defaults
-from orchestra.objects.kinds import EVENT, SERVICE, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import EVENT, POD, SERVICE, ApiObject, Kind, kind_of
 from orchestra.objects.validation import validate_create, validate_status_update, validate_update
 from orchestra.pb import core
 from orchestra.store.objects.admission import Admission
@@ -23,6 +23,9 @@ from orchestra.store.objects.event_lease import EventLease
 from orchestra.store.objects.guarded_store import Commit, GuardedStore
 from orchestra.store.objects.namespaces import Namespaces
 from orchestra.store.objects.node_ports import NO_CHANGE, NodePorts, PortChange, release
+
+# Sees a valid object before it is written, and the one that it replaces. Raises an ApiError to refuse it.
+Review = Callable[[Kind, ApiObject, ApiObject | None], Awaitable[None]]
 
 CREATE_TRIES = 16
 _SUFFIX_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
@@ -46,7 +49,15 @@ class Written:
 class Writer:
     """Writes typed objects, for ObjectStore."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder, clock: Clock, rng: random.Random) -> None:
+    def __init__(
+        self,
+        store: GuardedStore,
+        decoder: Decoder,
+        clock: Clock,
+        rng: random.Random,
+        review: Review | None = None,
+    ) -> None:
+        self._review = review
         self._store = store
         self._decoder = decoder
         self._clock = clock
@@ -79,6 +90,8 @@ class Writer:
         for _ in range(CREATE_TRIES):
             if new is None:
                 new = self._prepared(kind, wanted)
+                if self._review is not None:
+                    await self._review(kind, new, None)
             key = kind.key(new.metadata.namespace, new.metadata.name).encode()
             written = await self._try_create(kind, key, new, dry_run)
             if isinstance(written, Written):
@@ -109,7 +122,10 @@ class Writer:
         compare = [Compare(key, Target.VERSION, Result.EQUAL, 0)]
         look = [key]
         if kind.namespaced:
-            compare.append(await self._namespaces.active(namespace, kind, name))
+            spaces = self._namespaces
+            compare.append(
+                await (spaces.admitting(new) if kind is POD else spaces.active(namespace, kind, name))
+            )
             look.append(Namespaces.key(namespace))
         ports = await self._ports.plan(new, None) if kind is SERVICE else NO_CHANGE
         look.extend(ports.look)
@@ -125,6 +141,8 @@ class Writer:
             seen = list(commit.seen)
         if kind.namespaced:
             self._namespaces.saw(namespace, seen[1], kind, name)
+        if dry_run and kind is POD:
+            await self._namespaces.admitting(new)
         if seen[0] is not None:
             return WriteConflict(seen[0])
         lost = self._ports.check(new, ports, seen[len(look) - len(ports.look) :])
@@ -159,6 +177,10 @@ class Writer:
         else:
             _require_valid(kind, old, validate_update(updated, old, subresource))
             await self._admission.admit(kind, updated, is_new=False)
+            if kind is POD:
+                await self._namespaces.check_update(updated, old)
+            if self._review is not None:
+                await self._review(kind, updated, old)
         ports = NO_CHANGE
         if kind is SERVICE and not subresource:
             ports = await self._ports.plan(updated, old)

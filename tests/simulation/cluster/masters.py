@@ -163,7 +163,7 @@ class Master(group.Node):
                     leader_tasks=backend.lead,
                 )
                 try:
-                    await backend.start(supervisor, self.address)
+                    await backend.start(supervisor, self.address, objects)
                     supervisor.start("control-plane", runner.run)
                     self.agents, self.runner, self.objects = agents, runner, objects
                     await first_of(self._stop.wait(), member.failed())

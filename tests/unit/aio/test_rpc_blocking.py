@@ -65,7 +65,7 @@ async def test_an_error_is_left_to_the_real_channel() -> None:
         raise NotFound(f"no {text}")
 
     async with serving(refuse) as address:
-        with pytest.raises(Unanswered, match="with an error"):
+        with pytest.raises(Unanswered, match="no pod"):
             await asyncio.to_thread(calls, address, "pod")
 
 

@@ -338,10 +338,6 @@ def test_arguments_that_are_not_utf_8_are_shown() -> None:
     assert answer.stderr.startswith("error: not text in UTF-8: b'caf\\xe9'")
 
 
-def test_help_says_that_tokens_are_not_checked() -> None:
-    assert "Masters do not check tokens yet" in " ".join(orchestra("agent", "--help").stdout.split())
-
-
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     [
@@ -417,6 +413,7 @@ def test_main_returns_the_exit_code(capsys: pytest.CaptureFixture[str]) -> None:
         "coordination.k8s.io/v1",
         "discovery.k8s.io/v1",
         "node.k8s.io/v1",
+        "rbac.authorization.k8s.io/v1",
         "resource.k8s.io/v1",
         "scheduling.k8s.io/v1",
         "storage.k8s.io/v1",

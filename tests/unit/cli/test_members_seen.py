@@ -36,7 +36,7 @@ async def test_without_a_leader_each_master_is_asked() -> None:
     master.address = f"127.0.0.1:{await server.start('127.0.0.1:0')}"
     try:
         async with asyncio.timeout(20), Client(master.address) as client:
-            seen = await members_seen(cast(Session, SimpleNamespace(client=client)))
+            seen = await members_seen(cast(Session, SimpleNamespace(client=client, credentials=None)))
     finally:
         await server.stop(0)
     assert [status(member) for member in seen.members] == ["started", "unreachable", "unstarted"]

@@ -57,8 +57,8 @@ def test_containers(container, said):
          "spec.volumes[0].persistentVolumeClaim: no node provides such volumes: a pod that mounts it cannot start"),
         ({"emptyDir": {"medium": "memory"}},
          'spec.volumes[0].emptyDir.medium: no node has the medium "memory": leave it out, or use Memory'),
-        ({"projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}},
-         "spec.volumes[0].projected.sources[0].serviceAccountToken: no node provides this source: a pod that mounts it "
+        ({"projected": {"sources": [{"clusterTrustBundle": {"path": "t"}}]}},
+         "spec.volumes[0].projected.sources[0].clusterTrustBundle: no node provides this source: a pod that mounts it "
          "cannot start"),
     ],
 )  # fmt: skip

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.kinds.strategy import WorkloadStrategy, strategy_of
-from orchestra.pb import apps, core, discovery, meta, resource, scheduling, storage
+from orchestra.pb import apps, core, discovery, meta, rbac, resource, scheduling, storage
 from orchestra.pb import node as node_pb
 
 
@@ -109,6 +109,7 @@ def _taint_rule(name: str, labels: Mapping[str, str]) -> resource.DeviceTaintRul
     return made
 
 
+_VIEW = rbac.RoleRef(kind="ClusterRole", name="view")
 # Kinds with fields that a create requires, other than a template and its selector.
 MAKERS: Mapping[Kind, Callable[[str, Mapping[str, str]], ApiObject]] = {
     kinds.REPLICATION_CONTROLLER: _replication_controller,
@@ -135,6 +136,10 @@ MAKERS: Mapping[Kind, Callable[[str, Mapping[str, str]], ApiObject]] = {
     ),
     kinds.RESOURCE_CLAIM_TEMPLATE: lambda name, labels: resource.ResourceClaimTemplate(
         metadata=metadata(name, labels), spec=resource.ResourceClaimTemplateSpec(spec=_devices())
+    ),
+    kinds.ROLE_BINDING: lambda name, labels: rbac.RoleBinding(metadata=metadata(name, labels), roleRef=_VIEW),
+    kinds.CLUSTER_ROLE_BINDING: lambda name, labels: rbac.ClusterRoleBinding(
+        metadata=metadata(name, labels, ""), roleRef=_VIEW
     ),
     kinds.RESOURCE_SLICE: _resource_slice,
     kinds.DEVICE_TAINT_RULE: _taint_rule,

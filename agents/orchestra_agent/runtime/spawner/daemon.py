@@ -283,7 +283,7 @@ class Spawner(state.Serializable):
         """Sets the death notice. Agents of version 0.3.0 send no `stays_s`."""
         hold_s = request.get("stays_s", 0.0)
         call = request["words"].encode("latin-1")
-        self._death_notice.set(request["host"], request["port"], call, hold_s)
+        self._death_notice.set(request["host"], request["port"], call, hold_s, request.get("tls", ()))
         return {"ok": True, "stays": hold_s > 0}
 
     def _do_lease(self, request: dict[str, Any]) -> dict[str, Any]:

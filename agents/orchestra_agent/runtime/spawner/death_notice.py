@@ -20,6 +20,7 @@ from orchestra_agent.runtime.spawner.syscalls import set_parent_death_signal
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from typing import ClassVar, Self
 
 # When a machine goes down, the spawner dies up to some milliseconds after the agent.
@@ -37,6 +38,7 @@ _DATA, _HEADERS, _RESET, _SETTINGS, _PING, _GO_AWAY = 0, 1, 3, 4, 6, 7
 class DeathNotice(Serializable):
     """call: the bytes to send to host:port. hold_s: how long the call is held open; 0: until it is answered.
 
+    tls: the server's name, and the files of authorities, certificate and key; empty for plain text.
     due: when to send it, by the monotonic clock; 0 while the agent lives.
     sender: a pidfd of the process that sends it, also after that has ended; -1 for none.
     """
@@ -49,6 +51,7 @@ class DeathNotice(Serializable):
         self.port = port
         self.call = call
         self.hold_s = hold_s
+        self.tls: list[str] = []
         self.due = 0.0
         self.sender = -1
 
@@ -56,9 +59,10 @@ class DeathNotice(Serializable):
     def empty(cls) -> Self:
         return cls()
 
-    def set(self, host: str, port: int, call: bytes, hold_s: float) -> None:
+    def set(self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()) -> None:
         """Replaces the call. One that is being made is not cancelled."""
         self.host, self.port, self.call, self.hold_s = host, port, call, hold_s
+        self.tls = list(tls)
         self.due = 0.0
 
     def schedule(self) -> None:
@@ -107,11 +111,28 @@ class DeathNotice(Serializable):
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, _RETRY_MAX_S)
 
+    def _connect(self) -> socket.socket:
+        """Raises: OSError."""
+        master = socket.create_connection((self.host, self.port), _CONNECT_S)
+        if not self.tls:
+            return master
+        # Only the sending process loads it, and reads the key: the spawner stays small.
+        import ssl
+
+        with master:
+            master.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            name, authorities, certificate, key = self.tls
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.set_alpn_protocols(["h2"])
+            context.load_verify_locations(authorities)
+            context.load_cert_chain(certificate, key)
+            return context.wrap_socket(master, server_hostname=name)
+
     def _call(self, end: float = 0.0) -> bool:
         """Makes one call, held open until `end` (monotonic). Whether the master answered with a message."""
         with (
             contextlib.suppress(OSError),
-            socket.create_connection((self.host, self.port), _CONNECT_S) as master,
+            self._connect() as master,
         ):
             master.sendall(self.call)
             received, answered = b"", False

@@ -65,6 +65,16 @@ def mark_spawner(node_tag: int) -> None:
     resource.setrlimit(RLIMIT_LOCKS, (_node_mark(node_tag), hard))
 
 
+def tag_as_relay(is_relay: bool) -> None:
+    """Marks an agent, by the soft limit alone, or takes the mark off its child.
+
+    An agent opens connections for others: port-forward, node ports, probes. A master on the same machine must
+    not take those for its owner's, and trusts no process with a tag.
+    """
+    hard = resource.getrlimit(RLIMIT_LOCKS)[1]
+    resource.setrlimit(RLIMIT_LOCKS, (0 if is_relay else hard, hard))
+
+
 def spawners(node_tag: int) -> list[int]:
     """The node's spawner, and its children that are no container yet."""
     mark, found = _node_mark(node_tag), []

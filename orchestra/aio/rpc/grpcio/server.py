@@ -8,10 +8,11 @@ from urllib.parse import unquote
 import grpc
 import grpc.aio
 
-from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Code, Metadata, Method
+from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Code, Metadata, Method, Origin, Tls
 from orchestra.aio.rpc.grpcio.arguments import server_arguments
 from orchestra.aio.rpc.grpcio.errors import STATUS_CODES
 from orchestra.aio.rpc.limits import Keepalive
+from orchestra.base.errors import UsageError
 
 # By whether a method streams its requests, and its responses.
 _MAKE_HANDLER: Final[Mapping[tuple[bool, bool], Callable[..., Any]]] = {
@@ -47,6 +48,9 @@ class GrpcioServer:
             raise OSError(f"cannot listen on {listen}") from error
         await self._server.start()
         return port
+
+    def renew_tls(self, tls: Tls) -> None:
+        raise UsageError("a server that has started on grpcio cannot take up TLS: restart it")
 
     async def stop(self, grace_seconds: float) -> None:
         await self._server.stop(grace_seconds)
@@ -107,6 +111,12 @@ class _ServedCall:
     def peer_certificate(self) -> None:
         """None: this engine's servers have no TLS."""
 
+    def origin(self) -> Origin:
+        return Origin()
+
+    def trailing_metadata(self) -> Metadata:
+        return tuple((key, value) for key, value in self._context.trailing_metadata() or ())
+
     async def send_initial_metadata(self, metadata: Metadata) -> None:
         """Sends the headers to the end, even if the task is cancelled meanwhile.
 
@@ -154,7 +164,7 @@ class _ServedCall:
             await self._context.abort(STATUS_CODES[code], details, trailing_metadata=trailing_metadata)
         except grpc.aio.BaseError:
             # Raised when the status was sent, and when the call had ended before.
-            raise Aborted from None
+            raise Aborted(code) from None
         raise AssertionError("abort returned")
 
 

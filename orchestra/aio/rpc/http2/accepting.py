@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Sized
 from typing import TYPE_CHECKING, Any, Final
 
+from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.link import peer_of
 from orchestra.aio.rpc.limits import HANDSHAKE_MS_MAX, HANDSHAKES_MAX
@@ -69,7 +70,12 @@ class Acceptor:
             self._refusals[why] = (last, count + 1)
             return
         self._refusals[why] = (now, 0)
-        log.warning("refused a connection", peer=peer_of(transport), why=why, unlogged_before=count)
+        log.warning(
+            "refused a connection",
+            peer=peer_of(transport),
+            why=causes.advice(why) or why,
+            unlogged_before=count,
+        )
 
     def close(self) -> None:
         """Disconnects those that carry no calls yet."""

@@ -3,7 +3,7 @@
 import os
 import ssl
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
@@ -34,7 +34,7 @@ _CERTIFICATE_ALERTS: Final[Mapping[str, str]] = {
 
 def server_context(tls: Tls) -> ssl.SSLContext:
     """For a server's connections. Raises: UsageError for a certificate that cannot be used."""
-    context = _context(ssl.PROTOCOL_TLS_SERVER)
+    context = _context(ssl.PROTOCOL_TLS_SERVER, tls)
     _load_certificate(context, tls)
     if tls.authorities:
         _load_authorities(context, tls.authorities)
@@ -46,19 +46,21 @@ def server_context(tls: Tls) -> ssl.SSLContext:
 
 def client_context(tls: Tls) -> ssl.SSLContext:
     """For a client's connections. Raises: UsageError for certificates that cannot be used."""
-    context = _context(ssl.PROTOCOL_TLS_CLIENT)
+    context = _context(ssl.PROTOCOL_TLS_CLIENT, tls)
     if tls.authorities:
         _load_authorities(context, tls.authorities)
-    else:
+    elif not tls.server_name:
         context.load_default_certs()
+    # A user may be named like the cluster.
+    context.hostname_checks_common_name = not tls.server_name
     if tls.certificate:
         _load_certificate(context, tls)
     return context
 
 
-def _context(protocol: int) -> ssl.SSLContext:
+def _context(protocol: int, tls: Tls) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.minimum_version = ssl.TLSVersion.TLSv1_3 if tls.server_name else ssl.TLSVersion.TLSv1_2
     context.set_ciphers(_CIPHERS)
     context.set_alpn_protocols([ALPN])
     # Source: RFC 9113 §9.2.1.
@@ -84,11 +86,21 @@ def _load_certificate(context: ssl.SSLContext, tls: Tls) -> None:
 
 def _load_authorities(context: ssl.SSLContext, authorities: bytes) -> None:
     try:
-        context.load_verify_locations(cadata=authorities.decode("ascii", "replace"))
-    except ssl.SSLError as error:
+        context.load_verify_locations(cadata=authorities.decode("ascii", "ignore"))
+    except (ssl.SSLError, ValueError) as error:
         raise UsageError(
-            f"the certificates of the TLS authorities have to be PEM ({error.reason or error})"
+            f"the certificates of the TLS authorities have to be PEM "
+            f"({getattr(error, 'reason', '') or error})"
         ) from None
+
+
+def authority_of(connection: Any) -> bytes | None:
+    """The trusted certificate that the other end's leads to, as DER. connection: an ssl.SSLObject."""
+    if hasattr(connection, "get_verified_chain"):
+        return next(reversed(connection.get_verified_chain()), None)
+    # Before Python 3.13 the method is not public.
+    chain = connection._sslobj.get_verified_chain()
+    return ssl.PEM_cert_to_DER_cert(chain[-1].public_bytes()) if chain else None
 
 
 def cause_of(error: ssl.SSLError, *, server_side: bool) -> str:
@@ -98,10 +110,12 @@ def cause_of(error: ssl.SSLError, *, server_side: bool) -> str:
     name = (error.reason or "").upper()
     for alert, reason in _CERTIFICATE_ALERTS.items():
         if alert in name:
-            what = "it does not trust this server" if server_side else causes.NO_CERTIFICATE
+            what = causes.NOT_TRUSTING if server_side else causes.NO_CERTIFICATE
             return f"{what} ({reason})"
     if "DID_NOT_RETURN_A_CERTIFICATE" in name:
         return "it has no certificate"
+    if not server_side and ("WRONG_VERSION_NUMBER" in name or "RECORD_LAYER_FAILURE" in name):
+        return causes.NO_TLS
     if "PROTOCOL_VERSION" in name or "UNSUPPORTED_PROTOCOL" in name:
         return "it speaks no version of TLS that this end accepts"
     return f"TLS has failed: {name.replace('_', ' ').lower() or error}"

@@ -49,6 +49,7 @@ class Http2Channel:
         request_bytes_max: int = REQUEST_BYTES_MAX,
         tls: Tls | None = None,
     ) -> None:
+        self._server_name, self._check = (tls.server_name, tls.check) if tls else ("", None)
         self._link: ClientConnection | None = None
         self.target = target
         self.request_bytes_max = request_bytes_max
@@ -176,7 +177,9 @@ class Http2Channel:
         from orchestra.aio.rpc.http2.tls import TlsTransport
 
         name = "localhost" if self.target.startswith("unix:") else host_and_port(self.target)[0]
-        return TlsTransport(link, context, server_name=name, settled=link.settled)
+        return TlsTransport(
+            link, context, server_name=self._server_name or name, settled=link.settled, check=self._check
+        )
 
     async def connected(self) -> None:
         """Returns once the channel is connected. Raises: ConnectionRefusedError if an attempt fails."""

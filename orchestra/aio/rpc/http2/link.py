@@ -5,6 +5,7 @@ from contextvars import Context
 from typing import Final, cast
 
 from orchestra.aio.rpc import causes
+from orchestra.aio.rpc.contract import Origin
 from orchestra.aio.rpc.http2.sockets import is_acknowledged
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.http2.connection import CLOSED, Connection, Event
@@ -48,6 +49,7 @@ class Link(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         # As DER; None without TLS, or if the peer has none.
         self.peer_certificate: bytes | None = None
+        self.origin = Origin()
         self._flushing = False
         # Saves the event loop a copy for each flush.
         self._context = Context()
@@ -70,7 +72,9 @@ class Link(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
-        self.peer_certificate = transport.get_extra_info("peer_certificate")
+        info = transport.get_extra_info
+        self.peer_certificate = info("peer_certificate")
+        self.origin = Origin(info("socket"), bool(info("has_tls")), info("peer_authority"))
         self._heard_at = self.loop.time()
         self._check_later(self._keepalive.interval_ms / 1000)
         self.flush()

@@ -3,7 +3,7 @@
 import asyncio
 from typing import Any, Final, NoReturn
 
-from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Method
+from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Method, Origin
 from orchestra.aio.rpc.http2.link import WRITE_BYTES, Link, peer_of
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.base.log import get_logger
@@ -252,6 +252,12 @@ class ServerCall:
     def peer_certificate(self) -> bytes | None:
         return self.connection.peer_certificate
 
+    def origin(self) -> Origin:
+        return self.connection.origin
+
+    def trailing_metadata(self) -> Metadata:
+        return self._trailing
+
     async def send_initial_metadata(self, metadata: Metadata) -> None:
         if not self._begun and not self._closed:
             self._begun = True
@@ -321,4 +327,4 @@ class ServerCall:
     async def abort(self, code: Code, details: str = "", trailing_metadata: Metadata = ()) -> NoReturn:
         self._status = (code, details)
         self._trailing = trailing_metadata or self._trailing
-        raise Aborted
+        raise Aborted(code)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from orchestra.aio.rpc import causes
-from orchestra.aio.rpc.http2.certificates import ALPN, cause_of
+from orchestra.aio.rpc.http2.certificates import ALPN, authority_of, cause_of
 from orchestra.aio.rpc.http2.link import Refusal
 
 # The first byte of a TLS record. Source: RFC 8446 §5.1.
@@ -26,7 +26,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     server_name: the name or address that the server's certificate has to be for; None: this is the server.
     settled: called once, when the handshake has ended: with "", or with why it has failed.
-    get_extra_info("peer_certificate") returns the other end's certificate as DER, or None.
+    check: see Tls.
     """
 
     def __init__(
@@ -36,9 +36,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         *,
         server_name: str | None = None,
         settled: Callable[[str], None],
+        check: Callable[[bytes, bytes], str] | None = None,
     ) -> None:
         super().__init__()
         self._protocol = protocol
+        self._check = check
         self._settled: Callable[[str], None] | None = settled
         self._server_side = server_name is None
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -117,6 +119,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._end_tls()
             self._refuse("it does not offer HTTP/2 (ALPN h2)")
             return
+        if self._check is not None:
+            why = self._check(self.get_extra_info("peer_certificate"), self.get_extra_info("peer_authority"))
+            if why:
+                self._refuse(f"{causes.UNTRUSTED} ({why})")
+                return
         self._is_connected = self._is_open = True
         self._settle("")
         # What it sends leaves with the end of the handshake.
@@ -214,7 +221,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._raw.resume_reading()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """What the socket's transport knows, and "peer_certificate"."""
+        """What the socket knows, "has_tls", and as DER "peer_certificate" and "peer_authority"."""
+        if name == "has_tls":
+            return True
+        if name == "peer_authority":
+            return authority_of(self._tls) or default
         if name == "peer_certificate":
             return self._tls.getpeercert(binary_form=True) or default
         return self._raw.get_extra_info(name, default)

@@ -1,0 +1,201 @@
+"""The tokens of a pod's ServiceAccount: fetches them, writes the mounted files, and renews them.
+
+A pod never waits long for the token that it gets unasked: without a master it starts with an empty file,
+which is filled later. No clock of the node matters: tokens are renewed when half of their time is over.
+"""
+
+import asyncio
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+from orchestra.aio.backoff import Backoff
+from orchestra.aio.rpc.contract import CallError, Code, Tls
+from orchestra.base import pod_account
+from orchestra.objects.pods.service_accounts import (
+    TOKEN_SECONDS,
+    TOKEN_SECONDS_MIN,
+    account_of,
+    projected_tokens,
+)
+from orchestra.objects.pods.static_pods import is_static
+from orchestra.pb import core
+from orchestra.pb import identity_v1_pb2 as pb
+from orchestra_agent.identity.node import NodeIdentity
+from orchestra_agent.life.configs import NotKnownYet
+from orchestra_agent.link.registration import boot_time_ns
+from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.removal import remove_tree
+
+_CALL_SECONDS: Final = 3.0
+_RETRY_MS: Final = (500, 30_000)
+
+
+class NodeTokens:
+    """The tokens of all pods of the node. identity: None for a node that has no masters, as in tests."""
+
+    def __init__(self, identity: NodeIdentity | None = None) -> None:
+        self.identity = identity
+        self.pods: set[PodTokens] = set()
+
+    async def renew(self) -> None:
+        """Renews those that are missing, due, or from before the node's authorities or masters changed."""
+        for tokens in tuple(self.pods):
+            await tokens.refresh()
+
+    def close(self) -> None:
+        """The agent ends."""
+        for tokens in tuple(self.pods):
+            tokens.stop()
+
+
+class PodTokens:
+    """folder: the one to mount, as the spawner sees it; None if the pod gets none.
+
+    changed: called when a projected token is new. warn: records an event. spawner_root: see Runtime.
+    """
+
+    def __init__(
+        self,
+        pod: core.Pod,
+        node: NodeTokens,
+        directory: PodDirectory,
+        spawner_root: str,
+        changed: Callable[[], None],
+        warn: Callable[[str], None],
+    ) -> None:
+        self.folder: Path | None = None
+        self._pod = pod
+        self._node = node
+        self._place = directory.account(pod, in_memory=bool(spawner_root))
+        self._path = f"{spawner_root}{self._place}"
+        # On a disk other users of the node could read it.
+        self._mode = 0o755 if spawner_root else 0o700
+        self._changed = changed
+        self._warn = warn
+        self._is_automatic = pod.spec.automountServiceAccountToken or not pod.spec.HasField(
+            "automountServiceAccountToken"
+        )
+        self._projected: dict[tuple[str, int], bytes] = {}
+        self._why = "static pods, and the pods of an open cluster, get none"
+        self._made_for: object = None
+        self._due_ns = 0
+        self._backoff = Backoff(*_RETRY_MS)
+        self._working = asyncio.Lock()
+        self._task: asyncio.Task[None] | None = None
+        self.tried = asyncio.Event()
+
+    def start(self) -> None:
+        """Begins to fetch. `tried` is set once containers need not wait any more."""
+        wants = self._is_automatic or list(projected_tokens(self._pod))
+        if self._node.identity is None or is_static(self._pod) or not wants:
+            self.tried.set()
+        elif self._task is None:
+            self._node.pods.add(self)
+            self._task = asyncio.create_task(self._run())
+
+    async def _run(self) -> None:
+        while True:
+            try:
+                await self.refresh()
+            finally:
+                is_first = not self.tried.is_set()
+                self.tried.set()
+            if is_first and list(projected_tokens(self._pod)):
+                self._changed()
+            # Not longer: the loop's clock stands still while the machine sleeps.
+            left_s = (self._due_ns - boot_time_ns()) / 1e9 if self._due_ns else TOKEN_SECONDS_MIN
+            await asyncio.sleep(min(left_s, TOKEN_SECONDS_MIN / 2))
+
+    def projected(self, wanted: core.ServiceAccountTokenProjection) -> bytes:
+        """The token of a projected volume. Raises: VolumeFailure, NotKnownYet."""
+        token = self._projected.get((wanted.audience, wanted.expirationSeconds))
+        if token is None and not self.tried.is_set():
+            raise NotKnownYet("the token is on its way")
+        if token is None:
+            raise VolumeFailure(f"serviceAccountToken: {self._why}")
+        return token
+
+    async def refresh(self) -> None:
+        """Fetches all tokens of the pod, unless they are current."""
+        identity = self._node.identity
+        async with self._working:
+            if identity is None or identity.tls is None or self not in self._node.pods:
+                return
+            state, began_ns = identity.state, boot_time_ns()
+            if state == self._made_for and began_ns < self._due_ns:
+                return
+            try:
+                seconds = await self._fetch_all(identity, identity.tls)
+            except (CallError, OSError) as error:
+                why = error.cause if isinstance(error, CallError) else str(error)
+                if why != self._why and (not isinstance(error, CallError) or error.code is Code.NOT_FOUND):
+                    self._warn(f"the pod has no token of its ServiceAccount: {why}")
+                self._why, self._made_for = why, None
+                self._due_ns = boot_time_ns() + self._backoff.next_ms() * 1_000_000
+            else:
+                self._backoff.reset()
+                self._made_for, self._due_ns = state, began_ns + seconds * 500_000_000
+
+    async def _fetch_all(self, identity: NodeIdentity, tls: Tls) -> int:
+        """Returns the seconds that the shortest token lasts."""
+        shortest = TOKEN_SECONDS
+        if self._is_automatic:
+            self._prepare(identity, tls)
+            is_unasked = not self._pod.spec.HasField("automountServiceAccountToken")
+            if token := (await self._ask(identity, automatic=is_unasked)).token:
+                self._write(pod_account.TOKEN, token.encode())
+            else:
+                self._is_automatic, self.folder = False, None
+        for wanted in projected_tokens(self._pod):
+            seconds = max(wanted.expirationSeconds or TOKEN_SECONDS, TOKEN_SECONDS_MIN)
+            answer = await self._ask(
+                identity, audiences=filter(None, [wanted.audience]), expiration_seconds=seconds
+            )
+            self._projected[wanted.audience, wanted.expirationSeconds] = answer.token.encode()
+            shortest = min(shortest, answer.expiration_seconds)
+        if self._projected and self.tried.is_set():
+            self._changed()
+        return shortest
+
+    async def _ask(self, identity: NodeIdentity, **more: Any) -> pb.TokenResponse:
+        if identity.calls is None:
+            raise CallError(Code.UNAVAILABLE, "no master has been reached")
+        metadata = self._pod.metadata
+        request = pb.TokenRequest(
+            namespace=metadata.namespace,
+            service_account=account_of(self._pod),
+            pod=metadata.name,
+            pod_uid=metadata.uid,
+            **more,
+        )
+        answer: pb.TokenResponse = await identity.calls.CreateToken(request, timeout=_CALL_SECONDS)
+        return answer
+
+    def _prepare(self, identity: NodeIdentity, tls: Tls) -> None:
+        os.makedirs(self._path, self._mode, exist_ok=True)
+        self.folder = self._place
+        self._write(pod_account.AUTHORITIES, tls.authorities)
+        self._write(pod_account.NAMESPACE, self._pod.metadata.namespace.encode())
+        self._write(pod_account.SERVER, identity.state.masters.encode())
+        os.close(os.open(f"{self._path}/{pod_account.TOKEN}", os.O_CREAT, 0o644))
+
+    def _write(self, name: str, data: bytes) -> None:
+        with open(f"{self._path}/.next", "wb") as file:
+            file.write(data)
+        os.replace(file.name, f"{self._path}/{name}")
+
+    def stop(self) -> None:
+        """Renews no more. The files stay, for the pod and the next agent."""
+        self._node.pods.discard(self)
+        self.tried.set()
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
+
+    def remove(self) -> None:
+        """The pod has ended."""
+        self.stop()
+        remove_tree(Path(self._path))

@@ -1,0 +1,46 @@
+"""The key file beside a backup, without which the backup shows no Secret. All functions block."""
+
+from pathlib import Path
+
+from orchestra.access import layout
+from orchestra.access.key_file import NAME, load_keys, save_keys
+from orchestra.base.errors import OrchestraError
+from orchestra.mvcc.machine import Machine
+from orchestra.mvcc.model import Range
+from orchestra.pb import trust_v1_pb2 as pb
+from orchestra.pki.keys import new_key
+
+
+def save_keyring(path: Path, keyring: pb.Keyring) -> None:
+    """Writes a key file without any master's own key. Raises: OrchestraError."""
+    if (before := load_keys(path)) is not None and before.private_key:
+        raise OrchestraError(
+            f"{path}: is a master's own key file, and is not overwritten: name another --key-file"
+        )
+    save_keys(path, pb.MasterKeys(keyring=keyring))
+
+
+def keyring_in(data_dir: Path) -> pb.Keyring:
+    """Of a master that does not run; empty if it has none there. Raises: OrchestraError."""
+    return (load_keys(data_dir / NAME) or pb.MasterKeys()).keyring
+
+
+def restored_keys(store: Machine, path: Path) -> pb.MasterKeys | None:
+    """The keys of a master that is restored from a backup; None for an open cluster's.
+
+    Raises: OrchestraError unless the file at `path` has the backup's keyring, or a later one.
+    """
+    found = store.range(Range(layout.TRUST)).kvs
+    if not found:
+        return None
+    trust, stored = pb.Trust.FromString(found[0].value), load_keys(path)
+    keyring = pb.Keyring() if stored is None else stored.keyring
+    if trust.keyring_version and (
+        keyring.version < trust.keyring_version or trust.authorities[-1].id not in keyring.authority_keys
+    ):
+        wrong = "does not exist" if stored is None else "has older keys, or another cluster's"
+        raise OrchestraError(
+            f"the backup's Secrets are encrypted, and {path} {wrong}: set --key-file to the file that "
+            f"`orchestra snapshot save` wrote beside it, or to a master's {NAME}"
+        )
+    return pb.MasterKeys(private_key=new_key(), trust=trust, keyring=keyring)

@@ -1,0 +1,99 @@
+"""Authorization: answers from cached roles, bindings and pods whether a user may do something."""
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from orchestra.auth.machines import allows_machine
+from orchestra.auth.model import Attributes, User
+from orchestra.auth.rules import allows, subject_keys, subjects_of
+from orchestra.mvcc.model import Range
+from orchestra.objects.kinds import (
+    CLUSTER_ROLE,
+    CLUSTER_ROLE_BINDING,
+    POD,
+    ROLE,
+    ROLE_BINDING,
+    ApiObject,
+    Kind,
+)
+from orchestra.objects.pods.references import config_references
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.pb import rbac
+from orchestra.store.informer import BY_NODE, Informer, Informers
+from orchestra.store.objects import ObjectStore
+
+_BY_SUBJECT: Final = "subject"
+
+
+class Policy:
+    """A cache starts when a decision first needs it, so a cluster that only its owner uses has none.
+
+    A cache that is empty or behind can only deny: call `catch_up` and ask again before refusing a caller.
+    """
+
+    def __init__(self, objects: ObjectStore) -> None:
+        self._objects = objects
+        self._informers = Informers(objects)
+        self._caches: dict[Kind, Informer] = {}
+        self.run = self._informers.run
+        # Called when a right may be gone.
+        self.on_loss: Callable[[], None] = lambda: None
+
+    def cache(self, kind: Kind) -> Informer:
+        """The objects of a kind."""
+        cache = self._caches.get(kind)
+        if cache is None:
+            cache = self._caches[kind] = self._informers.of(kind)
+            if kind in (ROLE_BINDING, CLUSTER_ROLE_BINDING):
+                cache.add_index(_BY_SUBJECT, subjects_of)
+
+            def changed(old: ApiObject | None, new: ApiObject | None) -> None:
+                if new is None or (old is not None and kind.group == ROLE.group):
+                    self.on_loss()
+
+            cache.subscribe(changed)
+        return cache
+
+    def cache_roles(self) -> None:
+        """Starts all four caches at once, so that one `catch_up` is enough."""
+        for kind in (CLUSTER_ROLE_BINDING, ROLE_BINDING, CLUSTER_ROLE, ROLE):
+            self.cache(kind)
+
+    async def catch_up(self) -> None:
+        """Waits until the caches have every write so far. Raises: StoreUnavailable, DeadlineExceeded."""
+        revision = (await self._objects.store.range(Range(b"/", count_only=True))).revision
+        for cache in tuple(self._caches.values()):
+            await cache.wait_revision(revision)
+
+    def allows(self, user: User, asked: Attributes) -> bool:
+        """The decision."""
+        return (
+            user.is_superuser
+            or allows_machine(user, asked, self._is_bound)
+            or allows(self.rules_of(user, "" if asked.path else asked.namespace), asked)
+        )
+
+    def rules_of(self, user: User, namespace: str) -> Iterator[rbac.PolicyRule]:
+        """The rules of the user's roles in a namespace; with "", in the whole cluster."""
+        self.cache_roles()
+        for kind, scope in ((CLUSTER_ROLE_BINDING, ""), (ROLE_BINDING, namespace)):
+            for key in subject_keys(user, scope):
+                for binding in self.cache(kind).by_index(_BY_SUBJECT, key):
+                    if binding.metadata.namespace == scope and (role := self.role_of(binding)) is not None:
+                        yield from role.rules
+
+    def role_of(self, binding: ApiObject) -> ApiObject | None:
+        """The role that a binding grants, if it exists."""
+        kind = ROLE if binding.roleRef.kind == ROLE.kind else CLUSTER_ROLE
+        return self.cache(kind).get(binding.metadata.namespace, binding.roleRef.name)
+
+    def _is_bound(self, node: str, asked: Attributes) -> bool:
+        pods = [
+            pod
+            for pod in self.cache(POD).by_index(BY_NODE, node)
+            if pod.metadata.namespace == asked.namespace
+        ]
+        if asked.resource == POD.plural:
+            return any(pod.metadata.name == asked.name for pod in pods)
+        reference = asked.resource.removesuffix("s"), asked.name
+        return any(reference in config_references(pod) for pod in pods if not mirrored(pod))

@@ -1,0 +1,110 @@
+"""auth: shows who the caller is, and what it may do."""
+
+from orchestra.base.errors import UsageError
+from orchestra.cli.command import Command
+from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, Flag
+from orchestra.cli.printing.structured import STRUCTURED
+from orchestra.cli.printing.tables import plain_table
+from orchestra.cli.session import Session
+from orchestra.objects.kinds import NAMESPACE, kind_named
+from orchestra.objects.kinds.role import RULE_COLUMNS, rule_rows
+from orchestra.pb import rbac
+
+
+async def _can_i(session: Session) -> int:
+    if session.options.list:
+        return await _list(session)
+    if len(session.words) != 2:
+        raise UsageError("you must specify two arguments: VERB, and TYPE, TYPE/NAME or a path")
+    verb, word = session.words
+    resource, _, name = (word, "", "") if word.startswith("/") else word.partition("/")
+    namespace = session.namespace
+    if (kind := kind_named(resource)) is not None:
+        resource = kind.resource
+        if not kind.namespaced:
+            namespace = name if kind is NAMESPACE else ""
+    elif resource == "*":
+        resource = "*.*"
+    elif "." not in resource and not resource.startswith("/") and resource not in ("users", "groups"):
+        session.hint(f"Warning: the server doesn't have a resource type '{resource}'")
+    allowed = await session.client.can_i(
+        verb, resource, namespace, name, subresource=session.options.subresource
+    )
+    if not session.options.quiet:
+        session.say("yes" if allowed else "no")
+    return 0 if allowed else 1
+
+
+async def _list(session: Session) -> int:
+    session.take_no_words()
+    rules = [
+        rbac.PolicyRule(
+            verbs=each.verbs,
+            apiGroups=each.groups,
+            resources=each.resources,
+            resourceNames=each.names,
+            nonResourceURLs=each.paths,
+        )
+        for each in await session.client.rules(session.namespace)
+    ]
+    session.write(plain_table(RULE_COLUMNS, rule_rows(rules), headers=not session.options.no_headers))
+    return 0
+
+
+async def _whoami(session: Session) -> int:
+    session.take_no_words()
+    form = session.options.output
+    if form and form not in STRUCTURED:
+        raise UsageError("--output must be 'yaml' or 'json'")
+    user = await session.client.whoami()
+    if form:
+        status = {"userInfo": {"username": user.name, "groups": list(user.groups)}}
+        session.write(
+            STRUCTURED[form](
+                {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview", "status": status}
+            )
+        )
+    else:
+        session.write(
+            plain_table(
+                ("ATTRIBUTE", "VALUE"), (("Username", user.name), ("Groups", f"[{' '.join(user.groups)}]"))
+            )
+        )
+    return 0
+
+
+COMMANDS = (
+    Command(
+        "auth",
+        "Show who you are, and what you may do.",
+        "SUBCOMMAND [options]",
+        examples="orchestra auth can-i create deployments --as ada --as-group dev",
+        commands=(
+            Command(
+                "auth can-i",
+                "Check whether an action is allowed. The exit code is 1 if it is not.",
+                "(VERB TYPE[/NAME] | VERB PATH | --list) [options]",
+                (
+                    ALL_NAMESPACES,
+                    NO_HEADERS,
+                    Flag("list", "Print everything that your roles allow.", shape="bool"),
+                    Flag("quiet", "Print nothing.", "q", shape="bool"),
+                    Flag("subresource", "A subresource, such as log, exec or scale."),
+                ),
+                """
+                orchestra auth can-i get pods --subresource=log
+                orchestra auth can-i --list -n shop --as system:serviceaccount:shop:default
+                """,
+                _can_i,
+            ),
+            Command(
+                "auth whoami",
+                "Print your user and groups.",
+                "[-o json|yaml]",
+                (Flag("output", "json or yaml.", "o"),),
+                "orchestra auth whoami",
+                _whoami,
+            ),
+        ),
+    ),
+)

@@ -1,0 +1,99 @@
+"""Puts a master's access control together: its keys and gate first, the parts that need the store later."""
+
+import asyncio
+import os
+import random
+import time
+
+from orchestra.access import trust as trusts
+from orchestra.access.audit import AuditLog
+from orchestra.access.gate import Gate
+from orchestra.access.key_file import load_keys
+from orchestra.access.keys import MasterKeys
+from orchestra.access.policy import Policy
+from orchestra.access.records import Records
+from orchestra.access.sealed_store import SealedStore
+from orchestra.access.write_review import WriteReview
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.addresses import is_loopback
+from orchestra.base.clock import Clock
+from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.local_sockets import machine_addresses
+from orchestra.base.log import get_logger
+from orchestra.master.backend import StoreBackend
+from orchestra.master.settings import MasterSettings, host_of, is_wildcard
+from orchestra.pb import trust_v1_pb2 as pb
+from orchestra.pki.keys import derived_key
+from orchestra.store.objects import ObjectStore
+
+log = get_logger("master")
+
+
+async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
+    """is_new: the master has no data yet. One with data and without keys belongs to an open cluster.
+
+    Raises: OrchestraError.
+    """
+    path = settings.key_file
+    stored = await asyncio.to_thread(load_keys, path) if path else None
+    if is_new and (stored is None or not stored.keyring.version):
+        stored = None if settings.insecure else _first_keys(settings)
+    addresses = [each for each in (settings.advertise, settings.listen, settings.etcd_listen) if each]
+    hosts = [host_of(each) for each in addresses if not is_wildcard(each)]
+    hosts += ("localhost", "127.0.0.1", "::1", os.uname().nodename, *settings.tls_names)
+    if any(map(is_wildcard, addresses)):
+        hosts += machine_addresses()
+    keys = MasterKeys(settings.name, path, hosts, stored or pb.MasterKeys())
+    return Gate(keys, settings.caller_limits, AuditLog(settings.audit), trusts_local=settings.trusts_local)
+
+
+def _first_keys(settings: MasterSettings) -> pb.MasterKeys:
+    """The authority is made once the store works. Until then, masters that begin together share a token."""
+    keys = pb.MasterKeys(trust=pb.Trust(stage=pb.SECURE, awaited=sorted(settings.initial_cluster)))
+    peers = settings.initial_cluster.values()
+    if len(peers) > 1 and settings.founding_token:
+        key = derived_key(settings.founding_token, ",".join(keys.trust.awaited))
+        trusts.add_authority(keys.trust, keys.keyring, int(time.time()), key)
+    elif len(peers) > 1 and not (settings.trusts_local and all(map(is_loopback, peers))):
+        raise UsageError(
+            "masters that begin together need a secret to know each other by: give each the same --token "
+            "(make one with `openssl rand -hex 16`), or --insecure for an open cluster as in 0.3.0"
+        )
+    return keys
+
+
+async def start_access(
+    backend: StoreBackend, settings: MasterSettings, supervisor: Supervisor, clock: Clock
+) -> tuple[ObjectStore, SealedStore]:
+    """Connects the gate to the store. Returns the API's objects, and the store below them.
+
+    Raises: OrchestraError.
+    """
+    gate, keys = backend.gate, backend.gate.keys
+    sealed = SealedStore(backend.store, keys)
+    objects = ObjectStore(sealed, clock=clock, rng=random.Random(), review=WriteReview(gate, sealed))
+    records, policy = Records(backend.store, keys, clock, backend.names), Policy(objects)
+    await records.load()
+    if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:
+        raise OrchestraError(
+            f"{keys.path}: the cluster's keys are not there, and no other master has them: put the "
+            "file back, "
+            "or the .keys file of a backup in its place"
+        )
+    gate.attach(records, policy)
+    supervisor.start("credentials", records.follow)
+    supervisor.start("keys", records.maintain)
+    supervisor.start("roles", policy.run)
+    supervisor.start("streams", gate.run)
+    supervisor.start("audit", gate.audit.run)
+    if not keys.is_secure:
+        log.warning(
+            "this cluster is open: everybody who reaches a master can run programs on every node. "
+            "Close it with "
+            "`orchestra cluster secure`"
+        )
+    elif settings.insecure:
+        log.warning("--insecure is only for a new cluster: this one stays secure")
+    if keys.path is None and keys.is_secure:
+        log.info("this master has no --key-file: a cluster that begins so keeps its keys in etcd")
+    return objects, sealed

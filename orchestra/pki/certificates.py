@@ -1,0 +1,143 @@
+"""Makes and reads the cluster's certificates, as PEM.
+
+They are valid from 1969 to 9999: no wrong clock and no time switched off locks a machine out. The masters'
+records say who is still let in.
+"""
+
+import ipaddress
+import re
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from orchestra.base.errors import BadRequest, UsageError
+from orchestra.pki.keys import key_id, load_private, load_public, new_key, point_of
+
+_BEGIN: Final = datetime(1969, 1, 1, tzinfo=UTC)
+# "No expiration". Source: RFC 5280 §4.1.2.5.
+_END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
+_COMMON_NAME_BYTES_MAX: Final = 64
+_HOST_NAME: Final = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
+
+
+class Subject(NamedTuple):
+    """The holder of a certificate. name: its first 64 bytes. is_server: only masters are."""
+
+    name: str
+    public_key: bytes
+    is_server: bool
+
+
+def authority_certificate(public_key: bytes, signer: bytes) -> bytes:
+    """An authority's certificate. signer: its own private key, or that of the authority before it."""
+    return _signed(_builder(_authority_name(public_key), public_key, is_authority=True), signer)
+
+
+def pinned_authority(pin: bytes) -> bytes:
+    """What TLS needs to trust the authority of a join string. Raises: UsageError.
+
+    An authority's name follows from its key, and TLS does not check the signature of a trusted certificate.
+    """
+    try:
+        return authority_certificate(pin, new_key())
+    except BadRequest:
+        raise UsageError(
+            "the join string has a wrong pin: copy the whole line that `orchestra token create` prints"
+        ) from None
+
+
+def issue(name: str, public_key: bytes, signer: bytes, hosts: Iterable[str] = ()) -> bytes:
+    """A client's certificate; with `hosts`, also a server's for these names and addresses.
+
+    Raises: BadRequest for a key that is none.
+    """
+    builder = _builder(_name(name), public_key, is_authority=False)
+    usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
+    if names := list(_alternative_names(hosts)):
+        usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
+        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+    return _signed(builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False), signer)
+
+
+def subject_of(der: bytes) -> Subject:
+    """Reads a certificate; it does not check the signature. Raises: BadRequest."""
+    try:
+        certificate = x509.load_der_x509_certificate(der)
+        key = certificate.public_key()
+        names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+        is_server = any(
+            isinstance(each.value, x509.ExtendedKeyUsage) and ExtendedKeyUsageOID.SERVER_AUTH in each.value
+            for each in certificate.extensions
+        )
+    except (
+        ValueError,
+        TypeError,
+        UnsupportedAlgorithm,
+        x509.InvalidVersion,
+        x509.DuplicateExtension,
+        x509.UnsupportedGeneralNameType,
+    ):
+        raise BadRequest("the certificate cannot be read") from None
+    if not names or not isinstance(key, ec.EllipticCurvePublicKey):
+        raise BadRequest("the certificate was not made by a master")
+    return Subject(str(names[0].value), point_of(key), is_server)
+
+
+def _name(text: str) -> x509.Name:
+    short = text.encode()[:_COMMON_NAME_BYTES_MAX].decode(errors="ignore")
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, short)])
+
+
+def _authority_name(public_key: bytes) -> x509.Name:
+    return _name(f"orchestra authority {key_id(public_key)}")
+
+
+def _alternative_names(hosts: Iterable[str]) -> Iterator[x509.GeneralName]:
+    for host in dict.fromkeys(hosts):
+        try:
+            yield x509.IPAddress(ipaddress.ip_address(host.strip("[]")))
+        except ValueError:
+            if _HOST_NAME.fullmatch(host):
+                yield x509.DNSName(host)
+
+
+def _builder(name: x509.Name, public_key: bytes, *, is_authority: bool) -> x509.CertificateBuilder:
+    key = load_public(public_key)
+    usage = x509.KeyUsage(
+        digital_signature=True,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=is_authority,
+        crl_sign=is_authority,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .public_key(key)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(_BEGIN)
+        .not_valid_after(_END)
+        .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
+        .add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+    )
+
+
+def _signed(builder: x509.CertificateBuilder, signer: bytes) -> bytes:
+    key = load_private(signer)
+    return (
+        builder.issuer_name(_authority_name(point_of(key.public_key())))
+        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()), critical=False)
+        .sign(key, hashes.SHA256())
+        .public_bytes(serialization.Encoding.PEM)
+    )

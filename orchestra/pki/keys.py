@@ -1,0 +1,85 @@
+"""P-256 keys, which every TLS client accepts. Private ones are PEM, public ones compressed points."""
+
+import hashlib
+from typing import Final
+
+from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hpke, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from orchestra.base.errors import BadRequest
+
+_CURVE: Final = ec.SECP256R1()
+_PUBLIC_KEY_BYTES: Final = 33
+_SUITE: Final = hpke.Suite(hpke.KEM.P256, hpke.KDF.HKDF_SHA256, hpke.AEAD.AES_256_GCM)
+_PURPOSE: Final = b"orchestra keyring"
+
+
+def new_key() -> bytes:
+    """A random private key."""
+    return _pem(ec.generate_private_key(_CURVE))
+
+
+def derived_key(secret: str, salt: str) -> bytes:
+    """The private key that everyone with this secret derives. It is slow on purpose, against guessing."""
+    # 31 bytes are below the order of the curve.
+    seed = hashlib.scrypt(
+        secret.encode(errors="surrogateescape"), salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=31
+    )
+    return _pem(ec.derive_private_key(int.from_bytes(seed) + 1, _CURVE))
+
+
+def public_key_of(private_key: bytes) -> bytes:
+    """Raises: BadRequest."""
+    return point_of(load_private(private_key).public_key())
+
+
+def key_id(public_key: bytes) -> str:
+    """A name for a key: 32 hexadecimal digits."""
+    return hashlib.sha256(public_key).hexdigest()[:32]
+
+
+def wrap(data: bytes, public_key: bytes) -> bytes:
+    """Encrypts for the holder of a key. Source: RFC 9180. Raises: BadRequest."""
+    return _SUITE.encrypt(data, load_public(public_key), info=_PURPOSE)
+
+
+def unwrap(wrapped: bytes, private_key: bytes) -> bytes:
+    """Decrypts what `wrap` returned. Raises: BadRequest."""
+    try:
+        return _SUITE.decrypt(wrapped, load_private(private_key), info=_PURPOSE)
+    except (InvalidTag, ValueError):
+        raise BadRequest("the keys are damaged, or encrypted for another master") from None
+
+
+def load_private(private_key: bytes) -> ec.EllipticCurvePrivateKey:
+    """Raises: BadRequest."""
+    try:
+        key = serialization.load_pem_private_key(private_key, None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        raise BadRequest("the private key is damaged") from None
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise BadRequest("the private key is not a P-256 key")
+    return key
+
+
+def load_public(public_key: bytes) -> ec.EllipticCurvePublicKey:
+    """Takes only the compressed form, so that equal keys have equal bytes. Raises: BadRequest."""
+    wrong = BadRequest("the public key is not a compressed point of the curve P-256")
+    if len(public_key) != _PUBLIC_KEY_BYTES:
+        raise wrong
+    try:
+        return ec.EllipticCurvePublicKey.from_encoded_point(_CURVE, public_key)
+    except ValueError:
+        raise wrong from None
+
+
+def point_of(key: ec.EllipticCurvePublicKey) -> bytes:
+    """The opposite of `load_public`."""
+    return key.public_bytes(serialization.Encoding.X962, serialization.PublicFormat.CompressedPoint)
+
+
+def _pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )

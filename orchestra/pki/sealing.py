@@ -1,0 +1,24 @@
+"""Encrypts stored values with AES-256-GCM."""
+
+import os
+from typing import Final
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+KEY_BYTES: Final = 32
+_NONCE_BYTES: Final = 12
+
+
+def seal(key: bytes, data: bytes, place: bytes) -> bytes:
+    """place: where the result is stored. It cannot be opened anywhere else."""
+    nonce = os.urandom(_NONCE_BYTES)
+    return nonce + AESGCM(key).encrypt(nonce, data, place)
+
+
+def unseal(key: bytes, sealed: bytes, place: bytes) -> bytes:
+    """Raises: ValueError."""
+    try:
+        return AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], place)
+    except InvalidTag:
+        raise ValueError("it is damaged, or encrypted with another key") from None

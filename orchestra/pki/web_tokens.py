@@ -1,0 +1,84 @@
+"""Signs and reads the tokens of ServiceAccounts: JSON Web Tokens with Kubernetes' claims."""
+
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+from joserfc import jws, jwt
+from joserfc.errors import JoseError
+from joserfc.jwk import ECKey
+
+from orchestra.auth.model import service_account_user
+from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.errors import Unauthorized
+
+# The issuer, and the audience of tokens for the cluster's own API.
+AUDIENCE: Final = f"https://{CLUSTER_NAME}"
+_ALGORITHM: Final = "ES256"
+_REGISTRY: Final = jws.JWSRegistry(algorithms=[_ALGORITHM])
+
+
+class Claims(NamedTuple):
+    """What a token says.
+
+    key: the id of the signing key. holder: the credential of the node that asked for it.
+    """
+
+    key: str
+    namespace: str
+    account: str
+    account_uid: str
+    audiences: tuple[str, ...]
+    issued_seconds: int
+    expires_seconds: int
+    pod: str = ""
+    pod_uid: str = ""
+    holder: str = ""
+
+
+def sign(claims: Claims, private_key: bytes) -> str:
+    """The token."""
+    bound: dict[str, Any] = {
+        "namespace": claims.namespace,
+        "serviceaccount": {"name": claims.account, "uid": claims.account_uid},
+    }
+    if claims.pod:
+        bound["pod"] = {"name": claims.pod, "uid": claims.pod_uid}
+    content = {
+        "iss": AUDIENCE,
+        "sub": service_account_user(claims.namespace, claims.account).name,
+        "aud": list(claims.audiences),
+        "iat": claims.issued_seconds,
+        "exp": claims.expires_seconds,
+        "kubernetes.io": bound,
+        "orchestra.dev/holder": claims.holder,
+    }
+    return jwt.encode({"alg": _ALGORITHM, "kid": claims.key}, content, _key(private_key), registry=_REGISTRY)
+
+
+def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
+    """Checks the signature, and nothing else. keys: by id. Raises: Unauthorized."""
+
+    def key_of(signed: Any) -> ECKey:
+        # Not `keys[…]`: a protobuf map would add the key.
+        return _key(keys.get(signed.headers()["kid"], b""))
+
+    try:
+        found = jwt.decode(token, key_of, registry=_REGISTRY)
+        content, bound = found.claims, found.claims["kubernetes.io"]
+        account, pod = bound["serviceaccount"], bound.get("pod", {})
+        return Claims(
+            found.header["kid"], bound["namespace"], account["name"], account["uid"], tuple(content["aud"]),
+            content["iat"], content["exp"], pod.get("name", ""), pod.get("uid", ""),
+            content["orchestra.dev/holder"],
+        )  # fmt: skip
+    except (JoseError, ValueError, KeyError, TypeError, AttributeError):
+        raise Unauthorized(
+            "the token is damaged, or not from this cluster: get one with `orchestra user create NAME` or "
+            "`orchestra create token SERVICEACCOUNT`"
+        ) from None
+
+
+@lru_cache(maxsize=8)
+def _key(private_key: bytes) -> ECKey:
+    return ECKey.import_key(private_key)

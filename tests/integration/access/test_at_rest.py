@@ -1,0 +1,101 @@
+"""Secrets and keys on disks and in backups, and etcdctl with credentials."""
+
+import asyncio
+import os
+
+import pytest
+
+from orchestra.access.sealed_store import key_number
+from orchestra.base.errors import OrchestraError
+from orchestra.mvcc.model import Range
+from tests.integration.access.secure_master import files_with, secure_master, typed
+
+CREATE = "create secret generic s --from-literal=k=correct-horse"
+
+
+async def value_in(master):
+    return (await master.owner.get("secret", "default", "s")).data["k"]
+
+
+async def test_no_file_shows_a_secret_and_a_backup_opens_with_its_keys_or_later_ones(tmp_path):
+    async with secure_master(tmp_path / "m1") as master:
+        ada = await master.user("ada")
+        await master.good(CREATE)
+        await master.good(f"snapshot save {tmp_path}/first")
+        await master.good("cluster rotate-secret-key")
+        (stored,) = (await master.backend.store.range(Range(b"/registry/secrets/default/s"))).kvs
+        assert key_number(stored.value) == 2
+        await master.good(f"snapshot save {tmp_path}/second")
+    assert not files_with(tmp_path, b"correct-horse", b"Y29ycmVjdC1ob3JzZQ", ada.token.encode())
+    assert sorted(files_with(tmp_path, b"PRIVATE KEY")) == ["first.keys", "master.keys", "second.keys"]
+    assert {path.stat().st_mode & 0o777 for path in tmp_path.rglob("*.keys")} == {0o600}
+    restore = f"snapshot restore --data-dir {tmp_path}/new --key-file {tmp_path}"
+    assert "has older keys" in (await typed(f"{restore}/first.keys {tmp_path}/second"))[2]
+    assert "does not exist" in (await typed(f"{restore}/none {tmp_path}/second"))[2]
+    assert (await typed(f"{restore}/second.keys {tmp_path}/first"))[0] == 0
+    async with secure_master(tmp_path / "new") as master:
+        await master.good("cluster rotate-secret-key")
+        assert await value_in(master) == b"correct-horse"
+        assert (await master.client(ada).whoami()).name == "ada"
+
+
+async def test_a_master_without_its_keys_does_not_open_up(tmp_path):
+    async with secure_master(tmp_path / "m1") as master:
+        await master.good(CREATE)
+        await master.good(f"snapshot save {tmp_path}/backup")
+    keys = tmp_path / "m1" / "master.keys"
+    for damage, why in ((lambda: keys.write_bytes(b""), "are damaged"), (keys.unlink, "keys are not there")):
+        damage()
+        with pytest.raises(OrchestraError, match=why):
+            async with secure_master(tmp_path / "m1"):
+                pass
+    (tmp_path / "backup.keys").rename(keys)
+    async with secure_master(tmp_path / "m1", "--insecure") as master:
+        assert await value_in(master) == b"correct-horse"
+        assert "secure: every caller" in await master.good("cluster status")
+
+
+async def test_closing_a_cluster_takes_its_secrets_out_of_backups(tmp_path, monkeypatch):
+    monkeypatch.setenv("ORCHESTRA_CONFIG", str(tmp_path / "config.yaml"))
+    monkeypatch.delenv("ORCHESTRA_RPC_ENGINE", raising=False)
+    async with secure_master(tmp_path / "m1", "--insecure") as master:
+        await master.good(CREATE)
+        assert "orchestra cluster secure" in (await master.run("token create"))[2]
+        await master.good(f"snapshot save {tmp_path}/before")
+        await master.good("cluster secure --prepare")
+        assert (await master.owner.whoami()).name == "system:unsecured"
+        await master.good("cluster secure")
+        assert (await master.owner.whoami()).name.startswith("system:local:")
+        await master.good(f"snapshot save {tmp_path}/after")
+        assert await value_in(master) == b"correct-horse"
+    assert [b"correct-horse" in (tmp_path / name).read_bytes() for name in ("before", "after")] == [
+        True,
+        False,
+    ]
+
+
+async def test_etcdctl_calls_with_a_certificate_or_a_password(master, tmp_path):
+    await master.good("create clusterrole app --verb * --resource keys.orchestra.dev --resource-name app/")
+    await master.good("create clusterrolebinding app --clusterrole app --user app")
+    token = (
+        (await master.good(f"user create app --certificate-dir {tmp_path}")).split("token: ")[1].split()[0]
+    )
+
+    async def etcdctl(line):
+        process = await asyncio.create_subprocess_exec(
+            "etcdctl", f"--endpoints=https://{master.etcd}", "--cacert=ca.crt", "--dial-timeout=60s", "--command-timeout=60s", *line.split(),
+            cwd=tmp_path, env={"PATH": os.environ["PATH"], "ETCDCTL_API": "3"}, stdout=-1, stderr=-2,
+        )  # fmt: skip
+        return (await process.communicate())[0].decode()
+
+    certificate, password = "--cert=client.crt --key=client.key", f"--user=app:{token}"
+    for how in (certificate, password):
+        assert await etcdctl(f"{how} put app/k v") == "OK\n"
+        assert await etcdctl(f"{how} get --prefix app/") == "app/k\nv\n"
+        assert "permission denied" in await etcdctl(f"{how} get --prefix /")
+    assert "authentication failed" in await etcdctl("--user=app:wrong get app/k")
+    await master.good("cluster rotate-authority")
+    assert await etcdctl(f"{certificate} put app/k v") == "OK\n"
+    await master.good("cluster rotate-authority --finish")
+    assert "retired authority" in await etcdctl(f"{certificate} put app/k v")
+    assert await etcdctl(f"{password} put app/k v") == "OK\n"

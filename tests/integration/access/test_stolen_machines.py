@@ -1,0 +1,163 @@
+"""What the holder of a node's or a master's keys gets, before and after it is shut out."""
+
+import pytest
+
+from orchestra.aio.rpc.contract import CallError, Code
+from orchestra.auth.tokens import parse_join_string
+from orchestra.base.errors import Forbidden, Unauthorized, Unavailable
+from orchestra.client import Credentials
+from orchestra.objects.pods.static_pods import HASH
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import identity_v1_pb2 as identity
+from orchestra.pb import raft_v1_pb2 as raft
+from orchestra.pki.certificates import authority_certificate, issue
+from orchestra.pki.keys import new_key, public_key_of
+from tests.integration.access.secure_master import eventually
+from tests.unit.store import samples
+
+
+async def session(master, credentials, name, **more):
+    call = master.stub(agent, "Agents", credentials).Session()
+    await call.write(agent.AgentMessage(register=agent.Register(name=name, instance="i", **more)))
+    return call, await call.read()
+
+
+async def bound_pod(master, name, node):
+    await master.owner.apply(samples.node(node))
+    pod = samples.pod(name)
+    pod.spec.nodeName = node
+    pod.spec.tolerations.add(operator="Exists")
+    await master.owner.create(pod)
+
+
+async def join_token(master, **options):
+    return parse_join_string((await master.owner.create_join_token(**options)).join_string).token
+
+
+async def test_a_node_speaks_only_for_itself(master):
+    stolen = await master.node("n1")
+    with pytest.raises(CallError, match='"n2" is forbidden'):
+        await session(master, stolen, "n2")
+    _, answer = await session(master, stolen, "n1", labels={"node-restriction.kubernetes.io/vault": "yes"})
+    assert "cannot give itself the label" in answer.refused.reason
+    for call in (
+        master.stub(agent, "Agents", stolen).Vouch(agent.VouchRequest(node="n2")),
+        master.stub(identity, "Identity", stolen).Join(identity.JoinRequest(name="n2")),
+        master.stub(raft, "Peers", stolen, master.peer).Hello(raft.HelloRequest()),
+    ):
+        assert await call.code() is Code.PERMISSION_DENIED
+    await bound_pod(master, "own", "n1")
+    client = master.client(stolen)
+    assert len((await client.list("pods", fields="spec.nodeName=n1")).items) == 1
+    for fields in ("spec.nodeName!=n1", "spec.nodeName=n2"):
+        with pytest.raises(Forbidden):
+            await client.list("pods", fields=fields)
+
+
+async def test_a_mirror_pod_brings_a_node_no_secret_and_no_token(master):
+    await master.owner.create(samples.node("n2"))
+    stolen = await master.node("n1")
+    call, _ = await session(master, stolen, "n1")
+    await call.write(agent.AgentMessage(applied=agent.Applied(sequence=(await call.read()).orders.sequence)))
+    for name in ("greedy", "elsewhere", "unmarked", "honest"):
+        pod = samples.pod(name)
+        pod.metadata.annotations[HASH] = "" if name == "unmarked" else name
+        pod.spec.nodeName = "n2" if name == "elsewhere" else "n1"
+        if name == "greedy":
+            pod.spec.volumes.add(name="s").volumeSource.secret.secretName = "vault"
+        await call.write(
+            agent.AgentMessage(
+                status_report={"pods": [{"namespace": "default", "name": name, "uid": name, "manifest": pod}]}
+            )
+        )
+
+    async def names():
+        return [pod.metadata.name for pod in (await master.owner.list("pods")).items]
+
+    assert await eventually(names) == ["honest"]
+    with pytest.raises(Forbidden):
+        await master.client(stolen).create_token("default", "default", pod="honest")
+
+
+async def test_revoking_a_node_ends_its_session_its_pods_tokens_and_its_join_token(master):
+    token = await join_token(master)
+    stolen = await master.node("n1", token)
+    await bound_pod(master, "own", "n1")
+    await bound_pod(master, "other", "n2")
+    client = master.client(stolen)
+    for options in ({}, {"pod": "other"}, {"pod": "own", "audiences": ["vault"]}):
+        with pytest.raises(Forbidden):
+            await client.create_token("default", "default", **options)
+    pod = master.client(await master.bearer(await client.create_token("default", "default", pod="own")))
+    await pod.whoami()
+    call, _ = await session(master, stolen, "n1")
+    assert await master.good("revoke node/n1") == f"node/n1 revoked\ntoken/{token[:8]} revoked\n"
+    assert await call.code() is Code.UNAUTHENTICATED
+    for each in (client, pod):
+        with pytest.raises(Unauthorized):
+            await each.whoami()
+    with pytest.raises(CallError, match="was revoked"):
+        await master.node("n3", token)
+
+
+async def test_a_join_token_takes_over_no_node_and_is_used_once_for_each_key(master):
+    token, key = await join_token(master, uses=1), new_key()
+    for _ in range(2):
+        await master.node("n1", token, key)
+    with pytest.raises(CallError, match="is used up"):
+        await master.node("n2", token)
+    await master.owner.create(samples.node("n1"))
+    with pytest.raises(CallError, match="orchestra revoke node/n1"):
+        await master.node("n1", await join_token(master))
+    assert "1/1" in await master.good("token list")
+
+
+async def test_a_node_cannot_sign(master):
+    stolen, key = await master.node("n1"), new_key()
+    forged = (
+        issue("system:master:m9", public_key_of(key), stolen.key, ["orchestra.cluster"]) + stolen.certificate
+    )
+    with pytest.raises(Unavailable):
+        await master.client(Credentials(stolen.authorities, forged, key), retry_seconds=0).whoami()
+
+
+async def test_a_revoked_masters_keys_open_nothing(master):
+    key, between = new_key(), new_key()
+    await master.owner.join_master("m2", public_key_of(key))
+    (signer,) = (await master.owner.export_keyring()).authority_keys.values()
+    authorities, node, ada = (
+        await master.owner.authorities(),
+        await master.node("n1"),
+        await master.user("ada"),
+    )
+    chains = (
+        issue("system:master:m2", public_key_of(key), signer, ["orchestra.cluster"]),
+        issue("system:master:m1", public_key_of(key), between, ["orchestra.cluster"])
+        + authority_certificate(public_key_of(between), signer),
+    )
+    thieves = [master.client(Credentials(authorities, chain, key)) for chain in chains]
+    thieves.append(master.client(await master.bearer(await master.owner.create_token("default", "default"))))
+    for thief in thieves:
+        await thief.whoami()
+    await master.good("revoke master/m2")
+    for thief in thieves:
+        with pytest.raises(Unauthorized):
+            await thief.whoami()
+    assert list(master.backend.gate.keys.trust.masters) == ["m1"]
+    # Both know only the old authority.
+    assert [(await master.client(each).whoami()).name for each in (node, ada)] == ["system:node:n1", "ada"]
+
+
+async def test_a_token_ends_with_its_pod_or_account_and_keeps_to_its_audience(master):
+    await master.good("create sa robot")
+    await master.owner.create(samples.pod("p"))
+    for account, options, ending in (("robot", {}, "sa robot"), ("default", {"pod": "p"}, "pod p")):
+        token = await master.owner.create_token("default", account, audiences=["vault"], **options)
+        assert (
+            await master.owner.review_token(token, "vault")
+        ).name == f"system:serviceaccount:default:{account}"
+        with pytest.raises(Unauthorized, match="not for the audience"):
+            await master.client(await master.bearer(token)).whoami()
+        await master.good(f"delete {ending}")
+        with pytest.raises(Unauthorized, match="has ended with its"):
+            await master.owner.review_token(token, "vault")

@@ -1,0 +1,262 @@
+"""Fuzz targets for the decoders above HTTP/2. Each takes any bytes, and lets only the documented error pass.
+
+TARGETS has valid inputs for each, which a fuzzer changes.
+"""
+
+import base64
+import ssl
+import tempfile
+import warnings
+from contextlib import suppress
+from pathlib import Path
+
+from google.protobuf.message import DecodeError
+
+from orchestra.auth.tokens import JoinString, is_join_string, new_token, parse_join_string, token_id
+from orchestra.base.errors import ApiError, BadRequest, Unauthorized, UsageError
+from orchestra.cluster import peer_encoding
+from orchestra.cluster.backup import backup_parts, check_backup
+from orchestra.cluster.bootstrap import single_member
+from orchestra.cluster.datadir import identity_of
+from orchestra.cluster.journal import Journal
+from orchestra.etcdapi.errors import EtcdError
+from orchestra.etcdapi.requests import NEVER_COMPACTED, decoded, txn_of
+from orchestra.etcdapi.rules import KEYS, RULES
+from orchestra.mvcc.checks import check_txn
+from orchestra.mvcc.commands import encode
+from orchestra.mvcc.errors import Refused
+from orchestra.mvcc.machine import Machine
+from orchestra.mvcc.model import Put, Range, Txn
+from orchestra.mvcc.snapshot import snapshot
+from orchestra.objects.codec import to_manifest
+from orchestra.objects.defaults import set_defaults
+from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.objects.kinds import DEPLOYMENT, KINDS
+from orchestra.objects.manifests import load_documents
+from orchestra.objects.selectors import parse_label_selector
+from orchestra.objects.syntax.yaml_writer import yaml_text
+from orchestra.objects.validation import validate_create
+from orchestra.pb import etcd_rpc_pb2 as etcd
+from orchestra.pb import raft_v1_pb2 as raft
+from orchestra.pki.certificates import issue, pinned_authority, subject_of
+from orchestra.pki.keys import derived_key, load_public, public_key_of, unwrap
+from orchestra.pki.web_tokens import Claims, sign, verify
+from orchestra.raft.model import Entry, EntryKind, HardState, SnapshotMark
+from orchestra.storage.disk import SystemDisk
+from orchestra.storage.errors import StorageError
+from orchestra.store.objects.patching import parse_patch, patched
+from tests.unit.store import samples
+
+KEY = derived_key("the same in every run", "")
+PUBLIC_KEY = public_key_of(KEY)
+CLAIMS = Claims("k", "default", "robot", "uid", ("api",), 1, 2, "pod", "uid", "node")
+TOKEN = sign(CLAIMS, KEY)
+MEMBER = single_member("m1", ("a:1",), bytes)
+MARK = SnapshotMark(0, 0, MEMBER.configuration)
+IDENTITY = identity_of(MEMBER, MARK)
+ENTRIES = [Entry(1, index, EntryKind(0), b"entry %d" % index) for index in (1, 2, 3)]
+RESERVED = (b"/orchestra/trust", b"/registry/secrets/a/b")
+
+
+def join_strings(data):
+    text = data.decode(errors="surrogateescape")
+    with suppress(UsageError):
+        join = parse_join_string(text)
+        assert is_join_string(text)
+        assert join.text() in text
+        assert token_id(join.token)
+        pinned_authority(join.pin)
+
+
+def tokens(data):
+    """As a whole token, and as a token's header, which is read before the signature is checked."""
+    header = base64.urlsafe_b64encode(data).decode().rstrip("=")
+    for text in (data.decode(errors="replace"), f"{header}.{TOKEN.partition('.')[2]}"):
+        with suppress(Unauthorized):
+            assert verify(text, {"k": KEY}) == CLAIMS
+
+
+def certificates(data):
+    # cryptography warns of what it still accepts, such as a negative serial number.
+    with warnings.catch_warnings(action="ignore"):
+        for read in (subject_of, load_public, public_key_of, lambda wrapped: unwrap(wrapped, KEY)):
+            with suppress(BadRequest):
+                read(data)
+
+
+def manifests(data):
+    for obj in (each.obj for each in load_documents(data, "fuzz.yaml").objects):
+        set_defaults(obj)
+        validate_create(obj)
+
+
+def patches(data):
+    for type_ in ("merge", "json", "strategic"):
+        with suppress(ApiError):
+            new = patched(DEPLOYMENT, samples.deployment("web"), type_, parse_patch(data))
+            set_defaults(new)
+            validate_create(new)
+
+
+def selectors(data):
+    text, pod = data.decode(errors="replace"), samples.pod("p", a="1", b="x")
+    with suppress(BadRequest):
+        labels = parse_label_selector(text)
+        assert parse_label_selector(str(labels)).matches(pod.metadata.labels) == labels.matches(
+            pod.metadata.labels
+        )
+    with suppress(BadRequest):
+        parse_field_selector(text, type(pod)).matches(pod)
+
+
+def _apply(machine, txn):
+    check_txn(txn)
+    return machine.apply(machine.applied_index + 1, encode(txn))
+
+
+def _machine():
+    machine = Machine()
+    _apply(machine, Txn((), [*(Put(key, b"reserved") for key in RESERVED), Put(b"app/a", b"1")]))
+    return machine
+
+
+def etcd_requests(data):
+    """Whoever has only rights to plain keys neither reads nor changes the cluster's own."""
+    rights = {path: rule(data) for path, rule in RULES.items() if not path.endswith("Observe")}
+    machine = _machine()
+    with suppress(EtcdError, Refused):
+        result = _apply(machine, txn_of(decoded(etcd.TxnRequest, data), NEVER_COMPACTED))
+        if all(asked.resource == KEYS for asked in rights["/etcdserverpb.KV/Txn"]):
+            assert not any(f"key={key!r}" in repr(result) for key in RESERVED)
+            assert [kv.version for key in RESERVED for kv in machine.range(Range(key)).kvs] == [1, 1]
+
+
+def peer_messages(data):
+    with suppress(DecodeError, BadRequest):
+        messages = peer_encoding.decode(raft.PeerMessages.FromString(data), 1, 2)
+        assert (
+            peer_encoding.decode(raft.PeerMessages.FromString(peer_encoding.encode(messages)), 1, 2)
+            == messages
+        )
+
+
+def _folder():
+    return tempfile.TemporaryDirectory(dir="/dev/shm")
+
+
+def _wal():
+    with _folder() as folder:
+        journal = Journal(SystemDisk(), Path(folder), IDENTITY, segment_bytes=2048)
+        journal.create(MARK)
+        for entry in ENTRIES:
+            journal.append(HardState(1, 1, 0), [entry])
+        journal.close()
+        (file,) = Path(folder).iterdir()
+        return file.name, file.read_bytes()[:1024]
+
+
+WAL_NAME, WAL = _wal()
+
+
+def wal_files(data):
+    """A damaged log gives the start of what was written, or an error."""
+    with _folder() as folder, suppress(StorageError):
+        Path(folder, WAL_NAME).write_bytes(data)
+        journal = Journal(SystemDisk(), Path(folder), IDENTITY, segment_bytes=2048)
+        entries = journal.open(MARK)
+        journal.close()
+        assert entries == ENTRIES[: len(entries)]
+
+
+def _backup(chunks):
+    return b"".join(backup_parts(IDENTITY, SnapshotMark(1, 1, MEMBER.configuration), chunks))
+
+
+def snapshot_files(data):
+    """As a whole file, and as chunks with right checksums, the way a leader sends them."""
+    with _folder() as folder:
+        for content in (data, _backup(data.split(b"|"))):
+            Path(folder, "backup").write_bytes(content)
+            with suppress(StorageError):
+                check_backup(Path(folder, "backup"))
+
+
+def _filled(message, depth=4):
+    """The message with each of its fields set."""
+    for field in message.DESCRIPTOR.fields:
+        own = getattr(message, field.name)
+        if field.message_type is None and not field.is_repeated:
+            setattr(message, field.name, {bytes: b"x", str: "x", bool: True}.get(type(own), 1))
+        elif field.message_type is not None and depth:
+            _filled(own.add() if field.is_repeated else own, depth - 1)
+    return message
+
+
+def _peer_message(field):
+    messages = raft.PeerMessages()
+    _filled(getattr(messages.messages.add(), field.name))
+    return messages.SerializeToString()
+
+
+_RANGE = {"key": b"/a", "range_end": b"/o"}
+_OPS = [
+    {"request_range": _RANGE},
+    {"request_put": {"key": b"/orchestra0trust", "prev_kv": True}},
+    {"request_delete_range": {"key": b"/p/", "range_end": b"/p0"}},
+]
+_EXAMPLES = Path(__file__).parents[3] / "examples"
+
+TARGETS = {
+    target.__name__: (target, seeds)
+    for target, seeds in (
+        (join_strings, [JoinString(new_token(bytes(25)), PUBLIC_KEY, ("a:1", "[::1]:7070")).text().encode()]),
+        (
+            tokens,
+            [
+                TOKEN.encode(),
+                b'{"alg":"ES256","kid":"k","crit":["b64"],"b64":true,"jwk":{}}',
+                b'{"alg":"none","kid":"k"}',
+            ],
+        ),
+        (
+            certificates,
+            [ssl.PEM_cert_to_DER_cert(issue("m1", PUBLIC_KEY, KEY, ["a", "::1"]).decode()), PUBLIC_KEY, KEY],
+        ),
+        (
+            manifests,
+            [
+                *map(Path.read_bytes, sorted(_EXAMPLES.glob("*.yaml"))),
+                *(yaml_text(to_manifest(samples.sample(kind, "a"))).encode() for kind in KINDS),
+                b'{"apiVersion":"v1","kind":"List","items":[{"a":1.5e3}]}',
+            ],
+        ),
+        (
+            patches,
+            [
+                b'[{"op":"copy","from":"/spec/selector/matchLabels","path":"/metadata/labels"},{"op":"add","path":"/spec/template/spec/containers/0/command/-","value":"x"},{"op":"test","path":"/spec/replicas","value":1}]',
+                b'{"metadata":{"$deleteFromPrimitiveList/finalizers":["a"]},"spec":{"replicas":null,"strategy":{"$retainKeys":["type"],"type":"Recreate"},"template":{"spec":{"$setElementOrder/containers":[{"name":"d"}],"containers":[{"name":"c","$patch":"delete"},{"name":"d","resources":{"limits":{"cpu":"1m"}}}]}}}}',
+            ],
+        ),
+        (
+            selectors,
+            [
+                b"a=1,b in (x,y),!c,d notin (),a>0,e.io/f!=g",
+                rb"metadata.name==p\,q,spec.priority!=0,status.startTime=",
+            ],
+        ),
+        (
+            etcd_requests,
+            [
+                etcd.TxnRequest(
+                    compare=[_RANGE], success=_OPS, failure=[{"request_txn": {"success": _OPS}}]
+                ).SerializeToString()
+            ],
+        ),
+        (
+            peer_messages,
+            [_peer_message(field) for field in raft.PeerMessage.DESCRIPTOR.fields if field.message_type],
+        ),
+        (wal_files, [WAL]),
+        (snapshot_files, [_backup(snapshot(_machine())), b"|".join(snapshot(_machine()))]),
+    )
+}
