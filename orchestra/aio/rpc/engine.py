@@ -53,6 +53,7 @@ def new_server(
             request_bytes_max=request_bytes_max,
             response_bytes_max=response_bytes_max,
             tls=tls,
+            is_guarded=needs_origin,
         )
     if tls is not None:
         raise UsageError(f"only the engine {HTTP2} serves TLS: unset {ENGINE}")

@@ -111,3 +111,15 @@ async def test_every_port_speaks_tls_1_3_and_nothing_older(master):
         context.maximum_version = ssl.TLSVersion.TLSv1_2
         with pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION"):
             await asyncio.open_connection(*address.split(":"), ssl=context)
+
+
+async def test_strangers_that_fill_a_port_give_way_to_callers(tmp_path, monkeypatch):
+    monkeypatch.setattr("orchestra.aio.rpc.http2.sockets.CONNECTIONS_MAX", 6)
+    async with secure_master(tmp_path) as master:
+        ada = await master.user("ada")
+        known = master.channel(ada)
+        await known.unary_unary("/orchestra.access.v1.Reviews/WhoAmI")(b"", metadata=ada.metadata())
+        for _ in range(12):
+            await master.channel(ada).connected()
+        assert (await master.client(ada).whoami()).name == "ada"
+        assert known.is_connected

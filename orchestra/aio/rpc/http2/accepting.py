@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Sized
+from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.rpc import causes
@@ -19,6 +20,7 @@ log = get_logger("rpc")
 _TLS: Final = 0x16
 # Between two lines of the log about the same cause.
 _LOG_SECONDS: Final = 10.0
+_TURN_SECONDS: Final = 0.01
 
 
 class Acceptor:
@@ -30,8 +32,18 @@ class Acceptor:
     """
 
     def __init__(
-        self, make: Callable[[], asyncio.Protocol], tls: Tls | None, connections: Sized, connections_max: int
+        self,
+        make: Callable[[], asyncio.Protocol],
+        tls: Tls | None,
+        connections: Sized,
+        connections_max: int,
+        make_room: Callable[[], bool] = bool,
     ) -> None:
+        """make_room: closes an established connection that matters less than a new one, if there is one."""
+        self.make_room = make_room
+        # TLS handshakes that have yet to begin.
+        self.waiting: dict[Arrival, bytes] = {}
+        self._is_working = False
         self.make = make
         self._connections = connections
         self._connections_max = connections_max
@@ -61,6 +73,26 @@ class Acceptor:
     def accept(self) -> asyncio.Protocol:
         """The protocol of a connection that is being accepted."""
         return Arrival(self)
+
+    def shake_hands_soon(self, arrival: "Arrival", hello: bytes) -> None:
+        """Handshakes take turns with other work: a thousand at once would stall a leader for seconds."""
+        self.waiting[arrival] = self.waiting.get(arrival, b"") + hello
+        if not self._is_working:
+            self._is_working = True
+            asyncio.get_running_loop().call_soon(self._take_turn)
+
+    def _take_turn(self) -> None:
+        until = perf_counter() + _TURN_SECONDS
+        try:
+            while self.waiting:
+                arrival = next(iter(self.waiting))
+                arrival.begin(self.waiting.pop(arrival))
+                if perf_counter() >= until:
+                    break
+        finally:
+            self._is_working = bool(self.waiting)
+            if self._is_working:
+                asyncio.get_running_loop().call_soon(self._take_turn)
 
     def refused(self, transport: asyncio.Transport, why: str) -> None:
         """Logs a refusal. Anyone can cause any number of them, so it logs each cause once in a while."""
@@ -98,19 +130,34 @@ class Arrival(asyncio.Protocol):
         if acceptor.is_closed:
             self._transport.abort()
             return
-        if acceptor.is_full:
-            if not acceptor.arrivals:
+        if acceptor.is_full and (len(acceptor.arrivals) >= HANDSHAKES_MAX or not acceptor.make_room()):
+            if acceptor.arrivals:
+                next(iter(acceptor.arrivals)).refuse("too many clients are connecting")
+            else:
                 acceptor.refused(self._transport, "too many connections are open: check `ulimit -Hn`")
                 self._transport.abort()
                 return
-            next(iter(acceptor.arrivals)).refuse("too many clients are connecting")
         acceptor.arrivals[self] = None
         self._timer = asyncio.get_running_loop().call_later(
             HANDSHAKE_MS_MAX / 1000, self.refuse, "it has not finished its handshake in time"
         )
 
     def data_received(self, data: bytes) -> None:
+        acceptor = self._acceptor
+        if self in acceptor.waiting:
+            # A hello in several parts. Until here the socket is read, to hear of a client that gives up.
+            self._transport.pause_reading()
+        elif data[0] != _TLS or acceptor.context is None:
+            self.begin(data)
+            return
+        acceptor.shake_hands_soon(self, data)
+
+    def begin(self, data: bytes) -> None:
+        """Hands the connection and its first bytes to its protocol."""
         transport, acceptor = self._transport, self._acceptor
+        if transport.is_closing():
+            return
+        transport.resume_reading()
         protocol: Any = acceptor.make()
         if data[0] == _TLS and acceptor.context is not None:
             from orchestra.aio.rpc.http2.tls import TlsTransport
@@ -135,6 +182,7 @@ class Arrival(asyncio.Protocol):
         if self not in self._acceptor.arrivals:
             return
         del self._acceptor.arrivals[self]
+        self._acceptor.waiting.pop(self, None)
         if self._timer is not None:
             self._timer.cancel()
         if why:

@@ -47,9 +47,9 @@ def server_context(tls: Tls) -> ssl.SSLContext:
 def client_context(tls: Tls) -> ssl.SSLContext:
     """For a client's connections. Raises: UsageError for certificates that cannot be used."""
     context = _context(ssl.PROTOCOL_TLS_CLIENT, tls)
-    if tls.authorities:
+    if tls.authorities or tls.server_name:
         _load_authorities(context, tls.authorities)
-    elif not tls.server_name:
+    else:
         context.load_default_certs()
     # A user may be named like the cluster.
     context.hostname_checks_common_name = not tls.server_name
@@ -87,7 +87,7 @@ def _load_certificate(context: ssl.SSLContext, tls: Tls) -> None:
 def _load_authorities(context: ssl.SSLContext, authorities: bytes) -> None:
     try:
         context.load_verify_locations(cadata=authorities.decode("ascii", "ignore"))
-    except (ssl.SSLError, ValueError) as error:
+    except (ssl.SSLError, ValueError, TypeError) as error:
         raise UsageError(
             f"the certificates of the TLS authorities have to be PEM "
             f"({getattr(error, 'reason', '') or error})"

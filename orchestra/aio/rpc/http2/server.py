@@ -33,6 +33,7 @@ class Http2Server:
     """Serves methods, by path, on one address. Bound: calls_max calls at a time, on all connections.
 
     tls: None: without. Raises: UsageError for certificates that cannot be used.
+    is_guarded: a Guard marks the connections of known callers; others give way when the port is full.
     """
 
     def __init__(
@@ -44,6 +45,7 @@ class Http2Server:
         request_bytes_max: int = REQUEST_BYTES_MAX,
         response_bytes_max: int = RESPONSE_BYTES_MAX,
         tls: Tls | None = None,
+        is_guarded: bool = False,
     ) -> None:
         self._state = ServerState(
             methods,
@@ -59,7 +61,11 @@ class Http2Server:
             response_bytes_max,
         )
         self._acceptor = Acceptor(
-            partial(ServerConnection, self._state), tls, self._state.connections, connections_max()
+            partial(ServerConnection, self._state),
+            tls,
+            self._state.connections,
+            connections_max(),
+            self._state.drop_stranger if is_guarded else bool,
         )
         self._servers: list[asyncio.Server] = []
 

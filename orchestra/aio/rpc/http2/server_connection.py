@@ -39,7 +39,7 @@ class ServerConnection(Link):
         self._pong: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.server.connections.add(self)
+        self.server.connections[self] = None
         super().connection_made(transport)
         if self.server.stopping:
             self.go_away()
@@ -78,7 +78,7 @@ class ServerConnection(Link):
 
     def lost(self, why: str) -> None:
         """Cancels all calls of the connection."""
-        self.server.connections.discard(self)
+        self.server.connections.pop(self, None)
         self.server.drained(self)
         for stream in tuple(self.http2.streams.values()):
             if stream.owner is not None:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Mapping, Set
 from typing import Any, Final, Protocol
 
-from orchestra.aio.rpc.contract import Method
+from orchestra.aio.rpc.contract import Method, Origin
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.http2.connection import Connection
 from orchestra.http2.grpc.status import Code
@@ -22,8 +22,11 @@ class _Call(Protocol):
 
 class _Connection(Protocol):
     http2: Connection
+    origin: Origin
 
     def go_away(self) -> None: ...
+
+    def abort(self, why: str) -> None: ...
 
     def end(self, why: str) -> None: ...
 
@@ -46,7 +49,8 @@ class ServerState:
         self.calls_max = calls_max
         self.request_bytes_max = request_bytes_max
         self.response_bytes_max = response_bytes_max if response_bytes_max >= 0 else 1 << 32
-        self.connections: set[_Connection] = set()
+        # In the order of their arrival.
+        self.connections: dict[_Connection, None] = {}
         self.calls: set[_Call] = set()
         self.memory = Memory()
         self.stopping = False
@@ -64,6 +68,13 @@ class ServerState:
         """A connection's caller begins no more calls."""
         self._draining.discard(connection)
         self._changed.set()
+
+    def drop_stranger(self) -> bool:
+        """Closes the oldest connection on which no known caller has called; False if there is none."""
+        stranger = next((each for each in self.connections if each.origin.state is None), None)
+        if stranger is not None:
+            stranger.abort("too many connections are open")
+        return stranger is not None
 
     def has_room(self, connection: _Connection) -> bool:
         """Whether a connection may have another call. Beyond the limit, those that have few still may."""

@@ -113,7 +113,7 @@ def servers(data: bytes) -> None:
         link.connection_made(Socket())
         link.data_received(frames.PREFACE + frames.settings({frames.INITIAL_WINDOW_SIZE: choices.number()}))
         await play_peer(link, choices, REQUESTS)
-        assert (unexpected, state.calls, state.connections, state.memory.held) == ([], set(), set(), 0)
+        assert (unexpected, state.calls, state.connections, state.memory.held) == ([], set(), {}, 0)
 
     checked(main)
 
