@@ -4,11 +4,15 @@ from pathlib import Path
 
 from orchestra.access import layout
 from orchestra.access.key_file import NAME, load_keys, save_keys
+from orchestra.access.sealed_store import SECRETS
 from orchestra.base.errors import OrchestraError
 from orchestra.mvcc.machine import Machine
 from orchestra.mvcc.model import Range
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.pki.keys import new_key
+
+# The prefixes of what is useless without the keyring.
+ENCRYPTED = (SECRETS, layout.TRUST, layout.CREDENTIALS)
 
 
 def save_keyring(path: Path, keyring: pb.Keyring) -> None:
@@ -25,15 +29,24 @@ def keyring_in(data_dir: Path) -> pb.Keyring:
     return (load_keys(data_dir / NAME) or pb.MasterKeys()).keyring
 
 
+def new_keys() -> pb.MasterKeys:
+    """For a master that is restored without ENCRYPTED: it makes a new authority when it starts."""
+    return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
+
+
+def trust_in(store: Machine) -> pb.Trust | None:
+    """None for an open cluster's store."""
+    return next((pb.Trust.FromString(kv.value) for kv in store.range(Range(layout.TRUST)).kvs), None)
+
+
 def restored_keys(store: Machine, path: Path) -> pb.MasterKeys | None:
     """The keys of a master that is restored from a backup; None for an open cluster's.
 
     Raises: OrchestraError unless the file at `path` has the backup's keyring, or a later one.
     """
-    found = store.range(Range(layout.TRUST)).kvs
-    if not found:
+    if (trust := trust_in(store)) is None:
         return None
-    trust, stored = pb.Trust.FromString(found[0].value), load_keys(path)
+    stored = load_keys(path)
     keyring = pb.Keyring() if stored is None else stored.keyring
     if trust.keyring_version and (
         keyring.version < trust.keyring_version or trust.authorities[-1].id not in keyring.authority_keys
@@ -41,6 +54,7 @@ def restored_keys(store: Machine, path: Path) -> pb.MasterKeys | None:
         wrong = "does not exist" if stored is None else "has older keys, or another cluster's"
         raise OrchestraError(
             f"the backup's Secrets are encrypted, and {path} {wrong}: set --key-file to the file that "
-            f"`orchestra snapshot save` wrote beside it, or to a master's {NAME}"
+            f"`orchestra snapshot save` wrote beside it, or to a master's {NAME}. If all are lost, "
+            "--no-keys restores everything but Secrets and credentials"
         )
     return pb.MasterKeys(private_key=new_key(), trust=trust, keyring=keyring)

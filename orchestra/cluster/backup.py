@@ -16,11 +16,15 @@ from itertools import islice
 from pathlib import Path
 
 from orchestra.base.log import get_logger
-from orchestra.cluster.bootstrap import Bootstrap
+from orchestra.cluster.bootstrap import Bootstrap, single_member
 from orchestra.cluster.datadir import RESTORING, SNAPSHOTS, WAL, identity_of, read_machine
 from orchestra.cluster.journal import Journal
 from orchestra.cluster.journal_records import encode_header
+from orchestra.mvcc.commands import encode
+from orchestra.mvcc.keyindex import prefix_end
 from orchestra.mvcc.machine import Machine
+from orchestra.mvcc.model import DeleteRange, Txn
+from orchestra.mvcc.snapshot import snapshot
 from orchestra.raft.model import SnapshotMark
 from orchestra.storage.disk import Disk, SystemDisk, replace_file
 from orchestra.storage.errors import DiskFailed, StorageError, WrongIdentity
@@ -156,6 +160,14 @@ def check_backup(path: Path, disk: Disk | None = None) -> BackupInfo:
 def store_of(file: Path) -> Machine:
     """The keys and values of a backup that has been checked. Raises: StorageError."""
     return _read(SystemDisk(), file)[1]
+
+
+def copy_without(file: Path, prefixes: Iterable[bytes], copy: Path) -> None:
+    """Writes a backup in which the keys with these prefixes are deleted. Raises: StorageError."""
+    mark, machine, _ = _read(SystemDisk(), file)
+    mark = replace(mark, index=mark.index + 1)
+    machine.apply(mark.index, encode(Txn((), [DeleteRange(each, prefix_end(each)) for each in prefixes])))
+    write_backup(backup_parts(identity_of(single_member("copy"), mark), mark, snapshot(machine)), copy)
 
 
 def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap) -> BackupInfo:

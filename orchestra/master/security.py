@@ -20,10 +20,11 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.local_sockets import machine_addresses
 from orchestra.base.log import get_logger
+from orchestra.cluster.datadir import WAL
 from orchestra.master.backend import StoreBackend
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.pb import trust_v1_pb2 as pb
-from orchestra.pki.keys import derived_key
+from orchestra.pki.keys import derived_key, key_id
 from orchestra.store.objects import ObjectStore
 
 log = get_logger("master")
@@ -38,6 +39,10 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     stored = await asyncio.to_thread(load_keys, path) if path else None
     if is_new and (stored is None or not stored.keyring.version):
         stored = None if settings.insecure else _first_keys(settings)
+    elif is_new and stored is not None and not _belongs_here(stored, settings):
+        raise OrchestraError(
+            f"{path}: has the keys of an earlier cluster: move it away, or restore that cluster's data"
+        )
     addresses = [each for each in (settings.advertise, settings.listen, settings.etcd_listen) if each]
     hosts = [host_of(each) for each in addresses if not is_wildcard(each)]
     hosts += ("localhost", "127.0.0.1", "::1", os.uname().nodename, *settings.tls_names)
@@ -45,6 +50,13 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
         hosts += machine_addresses()
     keys = MasterKeys(settings.name, path, hosts, stored or pb.MasterKeys())
     return Gate(keys, settings.caller_limits, AuditLog(settings.audit), trusts_local=settings.trusts_local)
+
+
+def _belongs_here(stored: pb.MasterKeys, settings: MasterSettings) -> bool:
+    """Whether keys without a store are from a join that was cut off, or beside a store that is damaged."""
+    if settings.join_string is not None:
+        return key_id(settings.join_string.pin) in stored.keyring.authority_keys
+    return bool(settings.join or settings.etcd) or (settings.data_dir / WAL).exists()
 
 
 def _first_keys(settings: MasterSettings) -> pb.MasterKeys:

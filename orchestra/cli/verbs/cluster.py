@@ -93,6 +93,9 @@ async def _secure(session: Session) -> int:
         )
     tokens = [each.id for each in found if each.type in (Credential.AGENT_TOKEN, Credential.MASTER_TOKEN)]
     session.say(f"  Join tokens: {', '.join(tokens) or '<none>'}")
+    session.say(
+        "A restore of later backups needs the .keys file that `orchestra snapshot save` writes beside them."
+    )
     return 0
 
 

@@ -178,16 +178,10 @@ async def _restore(session: Session) -> int:
     _form(session)
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
-    from orchestra.access import key_file
-    from orchestra.access.backups import restored_keys
-    from orchestra.cluster.backup import check_backup, restore_backup, store_of
-    from orchestra.storage.disk import SystemDisk
+    from orchestra.cluster.backup import check_backup
 
     bootstrap = _bootstrap(session, check_backup(path).hash)
-    keys = restored_keys(store_of(path), _key_file(session, path))
-    info = restore_backup(SystemDisk(), path, Path(options.data_dir), bootstrap)
-    if keys is not None:
-        key_file.save_keys(Path(options.data_dir) / key_file.NAME, keys)
+    info = _make_data_dir(session, path, bootstrap)
     if not options.output:
         session.say(
             f"Snapshot restored to {options.data_dir}, as member {bootstrap.member_id:016x} "
@@ -203,6 +197,31 @@ async def _restore(session: Session) -> int:
             + (f" --initial-cluster {','.join(options.initial_cluster)}" if others else "")
         )
     return 0
+
+
+def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "BackupInfo":
+    import tempfile
+
+    from orchestra.access import backups, key_file
+    from orchestra.cluster.backup import copy_without, restore_backup, store_of
+    from orchestra.storage.disk import SystemDisk
+
+    data_dir, store = Path(session.options.data_dir), store_of(path)
+    if not (session.options.no_keys and backups.trust_in(store)):
+        keys = backups.restored_keys(store, _key_file(session, path))
+        info = restore_backup(SystemDisk(), path, data_dir, bootstrap)
+    elif len(_names(session)) > 1:
+        raise UsageError("--no-keys restores one master: let the others join it")
+    else:
+        with tempfile.TemporaryDirectory() as folder:
+            copy_without(path, backups.ENCRYPTED, copy := Path(folder, "backup"))
+            keys, info = backups.new_keys(), restore_backup(SystemDisk(), copy, data_dir, bootstrap)
+        session.warn(
+            "Warning: all Secrets are left out. Nodes need a new join string, and users new credentials"
+        )
+    if keys is not None:
+        key_file.save_keys(data_dir / key_file.NAME, keys)
+    return info
 
 
 def _names(session: Session) -> list[str]:
@@ -257,6 +276,7 @@ COMMANDS = (
                     ),
                     Flag("name", "The master's name.", default="m1"),
                     _KEY_FILE,
+                    Flag("no-keys", "The keys are lost: leave out Secrets and credentials.", shape="bool"),
                     NO_HEADERS,
                     _OUTPUT,
                 ),

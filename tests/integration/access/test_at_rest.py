@@ -39,6 +39,29 @@ async def test_no_file_shows_a_secret_and_a_backup_opens_with_its_keys_or_later_
         assert (await master.client(ada).whoami()).name == "ada"
 
 
+async def test_a_backup_whose_keys_are_lost_gives_back_everything_but_secrets(tmp_path):
+    async with secure_master(tmp_path / "m1") as master:
+        for line in (
+            CREATE,
+            "create configmap c",
+            "user create ada",
+            f"snapshot save {tmp_path}/backup --no-keys",
+        ):
+            await master.good(line)
+    assert (
+        "Secrets are left out"
+        in (await typed(f"snapshot restore {tmp_path}/backup --data-dir {tmp_path}/new --no-keys"))[2]
+    )
+    async with secure_master(tmp_path / "new") as master:
+        assert await master.good("get cm,secrets -o name") == "configmap/c\n"
+        assert not await master.owner.list_credentials()
+        await master.good(CREATE)
+    assert not files_with(tmp_path, b"correct-horse")
+    with pytest.raises(OrchestraError, match="keys of an earlier cluster"):
+        async with secure_master(tmp_path / "third", f"--key-file={tmp_path}/m1/master.keys"):
+            pass
+
+
 async def test_a_master_without_its_keys_does_not_open_up(tmp_path):
     async with secure_master(tmp_path / "m1") as master:
         await master.good(CREATE)
