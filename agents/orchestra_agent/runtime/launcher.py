@@ -141,6 +141,8 @@ def _other_data(directory: Path) -> list[str]:
     # Contexts, with their users' tokens.
     homes = {Path(os.path.expanduser("~/.orchestra")), *map(Path, glob.glob("/home/*/.orchestra"))}
     found = [_MASTERS_DATA, *homes, *above.glob("orchestra-*")]
+    for sign in ("master.keys", "agent.lock"):
+        found += (Path(path).parent for path in glob.glob(f"{glob.escape(str(above))}/*/{sign}"))
     if (above / "masters.json").exists():
         # Of `orchestra up`.
         found.append(above)

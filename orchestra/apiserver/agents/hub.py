@@ -129,8 +129,9 @@ class AgentHub:
         clock = NodeClock()
         clock.translate_received(first, self._objects.clock.wall_ns())
         register = first.register
+        has_certificate = bool(CALLER.get().user.node)
         await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
-        if refused := refusal(register, is_restricted=bool(CALLER.get().user.node)):
+        if refused := refusal(register, is_restricted=has_certificate):
             yield refused_message(register, refused)
             return
         if refused := await self._sessions.claim(register):
@@ -140,7 +141,7 @@ class AgentHub:
                 self._recorder.record(node, "Warning", "NodeNameTaken", refused)
             yield refused_message(register, refused, taken=True, displaced=displaced)
             return
-        session = self._new_session(register, clock)
+        session = self._new_session(register, clock, has_certificate)
         self._sessions.add(session)
         try:
             if refused := await write_node(self._objects, register):
@@ -161,16 +162,16 @@ class AgentHub:
                     yield message
                 await self._flush(session)
         finally:
-            self._ended(session)
+            self._ended(session, has_certificate)
 
-    def _new_session(self, register: agent.Register, clock: NodeClock) -> AgentSession:
+    def _new_session(self, register: agent.Register, clock: NodeClock, has_certificate: bool) -> AgentSession:
         node = register.name
         return AgentSession(
             register,
             clock,
             Outbox(node, lambda: self._draining.drains.version),
             PodReportWriter(
-                self._objects, self._feed.pods, node, self._writes, is_restricted=bool(CALLER.get().user.node)
+                self._objects, self._feed.pods, node, self._writes, is_restricted=has_certificate
             ),
             NodeStatusWriter(self._objects, node),
         )
@@ -196,7 +197,7 @@ class AgentHub:
         except TimeoutError:
             log.warning("an agent's last reports were not written in time", node=session.node)
 
-    def _ended(self, session: AgentSession) -> None:
+    def _ended(self, session: AgentSession, has_tls: bool) -> None:
         node = session.node
         session.outbox.close(None)
         self._sessions.remove(session)
@@ -206,7 +207,7 @@ class AgentHub:
         if session.synced and not self._stopping:
             now_ns = self._objects.clock.monotonic_ns()
             if session.attended and session.restarting_seconds is None:
-                self._vouching.broke(node, session.instance, now_ns)
+                self._vouching.broke(node, session.instance, now_ns, has_tls=has_tls)
             else:
                 self.liveness.disconnected(node, session.restarting_seconds, now_ns, session.instance)
                 if session.spawner_calls:

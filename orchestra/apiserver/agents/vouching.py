@@ -20,6 +20,8 @@ log = get_logger("agents")
 # period.
 VOUCH_SECONDS: Final = 0.1
 VOUCH_SHARE: Final = 0.25
+# On top of that, to load OpenSSL and shake hands.
+TLS_SECONDS: Final = 0.1
 # How long an agent that says Goodbye may take to end, and its spawner to call.
 ATTEND_SECONDS: Final = 5.0
 
@@ -57,7 +59,7 @@ class Vouching:
         self._calls: dict[str, _Call] = {}
         self._closed = False
 
-    def broke(self, node: str, instance: str, now_ns: int) -> None:
+    def broke(self, node: str, instance: str, now_ns: int, *, has_tls: bool = False) -> None:
         """An agent's stream ended without a Goodbye. The agent counts as gone from now on."""
         self.settle(node)
         call = self._calls.get(node)
@@ -65,7 +67,7 @@ class Vouching:
             # The spawner's call can arrive first: a lost packet delays the end of a stream.
             self._liveness.disconnected(node, call.seconds, now_ns, instance)
             return
-        timer = asyncio.get_running_loop().call_later(self._seconds, self._lost, node)
+        timer = asyncio.get_running_loop().call_later(self._seconds + TLS_SECONDS * has_tls, self._lost, node)
         self._broken[node] = _Broken(timer, instance, now_ns)
 
     async def attend(
