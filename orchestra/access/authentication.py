@@ -5,7 +5,9 @@ credential stops working at once, and no certificate needs to expire.
 """
 
 import hmac
+import os
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from orchestra.access.keys import MasterKeys, authority_id
@@ -23,6 +25,7 @@ from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.pki.certificates import subject_of
 from orchestra.pki.web_tokens import AUDIENCE, verify
 
+_TOKENS_CACHED: Final = 2048
 _NEW_TOKEN: Final = "get a new join string with `orchestra token create`"
 _HOW: Final = (
     "on a master, run `orchestra token create` for a machine's --join, or `orchestra user create NAME` for a "
@@ -33,6 +36,7 @@ _NO_CREDENTIALS: Final = f"the call has no credentials: {_HOW}"
 _NOT_THE_OWNER: Final = (
     f"only root and the master's own user, outside of pods, may call without credentials: {_HOW}"
 )
+_ROOT_UNSEEN: Final = " (this master is not root, so it cannot tell root from root's pods and agents)"
 
 
 class Identity(NamedTuple):
@@ -56,6 +60,7 @@ class Authenticator:
 
     def __init__(self, keys: MasterKeys, *, trusts_local: bool) -> None:
         self._keys = keys
+        self._verify = lru_cache(_TOKENS_CACHED)(lambda token: verify(token, keys.keyring.token_keys))
         self._local = LocalCallers() if trusts_local else None
         self._attached: tuple[Records, Policy] | None = None
 
@@ -89,7 +94,7 @@ class Authenticator:
         except OSError as error:
             raise Unavailable(f"cannot tell where the call comes from: {error}", not_done=True) from error
         if user is None:
-            raise Unauthorized(_NOT_THE_OWNER)
+            raise Unauthorized(_NOT_THE_OWNER + _ROOT_UNSEEN * bool(os.geteuid()))
         return Identity(user)
 
     def check_expiry(self, identity: Identity) -> None:
@@ -145,7 +150,11 @@ class Authenticator:
 
     def _of_service_account(self, token: str, audience: str) -> Identity:
         records, policy = self.caches
-        claims = verify(token, self._keys.keyring.token_keys)
+        try:
+            claims = self._verify(token)
+        except Unauthorized as error:
+            # Its key may be a moment old.
+            raise UnknownCredential(error.message) from None
         if audience not in claims.audiences:
             raise Unauthorized(f'the token is not for the audience "{audience}"')
         if claims.key not in self._keys.unretired:

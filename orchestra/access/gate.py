@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from orchestra.access.audit import AuditLog
 from orchestra.access.authentication import Authenticator, Identity, RetiredToken, UnknownCredential
@@ -55,6 +55,19 @@ class Known(NamedTuple):
     source: str
 
 
+class OpenStream(Protocol):
+    """A streaming call that has been let in."""
+
+    @property
+    def rests_on_objects(self) -> bool:
+        """Whether a role, a pod or the time can end it. An agent's session ends only with its credential."""
+        ...
+
+    async def may_go_on(self) -> bool:
+        """Checks its caller again."""
+        ...
+
+
 class Gate:
     """Each port reaches it through a PortGuard. Give `run` to a supervisor."""
 
@@ -65,12 +78,12 @@ class Gate:
         self.audit = audit
         self.usage = Usage(limits)
         self.limits = limits
-        # The task of each open stream, and what tells whether it may go on.
-        self.streams: dict[asyncio.Task[Any], Callable[[], Awaitable[bool]]] = {}
+        self.streams: dict[asyncio.Task[Any], OpenStream] = {}
         # Grows whenever a credential or a right may be gone.
         self.epoch = 0
         self._authenticator = Authenticator(keys, trusts_local=trusts_local)
-        self.doubted = asyncio.Event()
+        self._doubted = asyncio.Event()
+        self._doubts_all = False
         self._refusals: set[tuple[str, str]] = set()
         self._refusals_since = 0.0
         keys.subscribe(self._doubt)
@@ -78,7 +91,7 @@ class Gate:
     def attach(self, records: Records, policy: Policy) -> None:
         """The store is open."""
         self._authenticator.attach(records, policy)
-        records.on_removal = policy.on_loss = self._doubt
+        records.on_removal, policy.on_loss = self._doubt, self._doubt_objects
 
     @property
     def records(self) -> Records:
@@ -175,9 +188,21 @@ class Gate:
             more = {"annotations": {"reason": error.message}}
             self.audit.record(method, source, _ANONYMOUS, _ANONYMOUS, _NOTHING, code_of(error).name, more)
 
+    def track(self, task: "asyncio.Task[Any]", stream: OpenStream, epoch: int) -> None:
+        """Adds to `streams`. epoch: in which its checks began; it must not miss a change since."""
+        self.streams[task] = stream
+        if epoch != self.epoch:
+            self._doubts_all = True
+            self._doubted.set()
+
     def _doubt(self) -> None:
+        """Has every caller checked again."""
+        self._doubts_all = True
+        self._doubt_objects()
+
+    def _doubt_objects(self) -> None:
         self.epoch += 1
-        self.doubted.set()
+        self._doubted.set()
 
     async def run(self) -> None:
         """Ends the streams of callers that have lost their credential or a right. Endless."""
@@ -185,13 +210,17 @@ class Gate:
             # The timeout is for credentials that expire.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_EXPIRY_SECONDS):
-                    await self.doubted.wait()
-            self.doubted.clear()
-            await asyncio.gather(*map(self._recheck, tuple(self.streams)))
+                    await self._doubted.wait()
+            self._doubted.clear()
+            tasks = [
+                task for task, stream in self.streams.items() if self._doubts_all or stream.rests_on_objects
+            ]
+            self._doubts_all = False
+            await asyncio.gather(*map(self._recheck, tasks))
             await asyncio.sleep(_RECHECK_SECONDS)
 
     async def _recheck(self, task: "asyncio.Task[Any]") -> None:
-        if task in self.streams and not await self.streams[task]() and task in self.streams:
+        if task in self.streams and not await self.streams[task].may_go_on() and task in self.streams:
             task.cancel()
 
 

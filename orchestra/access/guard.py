@@ -11,6 +11,7 @@ from orchestra.access.gate import Gate, Known
 from orchestra.aio.rpc.contract import Aborted, Context, Method, Tls
 from orchestra.aio.rpc.metadata import WARNING
 from orchestra.aio.rpc.status import abort, code_of
+from orchestra.auth.machines import CONNECT_AGENT
 from orchestra.auth.model import AUTHENTICATED, Attributes, User, denial
 from orchestra.base.errors import ApiError, TooManyRequests, Unauthorized, UsageError
 from orchestra.base.log import get_logger
@@ -177,9 +178,7 @@ class _Visit(Caller):
         """Serves a stream for as long as its caller may have it. Raises: ApiError."""
         gate, task = self._gate, cast("asyncio.Task[Any]", asyncio.current_task())
         release = self.hold()
-        gate.streams[task] = self._recheck
-        if self._known.epoch != gate.epoch:
-            gate.doubted.set()
+        gate.track(task, self, self._known.epoch)
         try:
             return await method.behave(request, self._context)
         except asyncio.CancelledError:
@@ -191,7 +190,18 @@ class _Visit(Caller):
             del gate.streams[task]
             release()
 
-    async def _recheck(self) -> bool:
+    @property
+    def rests_on_objects(self) -> bool:
+        """See OpenStream."""
+        is_session = (
+            self.user.node
+            and not self._known.rights
+            and all(each.verb == CONNECT_AGENT.verb for each in self._rights or ())
+        )
+        return not (self._known.is_free or is_session)
+
+    async def may_go_on(self) -> bool:
+        """See OpenStream."""
         try:
             known = await self._gate.identify_again(self._known, self._context)
             await self._check_impersonation()

@@ -106,7 +106,7 @@ async def serve(backend: StoreBackend, settings: MasterSettings, stop: asyncio.E
             tls=gate.keys.dial_tls,
         )
         services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
-        server.add(services["Identity"], IdentityService(gate, objects))
+        server.add(services["Identity"], IdentityService(gate, objects, lambda: server.hub))
         server.add(services["Reviews"], ReviewsService(gate))
         server.add(
             services["Access"],

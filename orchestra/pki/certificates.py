@@ -8,6 +8,7 @@ import ipaddress
 import re
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from cryptography import x509
@@ -65,6 +66,8 @@ def issue(name: str, public_key: bytes, signer: bytes, hosts: Iterable[str] = ()
     return _signed(builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False), signer)
 
 
+# Each revocation has a master look at all its callers again.
+@lru_cache(maxsize=8192)
 def subject_of(der: bytes) -> Subject:
     """Reads a certificate; it does not check the signature. Raises: BadRequest."""
     try:

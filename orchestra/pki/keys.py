@@ -1,6 +1,7 @@
 """P-256 keys, which every TLS client accepts. Private ones are PEM, public ones compressed points."""
 
 import hashlib
+from functools import lru_cache
 from typing import Final
 
 from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
@@ -52,6 +53,7 @@ def unwrap(wrapped: bytes, private_key: bytes) -> bytes:
         raise BadRequest("the keys are damaged, or encrypted for another master") from None
 
 
+@lru_cache(maxsize=8)
 def load_private(private_key: bytes) -> ec.EllipticCurvePrivateKey:
     """Raises: BadRequest."""
     try:

@@ -1,9 +1,14 @@
 """Signs and reads the tokens of ServiceAccounts: JSON Web Tokens with Kubernetes' claims."""
 
+import base64
+import json
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from joserfc import jws, jwt
 from joserfc.errors import JoseError
 from joserfc.jwk import ECKey
@@ -11,10 +16,12 @@ from joserfc.jwk import ECKey
 from orchestra.auth.model import service_account_user
 from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.base.errors import Unauthorized
+from orchestra.pki.keys import load_private
 
 # The issuer, and the audience of tokens for the cluster's own API.
 AUDIENCE: Final = f"https://{CLUSTER_NAME}"
 _ALGORITHM: Final = "ES256"
+_ECDSA: Final = ec.ECDSA(hashes.SHA256())
 _REGISTRY: Final = jws.JWSRegistry(algorithms=[_ALGORITHM])
 
 
@@ -53,7 +60,20 @@ def sign(claims: Claims, private_key: bytes) -> str:
         "kubernetes.io": bound,
         "orchestra.dev/holder": claims.holder,
     }
-    return jwt.encode({"alg": _ALGORITHM, "kid": claims.key}, content, _key(private_key), registry=_REGISTRY)
+    # A master signs one for each pod that starts, and joserfc takes longer for its checks than for signing.
+    # Source: RFC 7515 §7.1, RFC 7518 §3.4.
+    signed = _header(claims.key) + b"." + _part(json.dumps(content).encode())
+    r, s = decode_dss_signature(load_private(private_key).sign(signed, _ECDSA))
+    return (signed + b"." + _part(r.to_bytes(32) + s.to_bytes(32))).decode()
+
+
+@lru_cache(maxsize=8)
+def _header(key: str) -> bytes:
+    return _part(json.dumps({"alg": _ALGORITHM, "kid": key}).encode())
+
+
+def _part(data: bytes) -> bytes:
+    return base64.urlsafe_b64encode(data).rstrip(b"=")
 
 
 def verify(token: str, keys: Mapping[str, bytes]) -> Claims:

@@ -1,7 +1,7 @@
 """The Identity service: certificates for nodes, and tokens for their pods."""
 
 import contextlib
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator
 from typing import Final
 
 from orchestra.access.calls import CALLER
@@ -9,11 +9,12 @@ from orchestra.access.credentials import TTL_SECONDS_MAX, Credentials
 from orchestra.access.gate import Gate
 from orchestra.access.trust import authorities_version
 from orchestra.aio.rpc.contract import Context
+from orchestra.apiserver.agents.hub import AgentHub
 from orchestra.auth.model import AUTHENTICATED, Attributes, node_user
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
 from orchestra.base.log import get_logger
 from orchestra.controllers.service_accounts import create_default_account
-from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, ApiObject
+from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, ApiObject, Kind
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.pods.service_accounts import (
     DEFAULT,
@@ -31,6 +32,9 @@ from orchestra.store.objects import ObjectStore
 log = get_logger("access")
 
 _AUDIENCES_CHARS_MAX: Final = 4096
+# As in Kubernetes, a mounted token is renewed often and lasts long: programs may read it only once, and a
+# master's clock may jump. It ends with its pod in any case.
+_MOUNTED_SECONDS: Final = 365 * 86400
 
 
 @contextlib.contextmanager
@@ -50,7 +54,8 @@ def joining(gate: Gate, name: str, context: Context) -> Iterator[str]:
 class IdentityService:
     """Any master answers."""
 
-    def __init__(self, gate: Gate, objects: ObjectStore) -> None:
+    def __init__(self, gate: Gate, objects: ObjectStore, hub: Callable[[], AgentHub | None]) -> None:
+        self._hub = hub
         self._gate = gate
         self._keys = gate.keys
         self._objects = objects
@@ -86,14 +91,14 @@ class IdentityService:
         node = caller.user.node
         if not node or not request.pod:
             await caller.require(Attributes("create", "", SERVICE_ACCOUNT.plural, namespace, name, "token"))
-        seconds = request.expiration_seconds or TOKEN_SECONDS
+        seconds = request.expiration_seconds or (_MOUNTED_SECONDS if node else TOKEN_SECONDS)
         if not TOKEN_SECONDS_MIN <= seconds <= TTL_SECONDS_MAX:
             raise BadRequest("a token lasts for at least 10 minutes, and at most 100 years")
         if len(",".join(request.audiences)) > _AUDIENCES_CHARS_MAX:
             raise BadRequest(f"the audiences have more than {_AUDIENCES_CHARS_MAX} characters")
         await self._keys.ready()
         pod_uid = await self._pod_uid(request, node) if request.pod else ""
-        account = await self._account(namespace, name)
+        account = self._cached(node, SERVICE_ACCOUNT, namespace, name) or await self._account(namespace, name)
         if (
             request.automatic
             and account.HasField("automountServiceAccountToken")
@@ -109,10 +114,17 @@ class IdentityService:
             token=sign(claims, self._keys.keyring.token_keys[key]), expiration_seconds=seconds
         )
 
+    def _cached(self, node: str, kind: Kind, namespace: str, name: str) -> ApiObject | None:
+        """For a node, the leader's caches are new enough: its pod has come from them."""
+        hub = self._hub() if node else None
+        return None if hub is None else hub.informers.of(kind).get(namespace, name)
+
     async def _pod_uid(self, request: pb.TokenRequest, node: str) -> str:
         """A node gets only the tokens that a pod of its own asks for. It makes mirror pods up itself."""
         with contextlib.suppress(NotFound):
-            pod = await self._objects.get(POD, request.namespace, request.pod)
+            pod = self._cached(node, POD, request.namespace, request.pod) or await self._objects.get(
+                POD, request.namespace, request.pod
+            )
             uid: str = pod.metadata.uid
             audiences = {each.audience for each in projected_tokens(pod)}
             is_own = (

@@ -1,0 +1,86 @@
+"""An agent's identity and its pods' tokens, against a real master."""
+
+import time
+
+import pytest
+
+from orchestra.auth.tokens import parse_join_string
+from orchestra.client import Credentials
+from orchestra.pb import identity_v1_pb2 as pb
+from orchestra_agent.identity.node import NodeIdentity
+from orchestra_agent.identity.tokens import NodeTokens, PodTokens
+from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.directory import PodDirectory
+from tests.integration.access.secure_master import secure_master
+from tests.unit.store import samples
+
+
+async def dial(identity, master):
+    async with identity.dial(master.address):
+        return identity.tls
+
+
+def identity_at(folder, join=None):
+    return NodeIdentity(AgentSettings("n1", ["127.0.0.1:7070"], folder, join=join, joins_locally=True))
+
+
+async def join_string(master):
+    return parse_join_string((await master.owner.create_join_token()).join_string)
+
+
+@pytest.mark.parametrize("flags", [(), ("--insecure",)])
+async def test_an_agent_follows_its_owner_to_a_new_cluster_on_the_same_machine(master, tmp_path, flags):
+    identity = identity_at(tmp_path)
+    before = await dial(identity, master)
+    async with secure_master(tmp_path / "other", *flags) as other:
+        with pytest.raises(ConnectionRefusedError):
+            await dial(identity, other)
+        assert await dial(identity, other) != before
+    assert (identity.tls is None) == bool(flags)
+
+
+async def test_a_node_with_a_join_string_never_falls_back_to_plain_text(master, tmp_path):
+    await dial(identity_at(tmp_path, await join_string(master)), master)
+    identity = identity_at(tmp_path)
+    async with secure_master(tmp_path / "other", "--insecure") as other:
+        for _ in range(2):
+            with pytest.raises(ConnectionRefusedError, match="does not speak TLS"):
+                await dial(identity, other)
+
+
+@pytest.mark.parametrize("file", ["node.key", "ca.crt", "state.json"])
+async def test_a_node_with_an_emptied_file_joins_again(master, tmp_path, file):
+    join = await join_string(master)
+    before = await dial(identity_at(tmp_path, join), master)
+    (tmp_path / "identity" / file).write_bytes(b"")
+    assert (await dial(identity_at(tmp_path, join), master)).key != before.key
+
+
+async def test_a_pods_token_is_renewed_after_half_an_hour(master, tmp_path, monkeypatch):
+    identity, pod = identity_at(tmp_path), samples.pod("p")
+    tls = await dial(identity, master)
+    identity.calls = master.stub(pb, "Identity", Credentials(tls.authorities, tls.certificate, tls.key))
+    await master.owner.create(samples.node("n1"))
+    pod.spec.nodeName = "n1"
+    pod.spec.tolerations.add(operator="Exists")
+    tokens = PodTokens(
+        await master.owner.create(pod),
+        NodeTokens(identity),
+        PodDirectory(tmp_path / "p"),
+        "",
+        pytest.fail,
+        pytest.fail,
+    )
+    tokens.start()
+    await tokens.tried.wait()
+    seen, clock = [], time.clock_gettime_ns
+    for minutes in (0, 20, 31):
+        monkeypatch.setattr(
+            time, "clock_gettime_ns", lambda which, ahead=minutes * 60 * 10**9: clock(which) + ahead
+        )
+        await tokens.refresh()
+        seen.append((tokens.folder / "token").read_text())
+    assert seen[0] == seen[1] != seen[2]
+    assert tokens.folder.stat().st_mode & 0o777 == 0o700
+    tokens.remove()
+    assert not tokens.folder.exists()
