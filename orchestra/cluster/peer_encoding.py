@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from orchestra.base.errors import BadRequest
 from orchestra.cluster.messages import Answer, Ask, Echo, PeerMessage, Probe, Propose, ProposeRefused
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.raft.encoding import message_from_wire, message_to_wire
@@ -13,9 +14,12 @@ def encode(messages: Sequence[PeerMessage]) -> bytes:
 
 
 def decode(messages: pb.PeerMessages, frm: int, to: int) -> list[PeerMessage]:
-    """The messages of one peer, without those of unknown types."""
+    """The messages of one peer, without those of unknown types. Raises: BadRequest."""
     found = (_from_wire(message, frm, to) for message in messages.messages)
-    return [message for message in found if message is not None]
+    try:
+        return [message for message in found if message is not None]
+    except KeyError as unknown:
+        raise BadRequest(f"this master knows no log entries of kind {unknown}: upgrade it") from None
 
 
 def _to_wire(message: PeerMessage) -> pb.PeerMessage:

@@ -372,7 +372,7 @@ class Machine:
         base: Iterable[KeyValue],
         history: Iterable[KeyValue],
     ) -> "Machine":
-        """A machine from the parts of a snapshot, which must be in ascending order."""
+        """A machine from the parts of a snapshot, which must be in ascending order. Raises: ValueError."""
         machine = cls()
         machine.applied_index = applied_index
         machine.revision = revision
@@ -393,5 +393,7 @@ class Machine:
         machine._keys = KeyIndex(sorted(current))
         for kv in current.values():
             if kv.lease:
+                if kv.lease not in machine.leases:
+                    raise ValueError(f"a key has the lease {kv.lease:x}, which is missing")
                 machine.leases[kv.lease].keys.add(kv.key)
         return machine
