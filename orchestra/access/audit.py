@@ -19,7 +19,7 @@ log = get_logger("audit")
 NONE, CHANGES, METADATA, REQUEST = LEVELS = ("none", "changes", "metadata", "request")
 _FLUSH_SECONDS: Final = 0.2
 _QUEUED_BYTES_MAX: Final = 16 << 20
-_TEXT_CHARS_MAX: Final = 1024
+_TEXT_BYTES_MAX: Final = 320
 _SENSITIVE: Final = ("secrets", "snapshots")
 # etcd's API is a database for programs, which write thousands of keys a second.
 _BUSY: Final = ("keys", "leases")
@@ -76,7 +76,7 @@ class AuditLog:
             "user": _user(user),
             **({} if acts_as == user else {"impersonatedUser": _user(acts_as)}),
             "verb": asked.verb,
-            "objectRef": {key: value[:_TEXT_CHARS_MAX] for key, value in named if value},
+            "objectRef": {key: _cut(value) for key, value in named if value},
             "requestURI": method,
             "sourceIPs": [source.rpartition(":")[0].strip("[]").removeprefix("::ffff:")],
             "responseStatus": {"reason": code or "OK"},
@@ -126,6 +126,10 @@ class AuditLog:
 
 def _user(user: User) -> dict[str, Any]:
     return {
-        "username": user.name[:_TEXT_CHARS_MAX],
-        "groups": [group[:_TEXT_CHARS_MAX] for group in user.groups[:64]],
+        "username": _cut(user.name),
+        "groups": [_cut(group) for group in user.groups[:64]],
     }
+
+
+def _cut(text: str) -> str:
+    return text.encode()[:_TEXT_BYTES_MAX].decode(errors="ignore")

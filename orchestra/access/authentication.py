@@ -97,6 +97,13 @@ class Authenticator:
             raise Unauthorized(_NOT_THE_OWNER + _ROOT_UNSEEN * bool(os.geteuid()))
         return Identity(user)
 
+    async def is_local(self, context: Context) -> bool:
+        """Whether the peer rule would let this caller in."""
+        origin = context.origin()
+        return bool(
+            self._local and origin.socket and is_local(origin.socket) and await self._local.user_of(origin)
+        )
+
     def check_expiry(self, identity: Identity) -> None:
         """Raises: Unauthorized."""
         if not 0 < identity.expires_seconds <= self.caches[0].now_seconds():

@@ -5,6 +5,7 @@ from pathlib import Path
 from orchestra.access import layout
 from orchestra.access.key_file import NAME, load_keys, save_keys
 from orchestra.access.sealed_store import SECRETS
+from orchestra.access.trust import exported
 from orchestra.base.errors import OrchestraError
 from orchestra.mvcc.machine import Machine
 from orchestra.mvcc.model import Range
@@ -26,7 +27,8 @@ def save_keyring(path: Path, keyring: pb.Keyring) -> None:
 
 def keyring_in(data_dir: Path) -> pb.Keyring:
     """Of a master that does not run; empty if it has none there. Raises: OrchestraError."""
-    return (load_keys(data_dir / NAME) or pb.MasterKeys()).keyring
+    stored = load_keys(data_dir / NAME) or pb.MasterKeys()
+    return exported(stored.trust, stored.keyring)
 
 
 def new_keys() -> pb.MasterKeys:
@@ -47,7 +49,7 @@ def restored_keys(store: Machine, path: Path) -> pb.MasterKeys | None:
     if (trust := trust_in(store)) is None:
         return None
     stored = load_keys(path)
-    keyring = pb.Keyring() if stored is None else stored.keyring
+    keyring = pb.Keyring() if stored is None else exported(stored.trust, stored.keyring)
     if trust.keyring_version and (
         keyring.version < trust.keyring_version or trust.authorities[-1].id not in keyring.authority_keys
     ):
@@ -57,4 +59,13 @@ def restored_keys(store: Machine, path: Path) -> pb.MasterKeys | None:
             f"`orchestra snapshot save` wrote beside it, or to a master's {NAME}. If all are lost, "
             "--no-keys restores everything but Secrets and credentials"
         )
+    if keyring.version > trust.keyring_version > 0:
+        # Nodes may trust only a later authority, and one that was retired stays so.
+        trust = pb.Trust(
+            version=trust.version + 1,
+            stage=trust.stage,
+            authorities=keyring.authorities,
+            keyring_version=keyring.version,
+        )
+    del keyring.authorities[:]
     return pb.MasterKeys(private_key=new_key(), trust=trust, keyring=keyring)

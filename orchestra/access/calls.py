@@ -49,6 +49,10 @@ class Caller:
         """The id of the stored credential that it has shown; "" for none."""
         return ""
 
+    async def may(self, asked: Attributes) -> bool:
+        """Whether it has a right."""
+        return True
+
     async def require(self, asked: Attributes) -> None:
         """Checks and audits one more right. A stream ends when its caller loses the right.
 

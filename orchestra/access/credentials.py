@@ -19,6 +19,8 @@ _NAME_CHARS_MAX: Final = 253
 _GROUPS_MAX: Final = 64
 # So long the holder of an expired credential is told when it expired.
 _KEPT_SECONDS: Final = 7 * 86400
+# So long a machine that has joined holds its name without a Node.
+_ARRIVAL_SECONDS: Final = 120
 # A transaction has at most 128 operations.
 _REMOVALS_MAX: Final = 100
 
@@ -80,7 +82,11 @@ class Credentials:
             if any(each.id == new.id for each in before):
                 return (), ()
             used = self._used(token)
-            if token and before and is_taken:
+            is_arriving = any(
+                not each.version and each.created_seconds > new.created_seconds - _ARRIVAL_SECONDS
+                for each in before
+            )
+            if token and before and (is_taken or is_arriving):
                 raise AlreadyExists(
                     f'another machine is node "{name}": give this one its own --name or, if it replaces that '
                     f"one, run `orchestra revoke node/{name}`"

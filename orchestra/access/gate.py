@@ -82,6 +82,9 @@ class Gate:
         # Grows whenever a credential or a right may be gone.
         self.epoch = 0
         self._authenticator = Authenticator(keys, trusts_local=trusts_local)
+        self.is_local = self._authenticator.is_local
+        # Counts the denials in the audit log: a flood of them would push its history out.
+        self.denials = Usage(CallerLimits(requests_per_second=5))
         self._doubted = asyncio.Event()
         self._doubts_all = False
         self._refusals: set[tuple[str, str]] = set()

@@ -1,6 +1,8 @@
 """Takes each call of one port through the Gate."""
 
 import asyncio
+import contextlib
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
@@ -146,8 +148,13 @@ class _Visit(Caller):
     async def _check(self, user: User, asked: Attributes) -> None:
         if not await self._gate.allows(user, asked):
             self.audited = None
-            self.record(asked, "PERMISSION_DENIED")
+            with contextlib.suppress(TooManyRequests):
+                self._gate.denials.request(User(self._known.identity.user.name), time.monotonic())
+                self.record(asked, "PERMISSION_DENIED")
             raise Denied(denial(user, asked), kind=asked.resource, name=asked.name)
+
+    async def may(self, asked: Attributes) -> bool:
+        return await self._gate.allows(self.user, asked)
 
     async def require(self, asked: Attributes) -> None:
         await self._check(self.user, asked)
@@ -213,6 +220,9 @@ class _Visit(Caller):
 
     def hold(self) -> Callable[[], None]:
         usage, user = self._gate.usage, self._known.identity.user
+        if user.node and self.rests_on_objects:
+            # A node's higher limit is for the streams of its pods, not for watches.
+            user = User(f"{user.name} (watches)")
         usage.opened(user)
         return lambda: usage.closed(user)
 

@@ -11,7 +11,7 @@ from orchestra.access.key_file import save_keys
 from orchestra.aio.rpc.contract import Tls
 from orchestra.auth.model import MASTER_PREFIX
 from orchestra.base.addresses import CLUSTER_NAME, is_loopback
-from orchestra.base.errors import BadRequest, NotSupported, Unavailable
+from orchestra.base.errors import BadRequest, NotSupported, OrchestraError, Unavailable
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.pki.certificates import Subject, issue, subject_of
@@ -64,7 +64,21 @@ class MasterKeys:
             )
 
     def adopt(self, trust: pb.Trust) -> None:
-        """Puts a record of the store into effect, unless it is an older one. Raises: BadRequest."""
+        """Puts a record of the store into effect, unless it is an older one.
+
+        Raises: BadRequest; OrchestraError if it is not of the cluster whose keys this master has.
+        """
+        if (
+            trust.keyring_version
+            and self.keyring.version
+            and not any(
+                each.id in self.keyring.authority_keys for each in trust.authorities if not each.founding
+            )
+        ):
+            raise OrchestraError(
+                f"{self.path or 'this master'} has the keys of another cluster than its store: "
+                "check --key-file"
+            )
         if trust.version <= self.trust.version:
             return
         keyring, own = self.keyring, trust.masters.get(self.name)

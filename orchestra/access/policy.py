@@ -6,6 +6,7 @@ from typing import Final
 from orchestra.auth.machines import allows_machine
 from orchestra.auth.model import Attributes, User
 from orchestra.auth.rules import allows, subject_keys, subjects_of
+from orchestra.base.errors import Forbidden
 from orchestra.mvcc.model import Range
 from orchestra.objects.kinds import (
     CLUSTER_ROLE,
@@ -23,6 +24,8 @@ from orchestra.store.informer import BY_NODE, Informer, Informers
 from orchestra.store.objects import ObjectStore
 
 _BY_SUBJECT: Final = "subject"
+_RULES_MAX: Final = 2000
+_ROLES_BYTES_MAX: Final = 512 << 10
 
 
 class Policy:
@@ -74,13 +77,30 @@ class Policy:
         )
 
     def rules_of(self, user: User, namespace: str) -> Iterator[rbac.PolicyRule]:
-        """The rules of the user's roles in a namespace; with "", in the whole cluster."""
+        """The rules of the user's roles in a namespace; with "", in the whole cluster.
+
+        Raises: Forbidden beyond the bounds, since a namespace's admin could make each decision take seconds.
+        """
+        seen, steps, size = set(), 0, 0
+        for binding in self._bindings(user, namespace):
+            role, rules = self.role_of(binding), ()
+            if role is not None and id(role) not in seen:
+                seen.add(id(role))
+                rules, size = role.rules, size + role.ByteSize()
+            steps += 1 + len(rules)
+            if steps > _RULES_MAX or size > _ROLES_BYTES_MAX:
+                raise Forbidden(
+                    f'the roles of User "{user.name}" here have more than {_RULES_MAX} rules and bindings, '
+                    "or 512 KiB: remove some"
+                )
+            yield from rules
+
+    def _bindings(self, user: User, namespace: str) -> Iterator[ApiObject]:
         self.cache_roles()
         for kind, scope in ((CLUSTER_ROLE_BINDING, ""), (ROLE_BINDING, namespace)):
             for key in subject_keys(user, scope):
-                for binding in self.cache(kind).by_index(_BY_SUBJECT, key):
-                    if binding.metadata.namespace == scope and (role := self.role_of(binding)) is not None:
-                        yield from role.rules
+                found = self.cache(kind).by_index(_BY_SUBJECT, key)
+                yield from (binding for binding in found if binding.metadata.namespace == scope)
 
     def role_of(self, binding: ApiObject) -> ApiObject | None:
         """The role that a binding grants, if it exists."""

@@ -40,6 +40,11 @@ def key_number(value: bytes) -> int:
     return int.from_bytes(value[len(_MARK) : _HEAD_BYTES]) if value.startswith(_MARK) else 0
 
 
+def is_plain(value: bytes) -> bool:
+    """Whether it begins like an object, with metadata. What other programs keep there is left alone."""
+    return value.startswith(b"\x0a")
+
+
 class SealedStore:
     """A Store for the ObjectStore, whose requests stay within one kind and write only in `success`."""
 
@@ -65,7 +70,7 @@ class SealedStore:
         """See Store."""
         if not any(not isinstance(op, Txn) and op.key.startswith(SECRETS) for op in request.success):
             return await self._store.txn(request)
-        success = [await self._sealed(op) if isinstance(op, Put) else op for op in request.success]
+        success = [await self.sealed(op) if isinstance(op, Put) else op for op in request.success]
         result = await self._store.txn(replace(request, success=success))
         responses = [
             await self._opened_all(each) if isinstance(each, RangeResult) else each
@@ -89,7 +94,8 @@ class SealedStore:
             raise NotProposed("this master does not have the key for Secrets: start one that has") from None
         return keys.keyring.secret_keys[number - 1]
 
-    async def _sealed(self, put: Put) -> Put:
+    async def sealed(self, put: Put) -> Put:
+        """The put as the store gets it. Raises: NotProposed."""
         if self._keys.trust.stage < pb.MOVING or not put.key.startswith(SECRETS):
             return put
         number = max(len(self._keys.keyring.secret_keys), 1)
@@ -117,7 +123,9 @@ class SealedStore:
         while True:
             page = await self._store.range(Range(start, prefix_end(SECRETS), limit=_PAGE_KEYS))
             yield [
-                kv for kv in page.kvs if key_number(kv.value) < max(len(self._keys.keyring.secret_keys), 1)
+                kv
+                for kv in page.kvs
+                if is_plain(kv.value) or 0 < key_number(kv.value) < len(self._keys.keyring.secret_keys)
             ]
             if not page.more:
                 return
@@ -130,17 +138,22 @@ class SealedStore:
         while True:
             version = keys.trust.version
             try:
-                async for page in self.behind():
-                    await asyncio.gather(*map(self._rewrite, page))
+                await self.seal_all()
             except StoreUnavailable as error:
                 log.info("cannot encrypt the Secrets yet", why=error)
                 await asyncio.sleep(_RETRY_SECONDS)
             else:
                 await keys.newer_than(version)
 
+    async def seal_all(self) -> None:
+        """One pass. Raises: StoreUnavailable."""
+        async for page in self.behind():
+            await asyncio.gather(*map(self._rewrite, page))
+
     async def _rewrite(self, kv: KeyValue) -> None:
         unchanged = Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision)
-        await self.txn(Txn([unchanged], [Put(kv.key, (await self.opened(kv)).value, kv.lease)]))
+        if is_plain(value := (await self.opened(kv)).value):
+            await self.txn(Txn([unchanged], [Put(kv.key, value, kv.lease)]))
 
 
 class _SecretsWatch:

@@ -10,6 +10,7 @@ from collections.abc import Collection
 from typing import Final
 
 from orchestra.base.errors import PreconditionFailed
+from orchestra.objects.lifecycle import copy_of
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.pki.certificates import authority_certificate
 from orchestra.pki.keys import key_id, new_key, public_key_of, wrap
@@ -18,6 +19,7 @@ from orchestra.pki.sealing import KEY_BYTES
 # Each one is a certificate in every handshake. A machine that misses more replacements has to join again.
 AUTHORITIES_MAX: Final = 16
 SECRET_KEYS_MAX: Final = 1024
+_FORMER_MAX: Final = 64
 
 
 def trusted(trust: pb.Trust) -> list[pb.Authority]:
@@ -49,8 +51,25 @@ def add_authority(trust: pb.Trust, keyring: pb.Keyring, now_seconds: int, foundi
         keyring.token_keys[authority.id] = new_key()
 
 
-def retire_authorities(trust: pb.Trust) -> None:
-    """Retires all but the newest."""
+def _drop_removed(trust: pb.Trust, members: Collection[str]) -> None:
+    for name in sorted(set(trust.masters) - set(members or trust.masters)):
+        del trust.masters[name]
+        trust.former.append(name)
+    del trust.former[:-_FORMER_MAX]
+
+
+def exported(trust: pb.Trust, keyring: pb.Keyring) -> pb.Keyring:
+    """The keyring for a backup's key file."""
+    copy: pb.Keyring = copy_of(keyring)
+    if trust.authorities:
+        del copy.authorities[:]
+        copy.authorities.extend(trust.authorities)
+    return copy
+
+
+def retire_authorities(trust: pb.Trust, members: Collection[str] = ()) -> None:
+    """Retires all but the newest. Masters that are no members lose the standing of their own key."""
+    _drop_removed(trust, members)
     for authority in trust.authorities[:-1]:
         authority.retired = True
 
@@ -67,11 +86,9 @@ def add_secret_key(keyring: pb.Keyring) -> None:
 def publish(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str]) -> None:
     """Hands a changed keyring to the masters. members: their names; empty on an external etcd cluster."""
     keyring.version = trust.keyring_version = keyring.version + 1
-    for name in list(trust.masters):
-        if members and name not in members:
-            del trust.masters[name]
-        else:
-            trust.masters[name].wrapped_keyring = b""
+    _drop_removed(trust, members)
+    for master in trust.masters.values():
+        master.wrapped_keyring = b""
     if trust.HasField("clear_keyring"):
         trust.clear_keyring.CopyFrom(keyring)
     hand_out(trust, keyring)

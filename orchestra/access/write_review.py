@@ -1,7 +1,9 @@
 """Checks of a write that depend on its caller: no escalation, bounded counts, and pod security warnings."""
 
+import asyncio
 from collections.abc import Sequence
 from itertools import islice
+from time import perf_counter
 from typing import Final
 
 from orchestra.access.audit import REQUEST
@@ -33,6 +35,7 @@ from orchestra.store.contract import Store
 # The single rights that one role of somebody who is no cluster-admin may have. `admin` has about 400.
 _RIGHTS_MAX: Final = 5000
 _SHOWN_MAX: Final = 10
+_TURN_SECONDS: Final = 0.002
 
 
 class WriteReview:
@@ -85,7 +88,7 @@ class WriteReview:
             each is not None and each.HasField("aggregationRule") for each in (new, old)
         ):
             raise _forbidden(kind, new, "must have cluster-admin privileges to use the aggregationRule")
-        self._check_held(user, kind, new, new.rules)
+        await self._check_held(user, kind, new, new.rules)
 
     async def _check_binding(self, user: User, kind: Kind, new: ApiObject) -> None:
         roles, name = BY_NAME[new.roleRef.kind], new.roleRef.name
@@ -97,14 +100,24 @@ class WriteReview:
         role = self._gate.policy.role_of(new)
         if role is None:
             raise not_found(roles.resource, name)
-        self._check_held(user, kind, new, role.rules)
+        await self._check_held(user, kind, new, role.rules)
 
-    def _check_held(self, user: User, kind: Kind, new: ApiObject, rules: Sequence[rbac.PolicyRule]) -> None:
+    async def _check_held(
+        self, user: User, kind: Kind, new: ApiObject, rules: Sequence[rbac.PolicyRule]
+    ) -> None:
         granted = list(islice(rights_of(rules), _RIGHTS_MAX + 1))
         if len(granted) > _RIGHTS_MAX:
             raise _forbidden(kind, new, f"it grants more than {_RIGHTS_MAX} single rights: split the role")
         held = list(self._gate.policy.rules_of(user, new.metadata.namespace))
-        missing = list(islice((_words(each) for each in granted if not allows(held, each)), _SHOWN_MAX + 1))
+        missing, turn_ends = [], 0.0
+        for right in granted:
+            if not allows(held, right):
+                missing.append(_words(right))
+            if len(missing) > _SHOWN_MAX:
+                break
+            if (now := perf_counter()) > turn_ends:
+                turn_ends = now + _TURN_SECONDS
+                await asyncio.sleep(0)
         if missing:
             shown = ", ".join(missing[:_SHOWN_MAX]) + ", …" * (len(missing) > _SHOWN_MAX)
             raise _forbidden(

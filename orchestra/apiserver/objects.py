@@ -4,16 +4,18 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from typing import Any, Final, cast
 
+from orchestra.access.calls import CALLER
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
 from orchestra.apiserver import wire
+from orchestra.auth.model import Attributes
 from orchestra.base.errors import BadRequest, TooManyRequests
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
-from orchestra.objects.kinds import ApiObject, Kind, kind_numbered, unwrap, wrap
+from orchestra.objects.kinds import SECRET, ApiObject, Kind, kind_numbered, unwrap, wrap
 from orchestra.objects.lifecycle import check_has
 from orchestra.objects.selectors import Selector, parse_label_selector
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.pb import autoscaling, meta
+from orchestra.pb import autoscaling, core, meta
 from orchestra.store.objects import ObjectBatch, ObjectStore, ObjectWatch
 
 LIST_ITEMS_DEFAULT: Final = 500
@@ -84,9 +86,11 @@ class ObjectsService:
     async def Watch(self, request: api.WatchRequest, context: Context) -> AsyncGenerator[Any, None]:
         kind = requested_kind(request.kind)
         labels, fields = _selectors(kind, request)
-        if len(self._watches) >= self._watches_max:
+        # The last eighth is kept for the cluster's owners.
+        limit = self._watches_max if CALLER.get().user.is_superuser else self._watches_max * 7 // 8
+        if len(self._watches) >= limit:
             raise TooManyRequests(
-                f"this master already serves {self._watches_max} watches: close some, or ask another master",
+                f"this master already serves {limit} watches: close some, or ask another master",
                 retry_after_ms=1000,
             )
         revision = _revision(request.resource_version)
@@ -148,6 +152,14 @@ class ObjectsService:
         deleted, removed = await self._objects.delete(
             kind, _scope(kind, request.namespace), request.name, _options(request)
         )
+        if kind is SECRET and not await CALLER.get().may(
+            Attributes("get", "", kind.plural, request.namespace, request.name)
+        ):
+            deleted = core.Secret(
+                metadata=meta.ObjectMeta(
+                    name=request.name, namespace=request.namespace, uid=deleted.metadata.uid
+                )
+            )
         return api.DeleteResponse(object=wrap(deleted), removed=removed)
 
     async def DeleteCollection(self, request: api.DeleteCollectionRequest, context: Context) -> Any:

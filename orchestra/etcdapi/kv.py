@@ -44,8 +44,12 @@ class KvService:
         """Takes the encoded request, which becomes the log entry. Returns the encoded response."""
         put = put_of(decoded(pb.PutRequest, data))
         check_size(data)
-        if put.key.startswith(OBJECTS) and self._registry and await self._registry.are_checked():
-            return self._headers.encoded(await self._registry.put(put))
+        if put.key.startswith(OBJECTS) and self._registry:
+            if await self._registry.are_checked():
+                return self._headers.encoded(await self._registry.put(put))
+            put, request = await self._registry.sealed(put), pb.PutRequest.FromString(data)
+            request.value = put.value
+            data = request.SerializeToString()
         try:
             result = await self._store.put(put, put_command(data))
         except KeyNotFound:

@@ -4,6 +4,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.access.calls import CALLER
 from orchestra.access.gate import Gate
+from orchestra.access.sealed_store import SealedStore, is_plain
 from orchestra.auth.model import EVERYTHING
 from orchestra.base.errors import BadRequest, NotFound
 from orchestra.etcdapi.rules import right_to
@@ -22,6 +23,14 @@ class RegistryWrites:
     async def are_checked(self) -> bool:
         """False for a cluster-admin, who may write any bytes, to repair what the API cannot read."""
         return not await self._gate.allows(CALLER.get().user, EVERYTHING)
+
+    async def sealed(self, put: Put) -> Put:
+        """A cluster-admin's put, with a Secret in it encrypted."""
+        return (
+            await SealedStore(self._objects.store, self._gate.keys).sealed(put)
+            if is_plain(put.value)
+            else put
+        )
 
     async def put(self, put: Put) -> int:
         """Creates or replaces the object; returns its revision."""

@@ -6,6 +6,7 @@ borders, or touches the masters' own keys, needs cluster-admin.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain, islice
 from typing import Any, Final, NoReturn
 
 from google.protobuf.message import DecodeError
@@ -26,6 +27,7 @@ from orchestra.pb import etcd_rpc_pb2 as pb
 KEYS: Final = "keys"
 OBJECTS: Final = REGISTRY.encode()
 _RESERVED: Final = (OBJECTS, layout.PREFIX)
+_STEPS_MAX: Final = 2048
 _OF_RANGES: Final = {"get": "list", "delete": "deletecollection"}
 
 
@@ -80,13 +82,20 @@ def _delete(request: pb.DeleteRangeRequest) -> Sequence[Attributes]:
     return (asked, right_to("get", key, end)) if request.prev_kv else (asked,)
 
 
-def _txn(request: pb.TxnRequest) -> Iterator[Attributes]:
-    for op in (*request.success, *request.failure):
+def _txn(request: pb.TxnRequest) -> Sequence[Attributes]:
+    """A transaction that is far beyond etcd's limit is not read to its end."""
+    steps = list(islice(_steps(request), _STEPS_MAX))
+    return tuple(dict.fromkeys(filter(None, steps))) if len(steps) < _STEPS_MAX else (EVERYTHING,)
+
+
+def _steps(request: pb.TxnRequest) -> Iterator[Attributes | None]:
+    for op in chain(request.success, request.failure):
+        yield None
         which = op.WhichOneof("request")
         if which == "request_range":
             yield right_to("get", op.request_range.key, op.request_range.range_end)
         elif which == "request_txn":
-            yield from _txn(op.request_txn)
+            yield from _steps(op.request_txn)
         elif which is not None:
             write = getattr(op, which)
             if write.key.startswith(_RESERVED):
@@ -136,7 +145,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
         ),
         "Put": _decoding(pb.PutRequest, _put),
         "DeleteRange": _decoding(pb.DeleteRangeRequest, _delete),
-        "Txn": _decoding(pb.TxnRequest, lambda request: tuple(dict.fromkeys(_txn(request)))),
+        "Txn": _decoding(pb.TxnRequest, _txn),
         "Compact": _ADMINS,
     },
     # Each watch of the stream is checked when it is created.

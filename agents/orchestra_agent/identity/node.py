@@ -23,7 +23,7 @@ from orchestra.pb import identity_v1_pb2 as pb
 from orchestra_agent.identity.files import IdentityFiles, State
 from orchestra_agent.identity.join_order import JoinOrder, Outcome
 from orchestra_agent.link.session import MasterSession
-from orchestra_agent.node.damaged_files import move_aside
+from orchestra_agent.node.damaged_files import SUFFIX, move_aside
 from orchestra_agent.settings import AgentSettings
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ class NodeIdentity:
     """
 
     def __init__(self, settings: AgentSettings) -> None:
-        """Reads the identity's files. Raises: OrchestraError."""
+        """Reads the identity's files. Raises: OSError, OrchestraError."""
         self.files = IdentityFiles(settings.data_dir)
         self.tls: Tls | None = None
         self.state = State()
@@ -67,14 +67,16 @@ class NodeIdentity:
         self._must_join = self.tls is None and (settings.join is not None or self._is_local)
 
     def _load(self) -> None:
-        self.state, self.tls = State(), None
+        """Raises: OSError, and keeps what it has, for a fault that may pass."""
         try:
             state = self.files.load_state()
-            if state.name:
-                client_context(tls := self.files.load_tls())
-                self.state, self.tls = state, tls
-        except (OSError, ValueError, UsageError) as error:
+            tls = self.files.load_tls() if state.name else None
+            if tls is not None:
+                client_context(tls)
+        except (FileNotFoundError, IsADirectoryError, NotADirectoryError, ValueError, UsageError) as error:
             move_aside(self.files.folder, str(error))
+            state, tls = State(), None
+        self.state, self.tls = state, tls
 
     @property
     def masters(self) -> list[str]:
@@ -93,6 +95,12 @@ class NodeIdentity:
             await _reach(master)
             await self._join(master)
         has_tls = self.tls is not None
+        if not has_tls and not self._is_local and self.files.folder.with_suffix(SUFFIX).exists():
+            raise ConnectionRefusedError(
+                f"this node's key is damaged: run `orchestra revoke node/{self._settings.name}` on a "
+                "master, and "
+                "start the agent with --join and a new string"
+            )
         async with open_channel(master, session=True, tls=self.tls) as channel:
             try:
                 await channel.connected()

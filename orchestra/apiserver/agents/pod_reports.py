@@ -25,7 +25,7 @@ from orchestra.objects.pods.static_pods import mirror_of, mirrored
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import meta
-from orchestra.store.informer import Informer
+from orchestra.store.informer import BY_NODE, Informer
 from orchestra.store.objects import ObjectStore
 
 log = get_logger("agents")
@@ -33,6 +33,7 @@ log = get_logger("agents")
 # Writes under way for all agents together, so that a restart of the whole cluster does not starve the API.
 WRITES_AT_ONCE: Final = 256
 PENDING_MAX: Final = 20_000
+MIRRORS_MAX: Final = 256
 _RETRIED: Final = (Unavailable, DeadlineExceeded, TooManyRequests, InternalError)
 
 
@@ -205,6 +206,11 @@ class PodReportWriter:
             raise Forbidden("a node can only mirror a static pod of its own")
         if self._is_restricted and (config_references(mirror) or metadata.ownerReferences):
             raise Forbidden("a static pod cannot refer to Secrets, ConfigMaps or owners: give it a hostPath")
+        if (
+            self._is_restricted
+            and sum(bool(mirrored(pod)) for pod in self._pods.by_index(BY_NODE, self._node)) >= MIRRORS_MAX
+        ):
+            raise Forbidden(f"the API shows at most {MIRRORS_MAX} static pods of a node")
 
     async def _write_status(self, report: agent.PodReport) -> None:
         now = time_from_ns(self._objects.clock.wall_ns())

@@ -22,6 +22,7 @@ from orchestra.pki.keys import load_public, public_key_of
 from orchestra.store.contract import Compacted
 from orchestra.store.objects import ObjectStore
 
+_STRAGGLERS_MAX = 256
 _NEXT_STAGE = {OPEN: PREPARING, PREPARING: MOVING, MOVING: SECURE}
 
 
@@ -104,7 +105,7 @@ class AccessService:
             )
         if self._members is not None and name in self._records.members():
             await self._members.remove(api.MemberRequest(member=name))
-        elif name not in self._keys.trust.masters:
+        elif name not in (*self._keys.trust.masters, *self._keys.trust.former):
             raise NotFound(f'master "{name}" not found: see `orchestra member list`', name=name)
 
         def replace_all(trust: Trust, keyring: Keyring) -> None:
@@ -138,6 +139,7 @@ class AccessService:
             nodes &= {each.name for each in known}
         return pb.SecurityStatus(
             stage=trust.stage,
+            caller_is_local=await self._gate.is_local(context),
             authorities=[each for each in trust.authorities if not each.founding],
             masters_behind=trusts.masters_behind(trust, self._records.members()),
             nodes_behind=sorted(nodes - {each.name for each in known if each.version == version}),
@@ -148,6 +150,9 @@ class AccessService:
     async def Secure(self, request: pb.SecureRequest, context: Context) -> pb.SecurityStatus:
         status = await self.Status(request, context)
         stage = status.stage
+        if stage == MOVING and 0 < status.secrets_behind <= _STRAGGLERS_MAX:
+            # Written by a transaction on etcd's port after the leader's pass.
+            await self._secrets.seal_all()
         is_waiting = stage == MOVING and (
             status.secrets_behind or (status.nodes_behind and not request.force)
         )
@@ -169,7 +174,9 @@ class AccessService:
     ) -> pb.SecurityStatus:
         await self._records.ready()
         if request.finish:
-            await self._records.change_trust(lambda trust, _: trusts.retire_authorities(trust))
+            await self._records.change_trust(
+                lambda trust, _: trusts.retire_authorities(trust, self._records.members())
+            )
         else:
             await self._change_keyring(
                 lambda trust, keyring: trusts.add_authority(trust, keyring, self._records.now_seconds())
@@ -187,7 +194,7 @@ class AccessService:
         await self._records.catch_up()
         if self._keys.trust.stage >= MOVING:
             await self._keys.ready()
-        return self._keys.keyring
+        return trusts.exported(self._keys.trust, self._keys.keyring)
 
     async def JoinMaster(self, request: JoinRequest, context: Context) -> Trust:
         await self._records.ready()

@@ -69,6 +69,7 @@ async def _secure(session: Session) -> int:
         session, lambda: session.client.secure(close=False), lambda status: status.stage >= MOVING, remedy
     )
     session.say("The masters speak TLS. Agents are moving over, and Secrets are being encrypted.")
+    session.say("Pods that call the API need a role, and get their token when they next start.")
     await _keep_access(session)
     if session.options.prepare:
         session.say(
@@ -102,7 +103,8 @@ async def _secure(session: Session) -> int:
 async def _keep_access(session: Session) -> None:
     """Gives the caller credentials, so that closing the cluster does not shut it out."""
     settings = session.settings
-    is_owner = os.geteuid() == 0 and all(map(is_loopback, settings.server.split(",")))
+    is_one_machine = "," not in settings.server or all(map(is_loopback, settings.server.split(",")))
+    is_owner = is_one_machine and (await session.client.security_status()).caller_is_local
     if is_owner or (await session.client.whoami()).name != UNSECURED.name:
         return
     config, user = load_config(), f"admin-{os.urandom(3).hex()}"

@@ -136,6 +136,10 @@ async def _remove(session: Session) -> int:
     gone = find_member(await client.members(), wanted)
     answer = await client.remove_member(gone.id)
     session.say(f"Member {gone.id} ({gone.name}) removed from cluster {answer.cluster}")
+    if session.err.isatty():
+        session.warn(
+            f"Its disk has the cluster's keys. Unless you erase it, run: orchestra revoke master/{gone.name}"
+        )
     voters = [member for member in answer.members if not member.learner]
     if voters and len(voters) % 2 == 0:
         session.warn(

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
 from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.objects.selectors import Selector, selector_from, selector_from_map
 from orchestra.pb import core, meta
 
@@ -82,6 +83,9 @@ def claim(
         metadata = obj.metadata
         controller = controller_of(metadata)
         if controller is not None and controller.uid != owner.metadata.uid:
+            continue
+        if controller is None and MIRROR in metadata.annotations:
+            # A node makes mirrors up. Counted as replicas, they would have real pods deleted.
             continue
         matches = selector.matches(metadata.labels)
         if controller is not None:

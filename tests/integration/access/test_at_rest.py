@@ -7,7 +7,10 @@ import pytest
 
 from orchestra.access.sealed_store import key_number
 from orchestra.base.errors import OrchestraError
+from orchestra.client import Credentials
 from orchestra.mvcc.model import Range
+from orchestra.pb import core
+from orchestra.pb import etcd_rpc_pb2 as etcd
 from tests.integration.access.secure_master import files_with, secure_master, typed
 
 CREATE = "create secret generic s --from-literal=k=correct-horse"
@@ -25,6 +28,14 @@ async def test_no_file_shows_a_secret_and_a_backup_opens_with_its_keys_or_later_
         await master.good("cluster rotate-secret-key")
         (stored,) = (await master.backend.store.range(Range(b"/registry/secrets/default/s"))).kvs
         assert key_number(stored.value) == 2
+        await master.good("cluster rotate-authority")
+        await master.good("cluster rotate-authority --finish")
+        ada = ada._replace(authorities=await master.owner.authorities())
+        raw = core.Secret(metadata={"name": "raw", "namespace": "default"}, data={"k": b"correct-horse"})
+        await master.stub(etcd, "KV", Credentials(), master.etcd).Put(
+            etcd.PutRequest(key=b"/registry/secrets/default/raw", value=raw.SerializeToString())
+        )
+        assert (await master.owner.get("secret", "default", "raw")).data == raw.data
         await master.good(f"snapshot save {tmp_path}/second")
     assert not files_with(tmp_path, b"correct-horse", b"Y29ycmVjdC1ob3JzZQ", ada.token.encode())
     assert sorted(files_with(tmp_path, b"PRIVATE KEY")) == ["first.keys", "master.keys", "second.keys"]
@@ -66,8 +77,14 @@ async def test_a_master_without_its_keys_does_not_open_up(tmp_path):
     async with secure_master(tmp_path / "m1") as master:
         await master.good(CREATE)
         await master.good(f"snapshot save {tmp_path}/backup")
+    async with secure_master(tmp_path / "other") as other:
+        await other.good("cluster rotate-secret-key")
     keys = tmp_path / "m1" / "master.keys"
-    for damage, why in ((lambda: keys.write_bytes(b""), "are damaged"), (keys.unlink, "keys are not there")):
+    for damage, why in (
+        (lambda: keys.write_bytes(b""), "are damaged"),
+        (lambda: (tmp_path / "other" / keys.name).rename(keys), "another cluster"),
+        (keys.unlink, "keys are not there"),
+    ):
         damage()
         with pytest.raises(OrchestraError, match=why):
             async with secure_master(tmp_path / "m1"):
@@ -95,6 +112,14 @@ async def test_closing_a_cluster_takes_its_secrets_out_of_backups(tmp_path, monk
         True,
         False,
     ]
+
+
+async def test_closing_a_cluster_without_the_peer_rule_keeps_its_owner_in(tmp_path, monkeypatch):
+    monkeypatch.setenv("ORCHESTRA_CONFIG", str(tmp_path / "config.yaml"))
+    monkeypatch.delenv("ORCHESTRA_RPC_ENGINE", raising=False)
+    async with secure_master(tmp_path / "m1", "--insecure", "--trust-local=false") as master:
+        await master.good("cluster secure")
+        assert "admin-" in await master.good("auth whoami")
 
 
 async def test_etcdctl_calls_with_a_certificate_or_a_password(master, tmp_path):

@@ -48,11 +48,17 @@ async def test_a_node_with_a_join_string_never_falls_back_to_plain_text(master, 
                 await dial(identity, other)
 
 
-@pytest.mark.parametrize("file", ["node.key", "ca.crt", "state.json"])
+@pytest.mark.parametrize("file", ["node.key", "node.crt", "ca.crt", "state.json"])
 async def test_a_node_with_an_emptied_file_joins_again(master, tmp_path, file):
     join = await join_string(master)
     before = await dial(identity_at(tmp_path, join), master)
     (tmp_path / "identity" / file).write_bytes(b"")
+    with pytest.raises(ConnectionRefusedError, match="key is damaged"):
+        await dial(NodeIdentity(AgentSettings("n1", [master.address], tmp_path)), master)
+    with pytest.raises(ConnectionRefusedError, match="orchestra revoke node/n1"):
+        await dial(identity_at(tmp_path, join), master)
+    await master.good("revoke node/n1")
+    join = await join_string(master)
     assert (await dial(identity_at(tmp_path, join), master)).key != before.key
 
 

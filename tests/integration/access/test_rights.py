@@ -199,6 +199,23 @@ async def test_nobody_grants_more_than_it_holds(master):
     assert "Forbidden" in (await master.run("token create --as ada"))[2]
 
 
+async def test_deleting_a_secret_does_not_show_it(master):
+    await master.good("create clusterrole sweeper --verb delete --resource secrets")
+    await master.good("create secret generic s --from-literal=k=hidden")
+    ada = master.client(await master.user("ada", "sweeper"))
+    assert [
+        "hidden" in repr(await each.delete("secret", "default", "s", dry_run=True))
+        for each in (ada, master.owner)
+    ] == [False, True]
+
+
+async def test_roles_beyond_the_bound_get_a_clear_refusal(master):
+    rules = [{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}] * 2000
+    await master.owner.create(rbac.ClusterRole(metadata={"name": "huge"}, rules=rules))
+    with pytest.raises(Forbidden, match="more than 2000 rules"):
+        await master.client(await master.user("ada", "huge")).list("pods", "default")
+
+
 async def test_apply_needs_the_right_to_create(master):
     await master.good("create clusterrole patcher --verb patch --resource pods")
     with pytest.raises(Forbidden, match='cannot create resource "pods"'):

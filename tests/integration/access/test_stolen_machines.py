@@ -6,6 +6,7 @@ from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.auth.tokens import parse_join_string
 from orchestra.base.errors import Forbidden, Unauthorized, Unavailable
 from orchestra.client import Credentials
+from orchestra.controllers.plans.ownership import claim
 from orchestra.objects.pods.static_pods import HASH
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import identity_v1_pb2 as identity
@@ -75,6 +76,10 @@ async def test_a_mirror_pod_brings_a_node_no_secret_and_no_token(master):
         return [pod.metadata.name for pod in (await master.owner.list("pods")).items]
 
     assert await eventually(names) == ["honest"]
+    owner = samples.deployment("web")
+    mirror = await master.owner.get("pod", "default", "honest")
+    mirror.metadata.labels["app"] = "web"
+    assert not claim(owner, [mirror]).adopt
     with pytest.raises(Forbidden):
         await master.client(stolen).create_token("default", "default", pod="honest")
 
@@ -139,6 +144,8 @@ async def test_a_revoked_masters_keys_open_nothing(master):
     thieves.append(master.client(await master.bearer(await master.owner.create_token("default", "default"))))
     for thief in thieves:
         await thief.whoami()
+    # That takes a master which is no member out of the record.
+    await master.good("cluster rotate-secret-key")
     await master.good("revoke master/m2")
     for thief in thieves:
         with pytest.raises(Unauthorized):

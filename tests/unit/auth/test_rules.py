@@ -1,7 +1,7 @@
 import pytest
 
 from orchestra.auth.limits import CallerLimits, Usage
-from orchestra.auth.model import EVERYTHING, UNSECURED, Attributes, User
+from orchestra.auth.model import EVERYTHING, UNSECURED, Attributes, User, service_account_user
 from orchestra.auth.rules import allows, rights_of
 from orchestra.base.errors import TooManyRequests
 from orchestra.pb import rbac
@@ -50,3 +50,13 @@ def test_a_caller_has_a_burst_and_then_its_rate():
         usage.request(ada, 10.0)
     assert refused.value.retry_after_ms == 250
     usage.request(ada, 10.25)
+
+
+def test_more_service_accounts_do_not_multiply_a_namespaces_share():
+    usage = Usage(CallerLimits(streams=1))
+    for namespace, name in ("aa", "ab", "ac", "ad", "ba"):
+        usage.opened(service_account_user(namespace, name))
+    with pytest.raises(TooManyRequests, match="already has 4"):
+        usage.opened(service_account_user("a", "e"))
+    usage.closed(service_account_user("a", "a"))
+    usage.opened(service_account_user("a", "e"))

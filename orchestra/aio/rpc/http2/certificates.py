@@ -53,7 +53,7 @@ def client_context(tls: Tls) -> ssl.SSLContext:
         context.load_default_certs()
     # A user may be named like the cluster.
     context.hostname_checks_common_name = not tls.server_name
-    if tls.certificate:
+    if tls.certificate or tls.key:
         _load_certificate(context, tls)
     return context
 
