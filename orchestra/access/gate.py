@@ -33,7 +33,7 @@ _NOTHING: Final = Attributes("")
 _ETCD_TOKEN: Final = "token"
 _CATCH_UP_SECONDS: Final = 3.0
 # Between two checks of all open streams: at least, and at most.
-_RECHECK_SECONDS: Final = 0.25
+_RECHECK_SECONDS: Final = 0.1
 _EXPIRY_SECONDS: Final = 60.0
 # Anyone can cause any number of refusals. Within this time each is logged once, and only so many.
 _REFUSALS_SECONDS: Final = 10.0

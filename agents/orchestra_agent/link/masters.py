@@ -40,6 +40,9 @@ class Masters:
         self._next = self._taken = ""
         # Whether the current address comes from a redirect or a lost session, not from the rotation.
         self._named = False
+        # A leader that another master has named although this agent took it for lost. It is only slow, as
+        # with many TLS handshakes, and would lose every race against the others.
+        self._confirmed = ""
         self._hops = 0
         self._failures = 0
         self._no_answer = Backoff(_NO_ANSWER_MS_MIN, _NO_ANSWER_MS_MAX, rng=rng)
@@ -61,6 +64,8 @@ class Masters:
 
     def others(self, address: str) -> Sequence[str]:
         """The addresses to dial as well when that one is slow, in order."""
+        if self._named and address == self._confirmed:
+            return ()
         at = self._at % len(self._known)
         return [other for other in (*self._known[at:], *self._known[:at]) if other != address]
 
@@ -76,7 +81,7 @@ class Masters:
 
     def welcomed(self, addresses: Sequence[str]) -> None:
         """A master has accepted the agent. addresses: of all masters."""
-        self.lost = ""
+        self.lost = self._confirmed = ""
         self._hops = 0
         # Replaces addresses of earlier masters, but keeps those of the settings.
         valid = [address for address in addresses if _is_address(address)]
@@ -96,6 +101,7 @@ class Masters:
     def redirected(self, leader: str) -> int:
         """A master names the leader. Returns the milliseconds to wait."""
         self._hops += 1
+        self._confirmed = leader if leader == self.lost else ""
         if _is_address(leader):
             self._next = leader
         return 0 if self._hops <= _HOPS_MAX and self._next else self._election.next_ms()

@@ -3,6 +3,7 @@
 import os
 import ssl
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any, Final
 
 from orchestra.aio.rpc import causes
@@ -44,6 +45,8 @@ def server_context(tls: Tls) -> ssl.SSLContext:
     return context
 
 
+# Agents and masters open a new channel for each attempt, and a context takes milliseconds to make.
+@lru_cache(maxsize=1024)
 def client_context(tls: Tls) -> ssl.SSLContext:
     """For a client's connections. Raises: UsageError for certificates that cannot be used."""
     context = _context(ssl.PROTOCOL_TLS_CLIENT, tls)

@@ -101,3 +101,13 @@ def test_masters_addresses_are_learnt() -> None:
     ways.welcomed([C])
     assert {ways.take() for _ in range(4)} == {A, C}
     assert ways.redirected("nonsense") > 0
+
+
+def test_a_slow_leader_that_is_named_again_is_dialled_alone() -> None:
+    masters = Masters(["a:1", "b:1"], random.Random(1))
+    rivals = []
+    for _ in range(2):
+        masters.redirected("b:1")
+        rivals.append(list(masters.others(masters.take())))
+        masters.reached("a:1")
+    assert rivals == [["a:1"], []]
