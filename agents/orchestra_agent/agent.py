@@ -124,6 +124,9 @@ class Agent:
                 self._supervisor.start("static", self._static.run)
                 self._supervisor.start("session", self._session.run)
                 self._supervisor.start(
+                    "masters", partial(self._identity.remember_masters, self._session.registration)
+                )
+                self._supervisor.start(
                     "identity", partial(self._identity.run, self._session, self._tokens.renew)
                 )
                 self._supervisor.start("pressure", self._evictions.run)

@@ -22,6 +22,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra_agent.identity.files import IdentityFiles, State
 from orchestra_agent.identity.join_order import JoinOrder, Outcome
+from orchestra_agent.link.registration import Registration
 from orchestra_agent.link.session import MasterSession
 from orchestra_agent.node.damaged_files import SUFFIX, move_aside
 from orchestra_agent.settings import AgentSettings
@@ -58,6 +59,7 @@ class NodeIdentity:
         self._joining: asyncio.Task[str] | None = None
         self._backoff = Backoff(*_JOIN_MS)
         self._failed = False
+        self._saving = asyncio.Lock()
         self._refusals: dict[str, str] = {}
         self._hopeless = asyncio.Event()
         self._load()
@@ -81,6 +83,9 @@ class NodeIdentity:
     @property
     def masters(self) -> list[str]:
         """The addresses that masters have sent to this agent or an earlier one."""
+        if self._has_new_token:
+            # It may be another cluster's.
+            return []
         return [address for address in self.state.masters.split(",") if address]
 
     def tls_files(self) -> list[str]:
@@ -179,6 +184,20 @@ class NodeIdentity:
             if self._joining is not None:
                 self._joining.cancel()
 
+    async def remember_masters(self, registration: Registration) -> None:
+        """Stores the masters' addresses, for the next agent and for pods. Endless."""
+        while True:
+            seen = registration.version
+            async with self._saving:
+                masters = ",".join(registration.masters) or registration.master
+                if self.tls is not None and masters not in ("", self.state.masters):
+                    self.state = self.state._replace(masters=masters)
+                    try:
+                        await asyncio.to_thread(self.files.save, self.state)
+                    except OSError as error:
+                        log.warning("cannot store the masters' addresses", why=error)
+            await registration.wait_for_change(seen)
+
     async def run(self, session: MasterSession, renew_tokens: Callable[[], Awaitable[None]]) -> None:
         """Follows the masters' authorities on the connection of each session. Endless."""
         registration, backoff = session.registration, Backoff(*_RENEW_MS)
@@ -209,17 +228,15 @@ class NodeIdentity:
                 session.replace_stream()
             return
         self.calls = calls
-        if (masters := ",".join(session.registration.masters) or master) != self.state.masters:
-            self.state = self.state._replace(masters=masters)
-            await asyncio.to_thread(self.files.save, self.state)
         while True:
             # First: the next call tells the masters that nothing here needs the earlier authority.
             await renew_tokens()
             async for issued in calls.Renew(pb.RenewRequest(version=self.state.version)):
                 if not issued.certificate:
                     return
-                await asyncio.to_thread(self.files.save, self.state, issued)
-                self._load()
+                async with self._saving:
+                    await asyncio.to_thread(self.files.save, self.state, issued)
+                    self._load()
                 log.info("renewed the node's certificate", authorities=issued.version)
 
 

@@ -292,6 +292,10 @@ class MasterSession:
             match message.WhichOneof("message"):
                 case "orders":
                     await self._handle_orders(message.orders)
+                case "welcome":
+                    self._masters.welcomed(message.welcome.masters)
+                    self.registration.masters = tuple(message.welcome.masters)
+                    self.registration.notify()
                 case "heard":
                     self.registration.acknowledged(int(message.heard.asked_ns))
                 case "drained":

@@ -150,10 +150,11 @@ class AgentHub:
             async with Supervisor(f"session/{session.node}", rng=self._objects.rng) as tasks:
                 await self._begin(session, register, tasks)
                 tasks.start("reader", lambda: self._read(session, requests), restart=False)
+                session.masters = tuple(self._masters())
                 welcome = agent.Welcome(
                     master=self._master,
                     heartbeat_interval_ms=HEARTBEAT_INTERVAL_MS,
-                    masters=self._masters(),
+                    masters=session.masters,
                     lease_ms=self._lease_ms,
                     attends=True,
                 )
@@ -234,6 +235,10 @@ class AgentHub:
         if kind == "heartbeat":
             session.heartbeat = message.heartbeat
             self.liveness.heartbeat(node, self._objects.clock.monotonic_ns())
+            if (masters := tuple(self._masters())) != session.masters:
+                # An agent that has joined a lone master would not know where else to go.
+                session.masters = masters
+                session.outbox.send(agent.MasterMessage(welcome=agent.Welcome(masters=masters)))
             if message.heartbeat.asked_ns:
                 session.renew_lease(message.heartbeat.asked_ns, self._objects.check_guards)
         elif kind == "status_report":

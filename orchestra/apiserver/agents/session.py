@@ -39,6 +39,8 @@ class AgentSession:
         self.heartbeat: agent.Heartbeat | None = None
         # Whether the agent has applied the initial snapshot.
         self.synced = False
+        # The masters' addresses, as the agent has them.
+        self.masters: tuple[str, ...] = ()
         # From the agent's Goodbye: when its successor is due, and whether its spawner calls meanwhile.
         self.restarting_seconds: int | None = None
         self.spawner_calls = False

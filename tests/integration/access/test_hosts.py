@@ -152,6 +152,8 @@ def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_c
     hosts, tmp_path, monkeypatch
 ):
     server = first_master(hosts, "m1")
+    hosts.start("n1", *agent("n1", "--join", token(hosts), "--stop-pods"))
+    logged(hosts, "n1", "registered")
     for_masters = token(hosts, "--role=master")
     for name in ("m2", "m3"):
         hosts.start(name, "master", "--name", name, "--data-dir", name, "--join", for_masters, GRACE)
@@ -174,7 +176,6 @@ def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_c
                 faked.setenv(name, value)
             hosts.start("n2", *agent("n2", *flags))
 
-    hosts.start("n1", *agent("n1", "--join", for_agents, "--stop-pods"))
     start_n2("--join", for_agents)
     (tmp_path / "ada.yaml").write_text(
         hosts.orchestra("m1", "user", "create", "ada", "--groups=system:masters")
@@ -216,6 +217,7 @@ def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_c
         until(
             lambda: laptop("cluster status").count("<none>") == 2 and f"{old}1:7070" in laptop("member list")
         )
+        until(lambda: f"{old}1:7070" in (tmp_path / "n1/identity/state.json").read_text())
         laptop("member move-leader m3")
         logged(hosts, "m3", "agent connected", 2)
         laptop("cluster rotate-authority")
