@@ -155,6 +155,10 @@ class Records:
                 return
         raise Conflict("other masters keep changing the cluster's keys: try again")
 
+    async def touch(self) -> None:
+        """Makes a revision that changes nothing. Raises: ApiError."""
+        await self._reach((await self._store.commit((), [Put(layout.CHANGES, b"")])).revision)
+
     async def _commit(self, unchanged: Compare, ops: Sequence[Op]) -> bool:
         commit = await self._store.commit([unchanged], [*ops, Put(layout.CHANGES, b"")])
         if commit.succeeded:

@@ -209,6 +209,10 @@ class Journal:
 
     # Bounding.
 
+    def end_file(self) -> None:
+        """See Wal.end_segment."""
+        self._wal.end_segment()
+
     def drop_through(self, index: int) -> int:
         """Removes the oldest files that have no entries after `index`; returns their number.
 

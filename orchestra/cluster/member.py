@@ -113,12 +113,12 @@ class Member:
             links.send,
             settings.propose_timeout_ms / 1000,
         )
-        self._snapshots = SnapshotTaker(
+        self.snapshots = SnapshotTaker(
             directory, settings, files.log_io, files.snapshot_io, self._driver.state
         )
         self.election = MemberElection(self, self._tasks.watch, rng)
         self._tasks.start(self._driver.run())
-        self._tasks.start(self._snapshots.run())
+        self._tasks.start(self.snapshots.run())
         transport.start(self._driver.receive, self._driver.lost, self._driver.restored)
 
     async def _answer(self, request: pb.Ask) -> pb.Answer:
@@ -286,7 +286,7 @@ class Member:
             applied_index=self.machine.applied_index,
             is_learner=self._id in core.configuration.learners,
             errors=tuple(errors),
-            state_bytes=self._files.directory.snapshot_bytes + self._snapshots.log_bytes,
+            state_bytes=self._files.directory.snapshot_bytes + self.snapshots.log_bytes,
         )
 
     async def failed(self) -> None:
@@ -384,11 +384,11 @@ class Member:
         self.election.update()
         if self._role.housekeeping is not None:
             self._role.housekeeping.compact()
-        self._snapshots.consider(self.machine.applied_index)
+        self.snapshots.consider(self.machine.applied_index)
 
     def installed(self, mark: SnapshotMark) -> None:
         """See DriverEvents."""
-        self._snapshots.installed(mark.index)
+        self.snapshots.installed(mark.index)
         self.election.update()
 
     def asked(self, ask: Ask) -> None:
@@ -436,7 +436,7 @@ class Member:
     async def _stop(self) -> None:
         reason = "the store has stopped"
         self._driver.stop()
-        self._snapshots.stop()
+        self.snapshots.stop()
         self._role.stop()
         self._requests.leader.fail(reason)
         await self._leader_service.close()

@@ -5,7 +5,7 @@ a thread writes the chunks. Old log files are removed once there are two snapsho
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from orchestra.base.log import get_logger
@@ -16,6 +16,7 @@ from orchestra.mvcc.machine import Machine
 from orchestra.mvcc.snapshot import snapshot
 from orchestra.raft.model import SnapshotMark
 from orchestra.storage.errors import DiskFull, StorageError
+from orchestra.storage.snapshots import KEEP
 
 log = get_logger("cluster.snapshots")
 
@@ -40,6 +41,7 @@ class SnapshotTaker:
         self._io = io
         self._state = state
         self._due = asyncio.Event()
+        self._tried = asyncio.Event()
         self._stopping = False
         # The log at the last snapshot.
         self._index = directory.mark.index
@@ -74,6 +76,20 @@ class SnapshotTaker:
                     await self._take()
                 except DiskFull as error:
                     log.warning("could not take a snapshot", why=error)
+            if not self._due.is_set():
+                self._tried.set()
+
+    async def replace_files(self, write: Callable[[], Awaitable[None]]) -> None:
+        """Replaces every log file and snapshot, so that none holds what a compaction has removed.
+
+        write: commits any entry, since each snapshot needs an index of its own.
+        """
+        await self._log_io.run(self._directory.journal.end_file)
+        for _ in range(KEEP):
+            await write()
+            self._tried.clear()
+            self._due.set()
+            await self._tried.wait()
 
     def stop(self) -> None:
         """Ends `run` soon, and discards an unfinished snapshot."""

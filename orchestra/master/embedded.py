@@ -52,6 +52,7 @@ class EmbeddedBackend:
     ) -> None:
         """gate: None for a member that serves no port, as in a simulation."""
         self._gate = gate
+        self._began_open = gate is not None and not gate.keys.is_secure
         self._settings = settings
         self._member = member
         self._own = OwnMember(settings, member, ask_hello)
@@ -105,6 +106,15 @@ class EmbeddedBackend:
         if settings.join and not settings.learner:
             supervisor.start("promotion", self._own.promote)
             supervisor.forget("promotion")
+        if self._began_open:
+            supervisor.start("old-files", self._replace_plain_files)
+            supervisor.forget("old-files")
+
+    async def _replace_plain_files(self) -> None:
+        keys = self.gate.keys
+        await keys.until(lambda: keys.is_secure)
+        await self._member.snapshots.replace_files(self.gate.records.touch)
+        log.info("replaced the files that held Secrets in plain text")
 
     def lead(self, supervisor: Supervisor, recorder: Recorder) -> None:
         """Watches the health of the other masters."""

@@ -75,6 +75,7 @@ class Wal:
         self._segments: list[_Segment] = []
         self._file: File | None = None
         self._failure: str | None = None
+        self._ended: _Segment | None = None
         # The index of the newest record.
         self.last_index = 0
         # Bytes of records appended since the log was opened.
@@ -203,9 +204,17 @@ class Wal:
         self.appended_bytes += len(data)
         self.last_index += len(records)
 
+    def end_segment(self) -> None:
+        """Has the next records begin a new segment, so that the present one can be dropped."""
+        self._ended = self._segments[-1]
+
     def _at_end(self) -> tuple[_Segment, File]:
         """The segment to write to, and its file: the last one, or a new one if that is full."""
-        if self._segments and self._segments[-1].size < self._segment_bytes:
+        if (
+            self._segments
+            and self._segments[-1].size < self._segment_bytes
+            and self._segments[-1] is not self._ended
+        ):
             segment = self._segments[-1]
             if self._file is None:
                 try:

@@ -160,6 +160,7 @@ class AccessService:
             return status
         if stage == MOVING:
             # The history has Secrets in plain text, and would carry them into backups.
+            await self._records.touch()
             with contextlib.suppress(Compacted):
                 await self._secrets.compact(self._secrets.revision)
 

@@ -1,6 +1,7 @@
 """Secrets and keys on disks and in backups, and etcdctl with credentials."""
 
 import asyncio
+import contextlib
 import os
 
 import pytest
@@ -11,7 +12,7 @@ from orchestra.client import Credentials
 from orchestra.mvcc.model import Range
 from orchestra.pb import core
 from orchestra.pb import etcd_rpc_pb2 as etcd
-from tests.integration.access.secure_master import files_with, secure_master, typed
+from tests.integration.access.secure_master import eventually, files_with, secure_master, typed
 
 CREATE = "create secret generic s --from-literal=k=correct-horse"
 
@@ -95,7 +96,7 @@ async def test_a_master_without_its_keys_does_not_open_up(tmp_path):
         assert "secure: every caller" in await master.good("cluster status")
 
 
-async def test_closing_a_cluster_takes_its_secrets_out_of_backups(tmp_path, monkeypatch):
+async def test_closing_a_cluster_takes_its_secrets_out_of_files_and_backups(tmp_path, monkeypatch):
     monkeypatch.setenv("ORCHESTRA_CONFIG", str(tmp_path / "config.yaml"))
     monkeypatch.delenv("ORCHESTRA_RPC_ENGINE", raising=False)
     async with secure_master(tmp_path / "m1", "--insecure") as master:
@@ -107,6 +108,13 @@ async def test_closing_a_cluster_takes_its_secrets_out_of_backups(tmp_path, monk
         await master.good("cluster secure")
         assert (await master.owner.whoami()).name.startswith("system:local:")
         await master.good(f"snapshot save {tmp_path}/after")
+
+        async def is_clean():
+            with contextlib.suppress(FileNotFoundError):
+                return not files_with(tmp_path / "m1", b"correct-horse")
+
+        await eventually(is_clean)
+    async with secure_master(tmp_path / "m1") as master:
         assert await value_in(master) == b"correct-horse"
     assert [b"correct-horse" in (tmp_path / name).read_bytes() for name in ("before", "after")] == [
         True,
