@@ -128,7 +128,7 @@ def maintain(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str], now
 
 
 def masters_behind(trust: pb.Trust, members: Collection[str]) -> list[str]:
-    """Those that have not confirmed the stage and the newest keyring."""
+    """The masters that have not confirmed the stage and the newest keyring."""
     current = {
         name
         for name, master in trust.masters.items()

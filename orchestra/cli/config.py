@@ -140,7 +140,7 @@ def settle(
 
 
 def credentials_of(options: Any, server: str) -> Credentials:
-    """Those of the global flags, over those that a client finds by itself. Raises: OrchestraError."""
+    """The credentials that a client finds, unless flags name others. Raises: OrchestraError."""
     found = (
         of_context(load_config().contexts[options.context]) if options.context else find_credentials(server)
     )

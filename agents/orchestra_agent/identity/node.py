@@ -43,7 +43,7 @@ class NodeIdentity:
 
     calls: on the session's connection, with TLS.
 
-    A node that has joined never falls back to plain text: whoever answers there could run programs on it. The
+    A node that has joined never falls back to plain text: an impostor could then run programs on it. The
     exception is a new cluster of the same user on this machine, which takes the place of an earlier one.
     """
 
@@ -103,8 +103,7 @@ class NodeIdentity:
         if not has_tls and not self._is_local and self.files.folder.with_suffix(SUFFIX).exists():
             raise ConnectionRefusedError(
                 f"this node's key is damaged: run `orchestra revoke node/{self._settings.name}` on a "
-                "master, and "
-                "start the agent with --join and a new string"
+                "master, and start the agent with --join and a new string"
             )
         async with open_channel(master, session=True, tls=self.tls) as channel:
             try:
@@ -134,9 +133,9 @@ class NodeIdentity:
         self._must_join = self._has_new_token or self.state.name != self._settings.name
 
     async def _join(self, master: str) -> None:
-        """Raises: ConnectionRefusedError.
+        """Joins. The attempt goes on when the caller gives up, and others share it.
 
-        The attempt goes on when the caller gives up, and others share it.
+        Raises: ConnectionRefusedError.
         """
         if self._must_join and (self._joining is None or self._joining.done()):
             self._joining = asyncio.create_task(self._run_join(master))

@@ -41,7 +41,7 @@ class NodeTokens:
         self.pods: set[PodTokens] = set()
 
     async def renew(self) -> None:
-        """Renews those that are missing, due, or from before the node's authorities or masters changed."""
+        """Renews tokens that are missing, due, or from before the node's authorities or masters changed."""
         for tokens in tuple(self.pods):
             await tokens.refresh()
 

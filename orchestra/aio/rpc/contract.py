@@ -286,7 +286,7 @@ class Server(Protocol):
         ...
 
     def renew_tls(self, tls: Tls) -> None:
-        """Takes other settings for new connections; those that are open go on. Raises: UsageError."""
+        """Takes other settings for new connections; open ones go on. Raises: UsageError."""
         ...
 
     async def stop(self, grace_seconds: float) -> None:

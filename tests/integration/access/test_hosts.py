@@ -2,6 +2,7 @@
 
 import contextlib
 import glob
+import os
 import signal
 import subprocess
 import sys
@@ -14,6 +15,8 @@ from scripts.chaos_scenarios.network import CENTRE
 from tests.integration.access import load
 from tests.integration.access.secure_master import files_with
 from tests.integration.netns_cluster import ORCHESTRA, NetnsCluster, until
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 
 POD = """
 apiVersion: v1

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import os
 import sys
 
 import pytest
@@ -18,7 +19,10 @@ from orchestra.pb import streams_v1_pb2 as streams
 from tests.integration.access.secure_master import Callers, eventually
 from tests.unit.store import samples
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [
+    pytest.mark.asyncio(loop_scope="module"),
+    pytest.mark.skipif(os.geteuid() != 0, reason="mounts and other users need root"),
+]
 
 WHOAMI = """
 import asyncio, os, sys

@@ -121,7 +121,7 @@ def _machine():
 
 
 def etcd_requests(data):
-    """Whoever has only rights to plain keys neither reads nor changes the cluster's own."""
+    """A caller with rights only to plain keys neither reads nor changes the cluster's own."""
     rights = {path: rule(data) for path, rule in RULES.items() if not path.endswith("Observe")}
     machine = _machine()
     with suppress(EtcdError, Refused):
