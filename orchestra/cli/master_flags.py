@@ -51,9 +51,8 @@ FLAGS = (
     ),
     Flag(
         "join",
-        "Join a running cluster: the string of `orchestra token create --role master` (else "
-        "$ORCHESTRA_JOIN), "
-        "or the API addresses of its masters (HOST:PORT,...).",
+        "Join a running cluster: the string of `orchestra token create --role master` "
+        "(else $ORCHESTRA_JOIN), or the API addresses of its masters (HOST:PORT,...).",
         shape="list",
     ),
     Flag("learner", "With --join: stay a learner until `orchestra member promote`.", shape="bool"),

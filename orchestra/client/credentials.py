@@ -44,8 +44,7 @@ class Credentials(NamedTuple):
         if self.certificate or ((self.token or self.token_file) and not is_loopback(address)):
             raise UsageError(
                 "credentials need the cluster's authority: set --certificate-authority or "
-                "ORCHESTRA_CA_FILE to "
-                "a file with the output of `orchestra cluster authority`"
+                "ORCHESTRA_CA_FILE to a file with the output of `orchestra cluster authority`"
             )
         return None
 

@@ -105,10 +105,9 @@ async def _check_new(settings: MasterSettings, made: Bootstrap, keys: MasterKeys
                 _check_hello(settings, made, address, answer)
             elif isinstance(answer, Unauthorized):
                 raise OrchestraError(
-                    f"the master at {address} does not let {settings.name} in. If this one has lost "
-                    "its disk, run "
-                    f"`orchestra member remove {settings.name}`, and start it with --join and the string of "
-                    "`orchestra token create --role master`"
+                    f"the master at {address} does not let {settings.name} in. "
+                    f"If this one has lost its disk, run `orchestra member remove {settings.name}`, "
+                    "and start it with --join and the string of `orchestra token create --role master`"
                 )
             elif causes.UNTRUSTED in answer.message and address not in untrusted:
                 untrusted.add(address)

@@ -88,9 +88,8 @@ async def start_access(
     await records.load()
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:
         raise OrchestraError(
-            f"{keys.path}: the cluster's keys are not there, and no other master has them: put the "
-            "file back, "
-            "or the .keys file of a backup in its place"
+            f"{keys.path}: the cluster's keys are not there, and no other master has them: "
+            "put the file back, or the .keys file of a backup in its place"
         )
     gate.attach(records, policy)
     supervisor.start("credentials", records.follow)
@@ -101,8 +100,7 @@ async def start_access(
     if not keys.is_secure:
         log.warning(
             "this cluster is open: everybody who reaches a master can run programs on every node. "
-            "Close it with "
-            "`orchestra cluster secure`"
+            "Close it with `orchestra cluster secure`"
         )
     elif settings.insecure:
         log.warning("--insecure is only for a new cluster: this one stays secure")
