@@ -219,6 +219,8 @@ class _Visit(Caller):
         return self._ended_by is None
 
     def hold(self) -> Callable[[], None]:
+        if self._known.is_free:
+            return lambda: None
         usage, user = self._gate.usage, self._known.identity.user
         if user.node and self.rests_on_objects:
             # A node's higher limit is for the streams of its pods, not for watches.

@@ -12,6 +12,8 @@ import socket
 import struct
 from collections import deque
 from collections.abc import Iterator
+from functools import cache
+from itertools import islice
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
@@ -20,6 +22,7 @@ from orchestra.auth.model import AUTHENTICATED, SUPERUSERS, User
 from orchestra.base.local_sockets import other_end
 
 _UNLIMITED: Final = [b"unlimited", b"unlimited"]
+_DESCRIPTORS_IN_LOOP: Final = 128
 _PEER_CREDENTIALS: Final = struct.Struct("=iII")
 
 
@@ -45,7 +48,15 @@ class LocalCallers:
             credentials = connected.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
             pid, uid, _ = _PEER_CREDENTIALS.unpack(credentials)
             return _user(uid) if uid in (0, os.geteuid()) and _is_ordinary(pid) else None
-        return await asyncio.to_thread(self._search, connected.getsockname(), connected.getpeername())
+        ends = connected.getsockname(), connected.getpeername()
+        return self._ask_last(*ends) or await asyncio.to_thread(self._search, *ends)
+
+    def _ask_last(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
+        """Tries the newest caller without a thread, which waits for a busy loop after each system call."""
+        owner = other_end(own, peer, reads_tables=False)
+        if owner is None or owner.uid != os.geteuid() or not self._recent:
+            return None
+        return _user(owner.uid) if _vouches(self._recent[0], owner.inode, _DESCRIPTORS_IN_LOOP) else None
 
     def _search(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
         owner = other_end(own, peer)
@@ -57,10 +68,8 @@ class LocalCallers:
             roots = [pid for pid in _processes() if _field(pid, "status", b"Uid:")[1:2] == [b"0"]]
             is_trusted = bool(roots) and all(_is_ordinary(pid) or not _tag(pid) for pid in roots)
             return _user(0) if is_trusted else None
-        link = f"socket:[{owner.inode}]"
         for pid in self._candidates():
-            # The tag comes first: the descriptors of pods, which may be millions, are never read.
-            if _has_no_tag(pid) and _holds(pid, link) and _is_ordinary(pid):
+            if _vouches(pid, owner.inode):
                 if pid not in self._recent:
                     self._recent.appendleft(pid)
                 return _user(owner.uid)
@@ -102,9 +111,15 @@ def _is_ordinary(pid: int) -> bool:
     )
 
 
-def _holds(pid: int, link: str) -> bool:
+def _vouches(pid: int, inode: int, descriptors_max: int | None = None) -> bool:
+    """The tag comes first: the descriptors of pods, which may be millions, are never read."""
+    return _has_no_tag(pid) and _holds(pid, f"socket:[{inode}]", descriptors_max) and _is_ordinary(pid)
+
+
+def _holds(pid: int, link: str, descriptors_max: int | None) -> bool:
     try:
-        descriptors = os.listdir(f"/proc/{pid}/fd")
+        with os.scandir(f"/proc/{pid}/fd") as entries:
+            descriptors = [entry.name for entry in islice(entries, descriptors_max)]
     except OSError:
         return False
     for descriptor in reversed(descriptors):
@@ -117,6 +132,7 @@ def _holds(pid: int, link: str) -> bool:
     return False
 
 
+@cache
 def _user(uid: int) -> User:
     try:
         name = pwd.getpwuid(uid).pw_name

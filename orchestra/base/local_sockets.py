@@ -37,14 +37,20 @@ def is_local(connected: Any) -> bool:
     return peer.is_loopback or peer == _end(connected.getsockname())[0]
 
 
-def other_end(own: tuple[Any, ...], peer: tuple[Any, ...]) -> SocketOwner | None:
-    """The owner of the socket at `peer` that is connected to `own`; None if this machine has none."""
+def other_end(
+    own: tuple[Any, ...], peer: tuple[Any, ...], *, reads_tables: bool = True
+) -> SocketOwner | None:
+    """The owner of the socket at `peer` that is connected to `own`; None if this machine has none.
+
+    reads_tables: whether to fall back on /proc/net, which takes as long as the machine has sockets.
+    """
     source, destination = _end(peer), _end(own)
     try:
-        return _by_diagnostics(source, destination) or _by_table(source, destination)
+        owner = _by_diagnostics(source, destination)
     except OSError:
         # The kernel, or the sandbox of this service, has no socket diagnostics.
-        return _by_table(source, destination)
+        owner = None
+    return owner or (_by_table(source, destination) if reads_tables else None)
 
 
 def _end(address: tuple[Any, ...]) -> _End:
