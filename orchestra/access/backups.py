@@ -14,14 +14,23 @@ from orchestra.pki.keys import new_key
 
 # The prefixes of what is useless without the keyring.
 ENCRYPTED = (SECRETS, layout.TRUST, layout.CREDENTIALS)
+_ANOTHER = "name another --key-file"
 
 
-def save_keyring(path: Path, keyring: pb.Keyring) -> None:
-    """Writes a key file without any master's own key. Raises: OrchestraError."""
-    if (before := load_keys(path)) is not None and before.private_key:
-        raise OrchestraError(
-            f"{path}: is a master's own key file, and is not overwritten: name another --key-file"
-        )
+def save_keyring(path: Path, keyring: pb.Keyring, *, is_shared: bool) -> None:
+    """Writes a key file without any master's own key. is_shared: other backups may need its keys.
+
+    Raises: OrchestraError.
+    """
+    before = load_keys(path, _ANOTHER) or pb.MasterKeys()
+    if before.private_key:
+        raise OrchestraError(f"{path}: is a master's own key file, and is not overwritten: {_ANOTHER}")
+    old = before.keyring
+    if is_shared and {*old.secret_keys, *old.authority_keys} - {
+        *keyring.secret_keys,
+        *keyring.authority_keys,
+    }:
+        raise OrchestraError(f"{path}: has keys that this master lacks, and earlier backups need: {_ANOTHER}")
     save_keys(path, pb.MasterKeys(keyring=keyring))
 
 
@@ -48,7 +57,7 @@ def restored_keys(store: Machine, path: Path) -> pb.MasterKeys | None:
     """
     if (trust := trust_in(store)) is None:
         return None
-    stored = load_keys(path)
+    stored = load_keys(path, _ANOTHER)
     keyring = pb.Keyring() if stored is None else exported(stored.trust, stored.keyring)
     if trust.keyring_version and (
         keyring.version < trust.keyring_version or trust.authorities[-1].id not in keyring.authority_keys

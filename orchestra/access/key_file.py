@@ -11,10 +11,11 @@ from orchestra.storage.disk import SystemDisk, replace_file
 # In the data directory, unless the master is told another place.
 NAME: Final = "master.keys"
 _DIGEST_BYTES: Final = 32
+_JOIN_AGAIN: Final = "remove this master and let it join again, or restore a backup"
 
 
-def load_keys(path: Path) -> pb.MasterKeys | None:
-    """None if there is no such file. Raises: OrchestraError."""
+def load_keys(path: Path, remedy: str = _JOIN_AGAIN) -> pb.MasterKeys | None:
+    """None if there is no such file. remedy: for a damaged one. Raises: OrchestraError."""
     try:
         data = path.read_bytes()
     except (FileNotFoundError, NotADirectoryError):
@@ -23,10 +24,7 @@ def load_keys(path: Path) -> pb.MasterKeys | None:
         raise OrchestraError(f"{path}: cannot read the master's keys ({error.strerror})") from error
     digest, body = data[:_DIGEST_BYTES], data[_DIGEST_BYTES:]
     if hashlib.sha256(body).digest() != digest:
-        raise OrchestraError(
-            f"{path}: the master's keys are damaged. Remove this master and let it join again, or restore "
-            "a backup"
-        )
+        raise OrchestraError(f"{path}: the keys are damaged, or this is no key file: {remedy}")
     return pb.MasterKeys.FromString(body)
 
 

@@ -13,6 +13,7 @@ from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.flags import INSECURE, Flag
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
+from orchestra.pki.certificates import alternative_name
 
 _SECRET_CHARS_MIN = 16
 _LIMITS, _AUDIT = CallerLimits(), AuditSettings()
@@ -73,7 +74,8 @@ def take_join_string(options: Any, given: set[str]) -> JoinString | None:
         options.token,
         "" if options.initial_cluster else os.environ.get(JOIN_VARIABLE, ""),
     )
-    text = next(filter(is_join_string, texts), "")
+    # The variable holds nothing else. Ignoring a damaged one would start a new cluster.
+    text = next(filter(is_join_string, texts), texts[2])
     if not text:
         return None
     join = parse_join_string(text)
@@ -118,6 +120,11 @@ def with_security(settings: MasterSettings, options: Any, join: JoinString | Non
         raise UsageError(
             f"--token needs at least {_SECRET_CHARS_MIN} characters: make one with `openssl rand -hex 16`"
         )
+    for name in options.tls_san:
+        if alternative_name(name) is None:
+            raise UsageError(
+                f'--tls-san takes IP addresses and DNS names in ASCII, without a port; got "{name}"'
+            )
     limits = CallerLimits(options.caller_requests, options.caller_streams, options.caller_objects)
     if min(limits) < 0:
         raise UsageError("--caller-requests, --caller-streams and --caller-objects must not be negative")

@@ -192,6 +192,7 @@ class Connection:
             raise
 
     async def _choose(self) -> None:
+        self._mistrust = ""
         addresses = [*self._addresses[self._at :], *self._addresses[: self._at]]
         try:
             at, chosen = await first_to_work(

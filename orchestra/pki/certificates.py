@@ -6,7 +6,7 @@ records say who is still let in.
 
 import ipaddress
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -24,7 +24,7 @@ _BEGIN: Final = datetime(1969, 1, 1, tzinfo=UTC)
 # "No expiration". Source: RFC 5280 §4.1.2.5.
 _END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 _COMMON_NAME_BYTES_MAX: Final = 64
-_HOST_NAME: Final = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
+_HOST_NAME: Final = re.compile(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 
 
 class Subject(NamedTuple):
@@ -60,7 +60,7 @@ def issue(name: str, public_key: bytes, signer: bytes, hosts: Iterable[str] = ()
     """
     builder = _builder(_name(name), public_key, is_authority=False)
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
-    if names := list(_alternative_names(hosts)):
+    if names := list(filter(None, map(alternative_name, dict.fromkeys(hosts)))):
         usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     return _signed(builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False), signer)
@@ -101,13 +101,12 @@ def _authority_name(public_key: bytes) -> x509.Name:
     return _name(f"orchestra authority {key_id(public_key)}")
 
 
-def _alternative_names(hosts: Iterable[str]) -> Iterator[x509.GeneralName]:
-    for host in dict.fromkeys(hosts):
-        try:
-            yield x509.IPAddress(ipaddress.ip_address(host.strip("[]")))
-        except ValueError:
-            if _HOST_NAME.fullmatch(host):
-                yield x509.DNSName(host)
+def alternative_name(host: str) -> x509.GeneralName | None:
+    """A host as a certificate lists it; None if it is neither an IP address nor a DNS name."""
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host.strip("[]")))
+    except ValueError:
+        return x509.DNSName(host) if _HOST_NAME.fullmatch(host) else None
 
 
 def _builder(name: x509.Name, public_key: bytes, *, is_authority: bool) -> x509.CertificateBuilder:

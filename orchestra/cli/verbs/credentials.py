@@ -130,6 +130,8 @@ async def _create_user(session: Session) -> int:
 
 async def _revoke(holder: Any, session: Session) -> int:
     words = session.words
+    if holder and not words:
+        raise UsageError(f"name the {holder} to revoke: see `orchestra {holder} list`")
     if not holder:
         holder, *words = words[0].split("/", 1) if len(words) == 1 else words or [""]
         holder = holder.lower().removesuffix("s")

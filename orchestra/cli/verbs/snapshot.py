@@ -75,6 +75,8 @@ async def _save(session: Session) -> int:
     if not path.parent.is_dir():
         raise OrchestraError(f"{path}: there is no directory {path.parent}")
     place = file_to_replace(path)
+    if file_to_replace(_key_file(session, path)).resolve() == place.resolve():
+        raise UsageError("--key-file names the backup itself: the keys need a file of their own")
     if "data-dir" in session.given:
         return await _save_offline(session, path, place)
     from orchestra.cluster.backup import BackupWriter
@@ -128,7 +130,9 @@ def _save_keys(session: Session, backup: Path, keyring: Keyring) -> Path | None:
 
     if not keyring.version or session.options.no_keys:
         return None
-    save_keyring(file_to_replace(_key_file(session, backup)), keyring)
+    save_keyring(
+        file_to_replace(_key_file(session, backup)), keyring, is_shared=bool(session.options.key_file)
+    )
     return _key_file(session, backup)
 
 
