@@ -5,7 +5,7 @@ from contextvars import ContextVar
 from typing import Any, Final, NoReturn
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.auth.model import UNSECURED, Attributes, User
+from orchestra.auth.model import ORCHESTRA_GROUP, UNSECURED, Attributes, User
 from orchestra.base.errors import ApiError, Forbidden
 
 # What a request asks for. It gets the request as the method does: decoded, encoded, or a stream, which it
@@ -22,6 +22,11 @@ class Denied(Forbidden):
 def always(asked: Attributes) -> Describe:
     """The rule of a method whose requests all need the same right."""
     return lambda request: (asked,)
+
+
+def needs(verb: str, resource: str) -> Describe:
+    """`always`, for a resource that only Orchestra has."""
+    return always(Attributes(verb, ORCHESTRA_GROUP, resource))
 
 
 def any_user(request: object) -> Sequence[Attributes]:

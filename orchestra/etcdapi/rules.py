@@ -12,7 +12,7 @@ from typing import Any, Final, NoReturn
 from google.protobuf.message import DecodeError
 
 from orchestra.access import layout
-from orchestra.access.calls import Describe, always, any_user, no_credentials
+from orchestra.access.calls import Describe, always, any_user, needs, no_credentials
 from orchestra.aio.rpc.contract import Context
 from orchestra.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
 from orchestra.base.errors import ApiError
@@ -128,10 +128,6 @@ def _leader(request: Any) -> Sequence[Attributes]:
     return (right_to("get", request.name + b"/", prefix_end(request.name + b"/")),)
 
 
-def _own(verb: str, resource: str) -> Describe:
-    return always(Attributes(verb, ORCHESTRA_GROUP, resource))
-
-
 async def refuse(context: Context, error: ApiError) -> NoReturn:
     """See Refuse."""
     await context.abort(*status_of_refusal(error))
@@ -152,19 +148,19 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
     "etcdserverpb.Watch": {"Watch": any_user},
     # Revoking a lease and listing its keys also take the rights to those keys.
     "etcdserverpb.Lease": {
-        "LeaseGrant": _own("create", "leases"),
-        "LeaseRevoke": _own("delete", "leases"),
-        "LeaseKeepAlive": _own("update", "leases"),
-        "LeaseTimeToLive": _own("get", "leases"),
-        "LeaseLeases": _own("list", "leases"),
+        "LeaseGrant": needs("create", "leases"),
+        "LeaseRevoke": needs("delete", "leases"),
+        "LeaseKeepAlive": needs("update", "leases"),
+        "LeaseTimeToLive": needs("get", "leases"),
+        "LeaseLeases": needs("list", "leases"),
     },
     "etcdserverpb.Cluster": {
-        "MemberList": _own("list", "members"),
+        "MemberList": needs("list", "members"),
         **dict.fromkeys(("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"), _ADMINS),
     },
     "etcdserverpb.Maintenance": {
-        "Status": _own("get", "members"),
-        "Snapshot": _own("get", "snapshots"),
+        "Status": needs("get", "members"),
+        "Snapshot": needs("get", "snapshots"),
         **dict.fromkeys(("Alarm", "Defragment", "Hash", "HashKV", "MoveLeader", "Downgrade"), _ADMINS),
     },
     "etcdserverpb.Auth": {

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from orchestra.access.calls import Describe, always, any_user
+from orchestra.access.calls import Describe, always, any_user, needs
 from orchestra.apiserver.objects import requested_kind, requested_object
 from orchestra.auth.machines import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 from orchestra.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
@@ -80,10 +80,6 @@ def _usage(resource: str) -> Describe:
     )
 
 
-def _own(verb: str, resource: str) -> Describe:
-    return always(Attributes(verb, ORCHESTRA_GROUP, resource))
-
-
 def _for_admins(verb: str, resource: str, *fields: str) -> Describe:
     """Each of these leads to all other rights. fields: of the request, with a name for the audit log."""
     return lambda request: (
@@ -119,13 +115,13 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
     "metrics.v1.Metrics": {"Nodes": _usage("nodes"), "Pods": _usage("pods")},
     "api.v1.Cluster": {
         "Version": always(Attributes("get", path="/version")),
-        "Status": _own("get", "members"),
-        "Members": _own("list", "members"),
+        "Status": needs("get", "members"),
+        "Members": needs("list", "members"),
         "AddMember": _for_admins("create", "members", "name"),
         "RemoveMember": _for_admins("delete", "members", "member"),
         "PromoteMember": _for_admins("update", "members", "member"),
         "MoveLeader": _for_admins("update", "members", "member"),
-        "Snapshot": _own("get", "snapshots"),
+        "Snapshot": needs("get", "snapshots"),
     },
     "agent.v1.Agents": {
         # A session checks the name that it registers. The others need a random id that only that session has.
@@ -145,9 +141,9 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
     "access.v1.Access": {
         "CreateJoinToken": _for_admins("create", "jointokens"),
         "CreateUser": _for_admins("create", "users", "name"),
-        "ListCredentials": _own("list", "credentials"),
+        "ListCredentials": needs("list", "credentials"),
         "Revoke": _for_admins("delete", "credentials", "token", "user", "node", "master"),
-        "Status": _own("get", "security"),
+        "Status": needs("get", "security"),
         **dict.fromkeys(("Secure", "RotateAuthority", "RotateSecretKey"), _for_admins("update", "security")),
         "ExportKeyring": _for_admins("export", "keyrings"),
         "JoinMaster": _for_name(JOIN_MASTER, "name"),

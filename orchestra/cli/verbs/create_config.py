@@ -14,12 +14,6 @@ _DOCKER_SERVER = "https://index.docker.io/v1/"
 _DOCKER_KEY = ".dockerconfigjson"
 
 
-def _name(session: Session) -> str:
-    if len(session.words) != 1:
-        raise UsageError(f"exactly one NAME is required, got {len(session.words)}")
-    return session.words[0]
-
-
 async def _made(session: Session, made: core.ConfigMap | core.Secret) -> int:
     if session.options.append_hash:
         made.metadata.name += f"-{sources.content_hash(made)}"
@@ -42,12 +36,12 @@ def _gathered(session: Session, of: str) -> dict[str, bytes]:
 
 
 async def _config_map(session: Session) -> int:
-    return await _made(session, sources.config_map(_name(session), _gathered(session, "ConfigMap")))
+    return await _made(session, sources.config_map(session.one_word("NAME"), _gathered(session, "ConfigMap")))
 
 
 async def _generic(session: Session) -> int:
     values = _gathered(session, "Secret")
-    return await _made(session, sources.secret(_name(session), session.options.type, values))
+    return await _made(session, sources.secret(session.one_word("NAME"), session.options.type, values))
 
 
 async def _tls(session: Session) -> int:
@@ -56,7 +50,7 @@ async def _tls(session: Session) -> int:
         raise UsageError("key and cert must be specified")
     values = {"tls.crt": sources.read(cert), "tls.key": sources.read(key)}
     check_pair(cert, key)
-    return await _made(session, sources.secret(_name(session), "kubernetes.io/tls", values))
+    return await _made(session, sources.secret(session.one_word("NAME"), "kubernetes.io/tls", values))
 
 
 def check_pair(cert: str, key: str) -> None:
@@ -94,7 +88,9 @@ async def _docker(session: Session) -> int:
             "either --from-file or the combination of --docker-username, --docker-password and "
             "--docker-server is required"
         )
-    return await _made(session, sources.secret(_name(session), "kubernetes.io/dockerconfigjson", values))
+    return await _made(
+        session, sources.secret(session.one_word("NAME"), "kubernetes.io/dockerconfigjson", values)
+    )
 
 
 _COMMON = (

@@ -34,12 +34,11 @@ def service(name: str, type_: str, ports: list[str]) -> core.Service:
 
 async def _create(type_: str, session: Session) -> int:
     options = session.options
-    if len(session.words) != 1:
-        raise UsageError(f"exactly one NAME is required, got {len(session.words)}")
+    name = session.one_word("NAME")
     headless = getattr(options, "clusterip", "") == "None"
     if not options.tcp and not headless and type_ != "ExternalName":
         raise UsageError("at least one tcp port specifier must be provided")
-    made = service(session.words[0], type_, options.tcp)
+    made = service(name, type_, options.tcp)
     if getattr(options, "clusterip", ""):
         made.spec.clusterIP = options.clusterip
     if getattr(options, "node_port", 0):
