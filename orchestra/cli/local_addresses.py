@@ -67,8 +67,8 @@ def reserve_block(wanted: int | None = None, *, to_be_kept: bool = False) -> Blo
 
 
 def is_free(port: int) -> bool:
-    """Whether nothing listens on the port on 127.0.0.1."""
-    return free_port(port) == port
+    """Whether the port exists, and nothing listens there on 127.0.0.1."""
+    return port < _OWN_PORTS.stop and free_port(port) == port
 
 
 def free_port(preferred: int = 0) -> int:

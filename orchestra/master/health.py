@@ -33,8 +33,10 @@ class MemberHealth:
 
     def conditions(self) -> Mapping[int, Condition]:
         """The conditions of unhealthy members, by id."""
-        own = self._member.condition()
-        return {**self._member.lagging(), **self._found, **({self._own: own} if own else {})}
+        own, active = self._member.condition(), self._member.active() or ()
+        # A member may have come back since the last check.
+        silent = {id_: condition for id_, condition in self._found.items() if id_ not in active}
+        return {**self._member.lagging(), **silent, **({self._own: own} if own else {})}
 
     async def run(self, recorder: Recorder) -> None:
         """Checks the other members until cancelled, and records events. Only the leader runs it."""

@@ -1,0 +1,29 @@
+"""What the leader says about a master that was silent."""
+
+import os
+import signal
+
+from orchestra.cli.local_cluster import LocalCluster
+from orchestra.client import Client
+from tests.integration.access.secure_master import eventually
+
+
+async def test_a_master_that_is_heard_again_has_no_problem():
+    async with LocalCluster(0, masters=3, port=0) as cluster:
+
+        async def seen(holds, running=("m1", "m2", "m3")):
+            """m3 as the leader lists it, if that holds."""
+            found = []
+            for name in running:
+                async with Client(cluster.servers[name], retry_seconds=60) as client:
+                    found += (each for each in (await client.members()).members if each.HasField("active"))
+            return [each for each in found if each.name == "m3" and holds(each)]
+
+        pid = cluster.masters["m3"].pid
+        await eventually(lambda: seen(lambda each: each.started))
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            await eventually(lambda: seen(lambda each: each.reason, ("m1", "m2")))
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        assert not (await eventually(lambda: seen(lambda each: each.active)))[0].reason

@@ -1,0 +1,8 @@
+from orchestra.cli.local_addresses import api_addresses, reserve_block
+
+
+def test_masters_whose_ports_would_pass_the_last_one_get_addresses_of_their_own():
+    block = reserve_block()
+    with block.lock:
+        found = api_addresses(block, 3, 65_535, exact=False)
+    assert found == {f"m{at}": f"{block.master_address(at)}:7070" for at in (1, 2, 3)}
