@@ -1,6 +1,11 @@
 """Orchestra: Kubernetes' model for plain Linux processes."""
 
 import os
+import sys
+
+from orchestra.moved import Finder
+
+sys.meta_path.insert(0, Finder())
 
 # The system's resolver finds what `ping` finds, raspberrypi.local too.
 os.environ.setdefault("GRPC_DNS_RESOLVER", "native")

@@ -7,8 +7,8 @@ import json
 
 from aiohttp import web
 
-from orchestra.oci import media_types
-from orchestra.oci.digests import digest_of
+from orchestra.images.oci import media_types
+from orchestra.images.oci.digests import digest_of
 
 
 def gzipped(data):

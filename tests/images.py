@@ -15,8 +15,8 @@ import threading
 from functools import cache, partial
 from pathlib import Path, PurePosixPath
 
-from orchestra.cli.local_addresses import free_port
-from orchestra.distribution.endpoints import Login
+from orchestra.hosts.local.addresses import free_port
+from orchestra.images.distribution.endpoints import Login
 
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]

@@ -5,12 +5,12 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING
 
+from orchestra.aio import notify
 from orchestra.aio.supervisor import SupervisedFailure, Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.base.live import Live
 from orchestra.base.log import get_logger
-from orchestra.machine import notify
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from orchestra.auth.tokens import JoinString
+from orchestra.security.auth.tokens import JoinString
 from orchestra_agent.life.plans import BackoffPlan
 from orchestra_agent.node.pressure import Signal
 from orchestra_agent.services.host_ports import PORT_RANGE_DEFAULT

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from orchestra.aio import notify
 from orchestra.base.log import get_logger
-from orchestra.machine import notify
 from orchestra_agent import node_shutdown
 from orchestra_agent.link.death_notice import DeathNoticeUpdater
 from orchestra_agent.link.session import MasterSession

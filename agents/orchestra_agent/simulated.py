@@ -19,7 +19,7 @@ from orchestra.objects.pods.service_accounts import account_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.pb import identity_v1_pb2 as identity
-from orchestra.pki.keys import new_key, public_key_of
+from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.life import events, instructions
 from orchestra_agent.life.environment import HostPort
 from orchestra_agent.life.machine import PodMachine

@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from orchestra.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
 from orchestra.base import log as logging
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
@@ -19,6 +18,7 @@ from orchestra.cli.flag_sources import CONFIG, FlagSources
 from orchestra.cli.flags import IMAGES, METRICS_LISTEN, NETWORK, REGISTRIES, Flag
 from orchestra.cli.reloading import Configuration
 from orchestra.cli.session import Session
+from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
 
 if TYPE_CHECKING:
     from orchestra_agent.node.pressure import Signal

@@ -5,10 +5,10 @@ import time
 from pathlib import Path
 from typing import Any
 
-from orchestra.backups.credentials import load_credentials
-from orchestra.backups.settings import BackupSettings, BucketAddress, Location
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
+from orchestra.master.backups.credentials import load_credentials
+from orchestra.master.backups.settings import BackupSettings, BucketAddress, Location
 from orchestra.objects.schedules import Schedule, parse_schedule, parse_zone
 
 S3_FLAGS = (

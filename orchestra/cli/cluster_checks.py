@@ -1,4 +1,4 @@
-"""Asks a cluster what `orchestra.doctor.cluster` needs to judge it."""
+"""Asks a cluster what `orchestra.hosts.doctor.cluster` needs to judge it."""
 
 import asyncio
 import time
@@ -11,9 +11,9 @@ from orchestra.cli.errors import is_unreached
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.member import members_seen
 from orchestra.client import Client
-from orchestra.doctor import cluster
-from orchestra.doctor.facts import Offset
-from orchestra.doctor.findings import Finding
+from orchestra.hosts.doctor import cluster
+from orchestra.hosts.doctor.facts import Offset
+from orchestra.hosts.doctor.findings import Finding
 from orchestra.objects.kinds import NODE, POD
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.trust_v1_pb2 import SECURE

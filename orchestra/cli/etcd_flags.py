@@ -9,7 +9,7 @@ from typing import Any, Final
 from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
-from orchestra.store.etcd_access import OPEN_ACCESS, EtcdAccess
+from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 EMBEDDED: Final = "embedded"
 PASSWORD_VARIABLE: Final = "ORCHESTRA_ETCD_PASSWORD"

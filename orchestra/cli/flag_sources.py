@@ -11,16 +11,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
-from orchestra.auth.tokens import JOIN_VARIABLE, is_join_string, without_join_strings
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import VERBOSITY, Flag, value_of
+from orchestra.hosts.services.layout import PREFIXES
+from orchestra.security.auth.tokens import JOIN_VARIABLE, is_join_string, without_join_strings
 
 CONFIG = Flag(
     "config",
     "A YAML or JSON file whose keys are these flags. SIGHUP reads it again. Flags take precedence over "
     "variables (ORCHESTRA_MASTER_DATA_DIR, ORCHESTRA_AGENT_LABELS, ...), and those over the file.",
 )
-PREFIXES = {"master": "ORCHESTRA_MASTER_", "agent": "ORCHESTRA_AGENT_"}
 _JOINING = ("join", "token")
 _SECRET = (*_JOINING, "etcd-user")
 _NO_KEYS = {

@@ -11,13 +11,13 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.fleets import SavedFleet
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.fleet import removal
-from orchestra.fleet.bundles.maker import Bundles
-from orchestra.fleet.changes import Changes, bring
-from orchestra.fleet.launch import Launch
-from orchestra.fleet.plans import Member, is_older, key_of
-from orchestra.fleet.remote import Remote
-from orchestra.machine.layout import AGENT, MASTER, ROLES
+from orchestra.hosts.fleet import removal
+from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.changes import Changes, bring
+from orchestra.hosts.fleet.launch import Launch
+from orchestra.hosts.fleet.plans import Member, is_older, key_of
+from orchestra.hosts.fleet.remote import Remote
+from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.readiness import is_ready
 

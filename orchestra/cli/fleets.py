@@ -17,15 +17,15 @@ from orchestra.cli.config import save_config
 from orchestra.cli.flag_sources import check_values
 from orchestra.cli.session import Session
 from orchestra.client.contexts import Context, config_path, load_config
-from orchestra.fleet.inventory.files import Host, Inventory, inventory_text, load_inventory, parse_hosts
-from orchestra.fleet.operation import Operation
-from orchestra.fleet.plans import OWN_FLAGS, key_of, merged
-from orchestra.fleet.progress import Progress
-from orchestra.fleet.ssh.shell import Ssh
-from orchestra.machine.layout import AGENT, MASTER
+from orchestra.hosts.fleet.inventory.files import Host, Inventory, inventory_text, load_inventory, parse_hosts
+from orchestra.hosts.fleet.operation import Operation
+from orchestra.hosts.fleet.plans import OWN_FLAGS, key_of, merged
+from orchestra.hosts.fleet.progress import Progress
+from orchestra.hosts.fleet.ssh.shell import Ssh
+from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.syntax.documents import read_value
-from orchestra.storage.disk import SystemDisk, replace_file
+from orchestra.store.persistence.disk import SystemDisk, replace_file
 
 _DEFAULT_NAME: Final = "fleet"
 

@@ -13,7 +13,7 @@ from orchestra.cli.flag_sources import CONFIG
 from orchestra.cli.flags import METRICS_LISTEN, NODE_EVICTION_GRACE, NODE_LEASE, Flag
 from orchestra.master.settings import PROGRESS_SECONDS, MasterSettings, host_of, is_wildcard
 from orchestra.objects.names import dns_subdomain
-from orchestra.store.etcd_access import EtcdAccess
+from orchestra.store.kv.etcd_access import EtcdAccess
 
 _EMBEDDED_ONLY = (
     "data-dir",

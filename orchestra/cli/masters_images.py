@@ -7,11 +7,11 @@ from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import UsageError
 from orchestra.cli.session import Session
 from orchestra.client.credentials import Credentials
-from orchestra.distribution.client import Registry
-from orchestra.distribution.endpoints import master_endpoint
-from orchestra.distribution.errors import RegistryError
-from orchestra.oci.manifests import Manifest
-from orchestra.oci.references import Reference
+from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.endpoints import master_endpoint
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci.manifests import Manifest
+from orchestra.images.oci.references import Reference
 
 
 class Tag(NamedTuple):

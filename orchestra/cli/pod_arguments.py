@@ -18,7 +18,7 @@ from orchestra.objects.kinds import (
     Kind,
     kind_of,
 )
-from orchestra.objects.kinds.strategy import strategy_of
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
 
 if TYPE_CHECKING:

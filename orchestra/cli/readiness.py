@@ -10,8 +10,8 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import DeadlineExceeded, Expired, OrchestraError, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.cli.local_cluster import LocalCluster
 from orchestra.cli.pulls import Pulls
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects import jobs
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,

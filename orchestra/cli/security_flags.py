@@ -5,15 +5,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from orchestra.access import key_file
-from orchestra.access.audit import LEVELS, AuditSettings
-from orchestra.auth.limits import CallerLimits
-from orchestra.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.flags import INSECURE, Flag
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
-from orchestra.pki.certificates import alternative_name
+from orchestra.security.access import key_file
+from orchestra.security.access.audit import LEVELS, AuditSettings
+from orchestra.security.auth.limits import CallerLimits
+from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
+from orchestra.security.pki.certificates import alternative_name
 
 _SECRET_CHARS_MIN = 16
 _LIMITS, _AUDIT = CallerLimits(), AuditSettings()

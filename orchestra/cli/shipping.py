@@ -7,18 +7,18 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError, Unavailable, UsageError
-from orchestra.building import transfers
-from orchestra.building.build import Recipe
-from orchestra.building.images import Image
 from orchestra.cli.building_flags import registries_file
 from orchestra.cli.masters_images import masters_registry
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
-from orchestra.distribution.client import Registry
-from orchestra.distribution.errors import RegistryError
-from orchestra.oci.platforms import Platform
-from orchestra.oci.references import DOCKER_HUB, Reference, parse_reference
-from orchestra.storage.workplace import Workplace, workplace
+from orchestra.images.building import transfers
+from orchestra.images.building.build import Recipe
+from orchestra.images.building.images import Image
+from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci.platforms import Platform
+from orchestra.images.oci.references import DOCKER_HUB, Reference, parse_reference
+from orchestra.images.workplace import Workplace, workplace
 
 
 def name_with_masters(reference: Reference) -> Reference:
@@ -78,8 +78,8 @@ class Shipping:
 
     async def find(self, name: Reference, platforms: Sequence[Platform]) -> tuple[Reference, Image]:
         """Looks where a node would. The name that it returns has no host if the masters have the image."""
-        from orchestra.distribution.logins import own_logins
-        from orchestra.distribution.registries import load_registries
+        from orchestra.images.distribution.logins import own_logins
+        from orchestra.images.distribution.registries import load_registries
 
         errors = []
         if not name.host:

@@ -7,13 +7,13 @@ from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from pathlib import Path
 
-from orchestra.backups.places import Place, open_place
-from orchestra.backups.plan import SUFFIX, backups_among
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.backup_flags import location_of
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
-from orchestra.storage.errors import StorageError
+from orchestra.master.backups.places import Place, open_place
+from orchestra.master.backups.plan import SUFFIX, backups_among
+from orchestra.store.persistence.errors import StorageError
 
 
 async def print_backups(session: Session, form: str) -> None:

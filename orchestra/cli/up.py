@@ -23,7 +23,6 @@ from orchestra.cli.flags import (
     REGISTRIES,
     Flag,
 )
-from orchestra.cli.local_cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
 from orchestra.cli.processes import run_until_stopped
 from orchestra.cli.readiness import (
     pod_network_obstacle,
@@ -34,6 +33,7 @@ from orchestra.cli.readiness import (
 )
 from orchestra.cli.service_addresses import address_lines
 from orchestra.cli.session import Session
+from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
 from orchestra.objects.kinds import (
     JOB,
     NODE,

@@ -13,20 +13,20 @@ import watchfiles
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.building.build import Recipe, build
-from orchestra.building.folders import UNASKED
 from orchestra.cli.errors import sentences
-from orchestra.cli.local_cluster import LocalCluster
 from orchestra.cli.readiness import follow
 from orchestra.cli.session import Session
 from orchestra.cli.shipping import Shipping, shipping
 from orchestra.cli.unready import unready_reason
 from orchestra.cli.verbs.push import workload_name
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.images.building.build import Recipe, build
+from orchestra.images.building.folders import UNASKED
+from orchestra.images.oci.references import Reference
+from orchestra.images.workplace import workplace
 from orchestra.objects.kinds import POD, ApiObject
 from orchestra.objects.manifests import load_documents
-from orchestra.oci.references import Reference
-from orchestra.storage.workplace import workplace
 
 # An editor saves in several steps.
 _QUIET_MS: Final = 50

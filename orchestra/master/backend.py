@@ -2,12 +2,12 @@
 
 from typing import TYPE_CHECKING, Protocol
 
-from orchestra.access.gate import Gate
 from orchestra.aio.supervisor import Supervisor
-from orchestra.apiserver.members import Members
-from orchestra.store.contract import Store
-from orchestra.store.election import LeaderElection
+from orchestra.api.grpc.members import Members
+from orchestra.security.access.gate import Gate
 from orchestra.store.events import Recorder
+from orchestra.store.kv.contract import Store
+from orchestra.store.kv.election import LeaderElection
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:

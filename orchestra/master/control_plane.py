@@ -6,23 +6,23 @@ from typing import Protocol
 
 from orchestra.aio.supervisor import ActorStatus, Supervisor
 from orchestra.aio.waiting import first_of
-from orchestra.apiserver.agents.hub import AgentHub
-from orchestra.apiserver.copy_streams import run_commands
+from orchestra.api.grpc.copy_streams import run_commands
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
-from orchestra.controllers.api_service import ApiEndpoints
-from orchestra.controllers.certificates import Authority
-from orchestra.controllers.group import ControllerGroup
-from orchestra.controllers.liveness import Liveness
-from orchestra.controllers.settings import ControllerSettings
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.controllers.api_service import ApiEndpoints
+from orchestra.control.controllers.certificates import Authority
+from orchestra.control.controllers.group import ControllerGroup
+from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES
-from orchestra.scheduling.scheduler import Scheduler
-from orchestra.store.contract import StoreUnavailable
-from orchestra.store.election import LeaderElection, LeaderTerm
 from orchestra.store.events import EventRecorder, Recorder
 from orchestra.store.informer import Informers
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.kv.election import LeaderElection, LeaderTerm
 from orchestra.store.objects import ObjectStore
 
 log = get_logger("control-plane")

@@ -4,21 +4,13 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING
 
-from orchestra.access.calls import always
-from orchestra.access.gate import Gate
-from orchestra.access.guard import PortGuard
 from orchestra.aio.rpc.services import path_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
-from orchestra.apiserver.members import Members
-from orchestra.auth.machines import CONNECT_PEER
+from orchestra.api.etcd.server import EtcdServer
+from orchestra.api.grpc.members import Members
 from orchestra.base.clock import SystemClock
 from orchestra.base.log import get_logger
-from orchestra.cluster.hello import AskHello, ask_hello
-from orchestra.cluster.member import Member
-from orchestra.cluster.membership import MembershipRefused
-from orchestra.cluster.peers import PeerLinks
-from orchestra.etcdapi.server import EtcdServer
 from orchestra.master.health import MemberHealth
 from orchestra.master.hello import HelloResponder
 from orchestra.master.joining import bootstrap_of, has_run, make_data_dir
@@ -26,14 +18,22 @@ from orchestra.master.own_member import OwnMember
 from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import raft_v1_pb2
-from orchestra.store.contract import Store, StoreUnavailable
-from orchestra.store.election import LeaderElection
+from orchestra.security.access.calls import always
+from orchestra.security.access.gate import Gate
+from orchestra.security.access.guard import PortGuard
+from orchestra.security.auth.machines import CONNECT_PEER
 from orchestra.store.events import Recorder
+from orchestra.store.kv.contract import Store, StoreUnavailable
+from orchestra.store.kv.election import LeaderElection
 from orchestra.store.objects import ObjectStore
+from orchestra.store.replication.hello import AskHello, ask_hello
+from orchestra.store.replication.member import Member
+from orchestra.store.replication.membership import MembershipRefused
+from orchestra.store.replication.peers import PeerLinks
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
-    from orchestra.backups.scheduled import ScheduledBackups
+    from orchestra.master.backups.scheduled import ScheduledBackups
 
 log = get_logger("master")
 
@@ -72,7 +72,7 @@ class EmbeddedBackend:
         settings = self._settings
         if settings.backups is None:
             return None
-        from orchestra.backups.scheduled import ScheduledBackups
+        from orchestra.master.backups.scheduled import ScheduledBackups
 
         return ScheduledBackups(
             settings.backups, self._member, self.gate.keys, settings.data_dir, SystemClock()

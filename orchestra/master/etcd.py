@@ -4,21 +4,21 @@ import asyncio
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
-from orchestra.access.gate import Gate
 from orchestra.aio.supervisor import Supervisor
-from orchestra.apiserver.members import Members
+from orchestra.api.grpc.members import Members
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
-from orchestra.mvcc.model import Range
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.objects.lifecycle import NAMESPACE_DEFAULT
-from orchestra.store.contract import NotProposed, Store, StoreUnavailable
-from orchestra.store.election import LeaderElection
-from orchestra.store.etcd import EtcdCompactor, EtcdElection, EtcdStore
-from orchestra.store.etcd.presence import Presence
+from orchestra.security.access.gate import Gate
 from orchestra.store.events import Recorder
+from orchestra.store.kv.contract import NotProposed, Store, StoreUnavailable
+from orchestra.store.kv.election import LeaderElection
+from orchestra.store.kv.etcd import EtcdCompactor, EtcdElection, EtcdStore
+from orchestra.store.kv.etcd.presence import Presence
+from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.errors import mapped
 

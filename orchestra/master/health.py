@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final
 
-from orchestra.cluster.conditions import Condition, condition_of
-from orchestra.cluster.hello import AskHello
-from orchestra.cluster.member import Member
-from orchestra.cluster.membership import MemberInfo
 from orchestra.pb import coordination
 from orchestra.store.events import Recorder
+from orchestra.store.replication.conditions import Condition, condition_of
+from orchestra.store.replication.hello import AskHello
+from orchestra.store.replication.member import Member
+from orchestra.store.replication.membership import MemberInfo
 
 CHECK_SECONDS: Final = 2.0
 HELLO_SECONDS: Final = 1.0

@@ -4,9 +4,9 @@ They ask at their first start, and when they may have been removed.
 """
 
 from orchestra.base.errors import Unavailable
-from orchestra.cluster.member import Member
 from orchestra.pb import raft_v1_pb2 as pb
-from orchestra.raft.encoding import configuration_to_wire
+from orchestra.store.raft.encoding import configuration_to_wire
+from orchestra.store.replication.member import Member
 
 
 class HelloResponder:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable
 from pathlib import Path
 from typing import TypeVar
 
-from orchestra.access.keys import MasterKeys
+from orchestra.aio import notify
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc import causes
 from orchestra.base.errors import (
@@ -21,18 +21,18 @@ from orchestra.base.errors import (
 )
 from orchestra.base.log import get_logger
 from orchestra.client import Client, Credentials
-from orchestra.cluster import bootstrap
-from orchestra.cluster.bootstrap import Bootstrap
-from orchestra.cluster.hello import ask_hello
-from orchestra.cluster.membership import MemberInfo, encode
-from orchestra.machine import notify
 from orchestra.master.settings import MasterSettings
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import raft_v1_pb2 as pb
-from orchestra.pki.certificates import pinned_authority
-from orchestra.raft.model import Configuration
-from orchestra.storage.disk import SystemDisk
-from orchestra.storage.identity import load_identity
+from orchestra.security.access.keys import MasterKeys
+from orchestra.security.pki.certificates import pinned_authority
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra.store.persistence.identity import load_identity
+from orchestra.store.raft.model import Configuration
+from orchestra.store.replication import bootstrap
+from orchestra.store.replication.bootstrap import Bootstrap
+from orchestra.store.replication.hello import ask_hello
+from orchestra.store.replication.membership import MemberInfo, encode
 
 log = get_logger("master")
 

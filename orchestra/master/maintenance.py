@@ -5,14 +5,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.controllers.reboots import RebootsReconciler
-from orchestra.controllers.runner import Controller
+from orchestra.control.controllers.reboots import RebootsReconciler
+from orchestra.control.controllers.runner import Controller
+from orchestra.control.scheduling.rebalancer import Rebalancer
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
 from orchestra.master.settings import MaintenanceSettings
 from orchestra.objects.reboots import Reboot
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.scheduling.rebalancer import Rebalancer
 
 # A new leader counts every master as alive until some checks of its quorum have passed.
 _ROLL_CALL_SECONDS = 10.0

@@ -6,7 +6,6 @@ import uuid
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-from orchestra.access.keys import MasterKeys
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import (
     AlreadyExists,
@@ -23,6 +22,7 @@ from orchestra.master.settings import MasterSettings, host_of
 from orchestra.objects.kinds import SERVICE_CIDR, ApiObject
 from orchestra.objects.network.ranges import KUBERNETES, POOL, ClusterRanges, joined, pool_networks, ranges_of
 from orchestra.objects.validation.addresses import ip_problem
+from orchestra.security.access.keys import MasterKeys
 from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
 

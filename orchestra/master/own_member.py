@@ -6,16 +6,16 @@ import asyncio
 from dataclasses import replace
 
 from orchestra.aio.backoff import Backoff
-from orchestra.apiserver.members import hex_id
+from orchestra.api.grpc.members import hex_id
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
-from orchestra.cluster.driver import MemberRemoved
-from orchestra.cluster.hello import AskHello
-from orchestra.cluster.member import Member
-from orchestra.cluster.membership import MemberInfo, MembershipRefused, PeerAddressExists
 from orchestra.master.settings import MasterSettings
-from orchestra.raft.encoding import configuration_from_wire
-from orchestra.store.contract import StoreUnavailable
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.raft.encoding import configuration_from_wire
+from orchestra.store.replication.driver import MemberRemoved
+from orchestra.store.replication.hello import AskHello
+from orchestra.store.replication.member import Member
+from orchestra.store.replication.membership import MemberInfo, MembershipRefused, PeerAddressExists
 
 log = get_logger("master")
 

@@ -6,26 +6,24 @@ import gc
 from collections.abc import AsyncIterator
 from functools import partial
 
-from orchestra.access.guard import PortGuard
-from orchestra.access.keys import MasterKeys
-from orchestra.access.signing import MasterAuthority
+from orchestra.aio import notify
 from orchestra.aio.rpc.contract import Http1
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
-from orchestra.apiserver.cluster_info import MasterInfo
-from orchestra.apiserver.security.administration import AccessService
-from orchestra.apiserver.security.identity import IdentityService
-from orchestra.apiserver.security.reviews import ReviewsService
-from orchestra.apiserver.security.rules import RULES
-from orchestra.apiserver.server import ApiServer
+from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.api.grpc.security.administration import AccessService
+from orchestra.api.grpc.security.identity import IdentityService
+from orchestra.api.grpc.security.reviews import ReviewsService
+from orchestra.api.grpc.security.rules import RULES
+from orchestra.api.grpc.server import ApiServer
 from orchestra.base.addresses import host_port
 from orchestra.base.clock import NS_PER_SECOND, SystemClock
 from orchestra.base.descriptors import raise_open_files_limit
 from orchestra.base.errors import ApiError
 from orchestra.base.live import Live
 from orchestra.base.log import get_logger
-from orchestra.controllers.settings import ControllerSettings
-from orchestra.machine import notify
+from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.images.registry.service import RegistryService
 from orchestra.master.api_endpoints import MasterEndpoints
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import LeaderRunner
@@ -35,7 +33,9 @@ from orchestra.master.security import start_access
 from orchestra.master.settings import MasterSettings, host_of
 from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import identity_v1_pb2 as identity
-from orchestra.registry.service import RegistryService
+from orchestra.security.access.guard import PortGuard
+from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.signing import MasterAuthority
 from orchestra.store.events import Recorder
 from orchestra.store.objects import ObjectStore
 

@@ -5,27 +5,27 @@ import os
 import random
 import time
 
-from orchestra.access import trust as trusts
-from orchestra.access.audit import AuditLog
-from orchestra.access.gate import Gate
-from orchestra.access.key_file import load_keys
-from orchestra.access.keys import MasterKeys
-from orchestra.access.policy import Policy
-from orchestra.access.records import Records
-from orchestra.access.sealed_store import SealedStore
-from orchestra.access.write_review import WriteReview
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.addresses import is_loopback
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.local_sockets import machine_addresses
 from orchestra.base.log import get_logger
-from orchestra.cluster.datadir import WAL
 from orchestra.master.backend import StoreBackend
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.pb import trust_v1_pb2 as pb
-from orchestra.pki.keys import derived_key, key_id
+from orchestra.security.access import trust as trusts
+from orchestra.security.access.audit import AuditLog
+from orchestra.security.access.gate import Gate
+from orchestra.security.access.key_file import load_keys
+from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.policy import Policy
+from orchestra.security.access.records import Records
+from orchestra.security.access.sealed_store import SealedStore
+from orchestra.security.access.write_review import WriteReview
+from orchestra.security.pki.keys import derived_key, key_id
 from orchestra.store.objects import ObjectStore
+from orchestra.store.replication.datadir import WAL
 
 log = get_logger("master")
 

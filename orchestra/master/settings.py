@@ -4,14 +4,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from orchestra.access.audit import AuditSettings
-from orchestra.auth.limits import CallerLimits
-from orchestra.auth.tokens import JoinString
-from orchestra.backups.settings import BackupSettings
+from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.objects.windows import Window
-from orchestra.store.etcd_access import OPEN_ACCESS, EtcdAccess
+from orchestra.security.access.audit import AuditSettings
+from orchestra.security.auth.limits import CallerLimits
+from orchestra.security.auth.tokens import JoinString
+from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 # How often an idle etcd watch is told of progress; etcd's default.
 PROGRESS_SECONDS = 600.0

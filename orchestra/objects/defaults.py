@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import Message
 
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.kinds.strategy import strategy_of
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from orchestra.base.errors import BadRequest, PreconditionFailed
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
-from orchestra.objects.kinds.strategy import strategy_of
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import meta
 
 FINALIZER_ORPHAN = "orphan"

@@ -9,7 +9,7 @@ Pure functions of the objects, used by the store of typed objects. A create runs
 from orchestra.base.errors import BadRequest, Conflict, NotFound, Violation, invalid
 from orchestra.objects.deletion import DeletePlan, check_preconditions, finalizers_done, plan_delete
 from orchestra.objects.kinds import POD, ApiObject, Kind, kind_of
-from orchestra.objects.kinds.strategy import copy_field, strategy_of
+from orchestra.objects.strategies.strategy import copy_field, strategy_of
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, meta
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from orchestra.objects.defaults import set_defaults
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.kinds.strategy import strategy_of
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
 
 HASH_LABEL = "pod-template-hash"

@@ -1,10 +1,11 @@
-"""The Store contract (etcd's: bytes and revisions), its implementations, and typed objects on it.
+"""The cluster's data, from the log on disk to typed objects.
 
-    contract                 the Store protocol that everything above uses
-    local, memory, etcd/     a store on a member's machine, for tests, and on an etcd cluster
-    watch_hub, lessor        watches and lease deadlines of the local store
-    objects/                 Kubernetes' API semantics as transactions on a Store
-    informer, events         caches of objects; recording of Events
+    informer, events     caches of objects, and the recording of Events
+    objects/             Kubernetes' API semantics as transactions on a Store
+    replication/         a member of the Raft group, which is a Store
+    kv/                  the Store contract over bytes and revisions, on a member, in memory or on etcd
+    persistence/         the write-ahead log and the snapshot files
+    raft/, mvcc/         consensus and the key-value state machine, both without I/O
 
-Rules that need no store are in orchestra.objects. Nothing here knows gRPC services or controllers.
+Rules that need no store are in orchestra.objects. Agents use `persistence`, so this file imports nothing.
 """

@@ -7,9 +7,9 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
-from orchestra.mvcc.keyindex import prefix_end
-from orchestra.mvcc.model import KeyValue, Put, Range
-from orchestra.store.contract import Compacted, Store, StoreUnavailable
+from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import KeyValue, Put, Range
 
 log = get_logger("registry")
 

@@ -11,8 +11,8 @@ from ipaddress import ip_network
 from pathlib import Path
 from typing import NamedTuple
 
-from orchestra.cli.local_cluster import free_port
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import free_port
 from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.pb import core

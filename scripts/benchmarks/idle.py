@@ -3,8 +3,8 @@
 import asyncio
 from pathlib import Path
 
-from orchestra.cli.local_cluster import LocalCluster, descendants
 from orchestra.cli.readiness import follow, pod_network_obstacle
+from orchestra.hosts.local.cluster import LocalCluster, descendants
 from orchestra.objects.kinds import POD, REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS
 from scripts.benchmarks import anchors

@@ -5,9 +5,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from orchestra.cli.local_cluster import LocalCluster, descendants
 from orchestra.cli.readiness import follow
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster, descendants
 from orchestra.objects.kinds import REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS
 from orchestra_agent.network.obstacles import missing_privilege

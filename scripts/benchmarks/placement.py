@@ -3,9 +3,9 @@
 import random
 import time
 
+from orchestra.control.scheduling.cycle import Cycle
+from orchestra.control.scheduling.view import ClusterView, PodShape, shape_of
 from orchestra.pb import core
-from orchestra.scheduling.cycle import Cycle
-from orchestra.scheduling.view import ClusterView, PodShape, shape_of
 from scripts.benchmarks.figures import Figure
 
 NODES = 5_000

@@ -8,15 +8,15 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from orchestra.auth.model import SUPERUSERS
-from orchestra.cli.local_cluster import LocalCluster, free_port
 from orchestra.cli.readiness import follow, pod_network_obstacle, wait_for_nodes
 from orchestra.client import Client, Credentials
+from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.objects.kinds import NODE, POD, ApiObject
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import apps, core
-from orchestra.pki.keys import new_key, public_key_of
+from orchestra.security.auth.model import SUPERUSERS
+from orchestra.security.pki.keys import new_key, public_key_of
 from scripts.benchmarks import anchors
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.processes import cpu_seconds

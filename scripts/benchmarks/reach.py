@@ -10,9 +10,9 @@ from statistics import median
 
 from grpc import aio
 
-from orchestra.cli.local_cluster import free_port
 from orchestra.cli.readiness import follow
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import free_port
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
 from scripts.benchmarks import anchors

@@ -13,7 +13,7 @@ from pathlib import Path
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
-from orchestra.cli.local_addresses import free_ports
+from orchestra.hosts.local.addresses import free_ports
 from orchestra.pb import etcd_cluster_pb2 as cluster_pb
 
 START_SECONDS = 30.0

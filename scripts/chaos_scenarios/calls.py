@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.limits import FAILOVER_KEEPALIVE
 from orchestra.aio.rpc.services import stub
-from orchestra.mvcc.model import Put, Range, RangeResult, Txn, TxnResult
 from orchestra.pb import etcd_rpc_pb2 as pb
+from orchestra.store.mvcc.model import Put, Range, RangeResult, Txn, TxnResult
 from scripts.chaos_scenarios import wire
 from scripts.chaos_scenarios.dialling import dial
 from tests.simulation.group.history import Call, History

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
-from orchestra.auth.tokens import JOIN_VARIABLE
 from orchestra.client import Client
 from orchestra.pb import etcd_cluster_pb2 as cluster_pb
+from orchestra.security.auth.tokens import JOIN_VARIABLE
 from orchestra_agent.main import remove_network, stop_leftovers
 from scripts.chaos_scenarios.dialling import dial
 from scripts.chaos_scenarios.network import Network

@@ -6,8 +6,8 @@ import itertools
 import os
 from pathlib import Path
 
-from orchestra.mvcc.model import Put
-from orchestra.storage.wal import SEGMENT_BYTES
+from orchestra.store.mvcc.model import Put
+from orchestra.store.persistence.wal import SEGMENT_BYTES
 from scripts.chaos_scenarios.calls import Endpoint, NoAnswer
 from scripts.chaos_scenarios.trial import Scenario, Trial
 

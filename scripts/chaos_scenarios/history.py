@@ -12,9 +12,9 @@ from typing import Final
 
 from orchestra.aio.rpc.contract import CallError, Channel, Code
 from orchestra.aio.rpc.services import stub
-from orchestra.mvcc.model import Event, EventType, Put, Txn
 from orchestra.pb import etcd_cluster_pb2 as cluster_pb
 from orchestra.pb import etcd_rpc_pb2 as pb
+from orchestra.store.mvcc.model import Event, EventType, Put, Txn
 from scripts.chaos_scenarios import wire
 from scripts.chaos_scenarios.calls import CallLog
 from scripts.chaos_scenarios.dialling import dial

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Final
 
-from orchestra.mvcc.model import Put
 from orchestra.pb import etcd_rpc_pb2 as pb
+from orchestra.store.mvcc.model import Put
 from scripts.chaos_scenarios.calls import CALL_SECONDS, CallLog, Endpoint, NoAnswer
 
 TTL_SECONDS: Final = 2

@@ -4,12 +4,12 @@ import asyncio
 import json
 
 from orchestra.client.credentials import find_credentials
-from orchestra.distribution.client import Registry
-from orchestra.distribution.endpoints import master_endpoint
-from orchestra.distribution.errors import RegistryError
-from orchestra.oci.digests import digest_of
-from orchestra.oci.manifests import Descriptor
-from orchestra.oci.media_types import OCI_CONFIG, OCI_MANIFEST
+from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.endpoints import master_endpoint
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.manifests import Descriptor
+from orchestra.images.oci.media_types import OCI_CONFIG, OCI_MANIFEST
 from scripts.chaos_scenarios.cluster import READY_SECONDS
 from scripts.chaos_scenarios.members import POLL_SECONDS, has_vote
 from scripts.chaos_scenarios.trial import Scenario, Trial

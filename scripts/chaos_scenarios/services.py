@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
-from orchestra.cli.local_process import descendants
 from orchestra.client import Client
+from orchestra.hosts.local.process import descendants
 from orchestra.objects.kinds import SERVICE
 from orchestra_agent.runtime.spawner.process_tags import program_of
 from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS

@@ -7,9 +7,9 @@ import time
 from typing import Final
 
 from orchestra.aio.rpc.contract import Call, CallError
-from orchestra.mvcc.model import EventType
 from orchestra.pb import etcd_rpc_pb2 as pb
-from orchestra.store.contract import WatchBatch
+from orchestra.store.kv.contract import WatchBatch
+from orchestra.store.mvcc.model import EventType
 from scripts.chaos_scenarios import wire
 from scripts.chaos_scenarios.calls import CallLog, Endpoint
 from scripts.chaos_scenarios.cluster import Cluster

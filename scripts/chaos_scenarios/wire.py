@@ -1,8 +1,10 @@
-"""Converts between etcd's messages and the types of orchestra.mvcc, in which histories are checked."""
+"""Converts between etcd's messages and the types of orchestra.store.mvcc, in which histories are checked."""
 
 from collections.abc import Sequence
 
-from orchestra.mvcc.model import (
+from orchestra.pb import etcd_kv_pb2 as kv_pb
+from orchestra.pb import etcd_rpc_pb2 as pb
+from orchestra.store.mvcc.model import (
     Compare,
     DeleteRange,
     DeleteResult,
@@ -19,8 +21,6 @@ from orchestra.mvcc.model import (
     Txn,
     TxnResult,
 )
-from orchestra.pb import etcd_kv_pb2 as kv_pb
-from orchestra.pb import etcd_rpc_pb2 as pb
 
 _UNION = ("version", "create_revision", "mod_revision", "value", "lease")
 

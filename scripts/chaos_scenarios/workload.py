@@ -5,7 +5,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from orchestra.mvcc.model import Compare, DeleteRange, Op, Put, Range, Result, Target, Txn
+from orchestra.store.mvcc.model import Compare, DeleteRange, Op, Put, Range, Result, Target, Txn
 from scripts.chaos_scenarios.calls import CallLog, Endpoint, NoAnswer
 from scripts.chaos_scenarios.cluster import Cluster
 from scripts.chaos_scenarios.leasing import LeaseHolder

@@ -4,7 +4,8 @@ import time
 
 import pytest
 
-from orchestra.mvcc.model import (
+from orchestra.store.kv.contract import WatchBatch
+from orchestra.store.mvcc.model import (
     Event,
     EventType,
     KeyValue,
@@ -15,7 +16,6 @@ from orchestra.mvcc.model import (
     Txn,
     TxnResult,
 )
-from orchestra.store.contract import WatchBatch
 from scripts.chaos_scenarios.calls import CallLog, longest_gap
 from scripts.chaos_scenarios.history import Findings, WatchedRecord, check_calls, check_leases, check_watches
 from scripts.chaos_scenarios.leasing import HeldLease

@@ -5,9 +5,9 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from orchestra.cli.local_cluster import LocalCluster, free_port
 from orchestra.cli.readiness import wait_for_nodes
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.objects.kinds import NAMESPACE
 from tests.conformance.place import Place, message
 

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from orchestra.base.errors import Unavailable
-from orchestra.cli.local_cluster import LocalCluster
 from orchestra.cli.main import run
 from orchestra.client import Client, WatchEvent
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.codec import from_manifest, to_manifest
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, NAMESPACE, POD, ApiObject, Kind, kind_of
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.conformance.place import pod
 from tests.images import busybox, registry
-from tests.unit.building.sources import folder, wheel
+from tests.unit.images.building.sources import folder, wheel
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.beyond]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from orchestra.cli.local_cluster import LocalCluster
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import POD, SERVICE
 from scripts.benchmarks.dns import run_unbound
 from tests.conformance.networking import needs_pod_network, service

@@ -10,11 +10,11 @@ import pytest
 import pytest_asyncio
 
 from orchestra.base.errors import BadRequest, DeadlineExceeded, NotFound, Unavailable
-from orchestra.cli.local_cluster import LocalCluster
 from orchestra.client import Client, ProxyResponse, proxy_request
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import ENDPOINT_SLICE
-from orchestra.pki.certificates import issue
-from orchestra.pki.keys import new_key, public_key_of
+from orchestra.security.pki.certificates import issue
+from orchestra.security.pki.keys import new_key, public_key_of
 from tests.conformance.place import Manifest, Place, container, pod
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")

@@ -9,8 +9,9 @@ from collections.abc import Sequence
 
 import pytest
 
-from orchestra.mvcc.checks import MAX_LEASE_TTL_SECONDS, MAX_OPERATIONS, MAX_VALUE_BYTES
-from orchestra.mvcc.errors import (
+from orchestra.store.kv.contract import Compacted, FutureRevision, LeaseNotFound, Store, Watch, WatchBatch
+from orchestra.store.mvcc.checks import MAX_LEASE_TTL_SECONDS, MAX_OPERATIONS, MAX_VALUE_BYTES
+from orchestra.store.mvcc.errors import (
     DuplicateKey,
     EmptyKey,
     InvalidCompare,
@@ -19,8 +20,8 @@ from orchestra.mvcc.errors import (
     RequestTooLarge,
     TooManyOperations,
 )
-from orchestra.mvcc.keyindex import prefix_end
-from orchestra.mvcc.model import (
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import (
     Compare,
     DeleteRange,
     DeleteResult,
@@ -36,7 +37,6 @@ from orchestra.mvcc.model import (
     Txn,
     TxnResult,
 )
-from orchestra.store.contract import Compacted, FutureRevision, LeaseNotFound, Store, Watch, WatchBatch
 
 WAIT_SECONDS = 60
 

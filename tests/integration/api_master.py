@@ -6,16 +6,16 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
-from orchestra.apiserver.agents.hub import AgentHub
-from orchestra.apiserver.cluster_info import MasterInfo
-from orchestra.apiserver.server import ApiServer
+from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.api.grpc.server import ApiServer
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.client import Client
-from orchestra.controllers.liveness import Liveness
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.controllers.liveness import Liveness
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 
 

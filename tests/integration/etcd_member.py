@@ -9,8 +9,8 @@ from pathlib import Path
 
 import uvloop
 
-from orchestra.cluster.member import Member
-from orchestra.etcdapi.server import EtcdServer
+from orchestra.api.etcd.server import EtcdServer
+from orchestra.store.replication.member import Member
 
 ROOT = Path(__file__).resolve().parents[2]
 

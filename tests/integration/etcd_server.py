@@ -6,7 +6,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from orchestra.cli.local_addresses import free_ports
+from orchestra.hosts.local.addresses import free_ports
 
 START_SECONDS = 60.0
 

@@ -7,9 +7,9 @@ import asyncio
 import resource
 import sys
 
-from orchestra.cluster.member import Member
-from orchestra.mvcc.model import Put, Range, Txn
-from orchestra.store.contract import NoSpace
+from orchestra.store.kv.contract import NoSpace
+from orchestra.store.mvcc.model import Put, Range, Txn
+from orchestra.store.replication.member import Member
 
 LIMIT_BYTES = 30_000
 

@@ -6,9 +6,9 @@ Usage: store_writer.py DATA_DIR ROUND
 import asyncio
 import sys
 
-from orchestra.cluster.member import Member
-from orchestra.cluster.settings import MemberSettings
-from orchestra.mvcc.model import Put, Txn
+from orchestra.store.mvcc.model import Put, Txn
+from orchestra.store.replication.member import Member
+from orchestra.store.replication.settings import MemberSettings
 
 WRITERS = 16
 

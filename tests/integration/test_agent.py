@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from orchestra.base.errors import NotFound
-from orchestra.cli.local_cluster import free_port
+from orchestra.hosts.local.cluster import free_port
 from orchestra.pb import core, discovery, meta
 from orchestra_agent.agent import Agent
 from orchestra_agent.main import run_agent, stop_leftovers

@@ -25,15 +25,15 @@ from orchestra.base.errors import (
     PreconditionFailed,
     Unavailable,
 )
-from orchestra.cli.local_addresses import free_port
 from orchestra.client import Client, WatchEvent
 from orchestra.client.streams import Watch
+from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.kinds import DEPLOYMENT, POD
 from orchestra.objects.times import ns_of
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import api_v1_pb2_grpc as api_grpc
 from orchestra.pb import apps, core, meta
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.memory import MemoryStore
 from tests.integration.api_master import Master, serving
 
 SECONDS = 30

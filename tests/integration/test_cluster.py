@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.cli.local_cluster import LocalCluster, LocalProcess, descendants, free_port
 from orchestra.cli.readiness import follow, wait_for_node_ports, wait_for_nodes, wait_for_object
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster, LocalProcess, descendants, free_port
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE, ApiObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core

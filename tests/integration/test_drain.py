@@ -8,14 +8,14 @@ from orchestra.base.errors import Forbidden
 from orchestra.cli.draining import DrainOptions, drain
 from orchestra.cli.errors import Reported
 from orchestra.cli.waiting import until
-from orchestra.controllers.plans.pods import is_deleting, pod_from_template
+from orchestra.control.controllers.plans.pods import is_deleting, pod_from_template
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.fencing import fence
 from tests.conformance.place import message, pod
 from tests.conformance.policies import limit_range
 from tests.integration.access.secure_master import secure_master
 from tests.integration.shell import Shell
-from tests.unit.controllers.cluster import replica_set, set_ready
+from tests.unit.control.controllers.cluster import replica_set, set_ready
 from tests.unit.store import samples
 from tests.unit.store.objects.test_evicting import add_pods
 

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.cluster.backup import check_backup, restore_backup
-from orchestra.cluster.bootstrap import single_member
-from orchestra.storage.disk import SystemDisk
-from orchestra.storage.errors import Damaged
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra.store.persistence.errors import Damaged
+from orchestra.store.replication.backup import check_backup, restore_backup
+from orchestra.store.replication.bootstrap import single_member
 from tests.integration.real_etcd import COMMAND_SECONDS, Pair, serving_pair
 
 

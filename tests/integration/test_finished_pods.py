@@ -2,9 +2,9 @@
 
 import asyncio
 
-from orchestra.cli.local_cluster import LocalCluster, free_port
 from orchestra.cli.readiness import wait_for_nodes
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.objects import jobs
 from orchestra.objects.kinds import JOB, POD
 from orchestra_agent.pods.registry import ENDED_WORKERS_MAX

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.aio.http2 import frames
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2 import client_connection
 from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.http2.server import Http2Server
-from orchestra.http2 import frames
 from tests.integration.judges import program
 from tests.unit.aio.certificates import Authority
 

@@ -14,7 +14,7 @@ from scripts.own_network import machine_network
 ROOT = Path(__file__).resolve().parents[2]
 SDIST = "import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])"
 PROGRAMS = (
-    "import orchestra.client, orchestra.master.embedded, orchestra.etcdapi.server, orchestra_agent.main"
+    "import orchestra.client, orchestra.master.embedded, orchestra.api.etcd.server, orchestra_agent.main"
 )
 
 

@@ -12,20 +12,20 @@ from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.aio.rpc.services import stub
-from orchestra.apiserver.agents.hub import AgentHub
-from orchestra.apiserver.cluster_info import MasterInfo
-from orchestra.apiserver.server import ApiServer
+from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.api.grpc.server import ApiServer
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.client import Client
-from orchestra.controllers.liveness import Liveness
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.controllers.liveness import Liveness
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.store.election import Leader
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.election import Leader
+from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra_agent.link.session import MasterSession
 from orchestra_agent.simulated import SimulatedAgent
@@ -153,7 +153,7 @@ async def test_an_agent_is_referred_to_the_leader_and_learns_all_addresses() -> 
 @pytest.fixture
 def held_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the end of the election ends an agent's waiting, not a timeout."""
-    monkeypatch.setattr("orchestra.apiserver.agents.service.HOLD_SECONDS", 10 * SECONDS)
+    monkeypatch.setattr("orchestra.api.grpc.agent_service.HOLD_SECONDS", 10 * SECONDS)
     monkeypatch.setattr("orchestra_agent.link.session._WELCOME_TIMEOUT_S", 10 * SECONDS)
 
 
@@ -189,7 +189,7 @@ async def test_when_a_leader_steps_down_its_agents_move_to_the_next_one() -> Non
 async def test_without_a_leader_an_agent_is_refused_after_the_hold_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("orchestra.apiserver.agents.service.HOLD_SECONDS", 0.01)
+    monkeypatch.setattr("orchestra.api.grpc.agent_service.HOLD_SECONDS", 0.01)
     async with masters(1) as (one,), open_channel(one.address) as channel:
         agents = stub(channel, agent.DESCRIPTOR.services_by_name["Agents"])
         call = agents.Session()

@@ -11,10 +11,15 @@ from collections.abc import Callable
 import grpc
 import pytest
 
-from orchestra.mvcc import errors
-from orchestra.mvcc.alarms import AlarmResult
-from orchestra.mvcc.checks import check_txn
-from orchestra.mvcc.commands import (
+from orchestra.pb import etcd_cluster_pb2 as cluster
+from orchestra.pb import etcd_cluster_pb2_grpc as cluster_grpc
+from orchestra.pb import etcd_rpc_pb2 as rpc
+from orchestra.pb import etcd_rpc_pb2_grpc as rpc_grpc
+from orchestra.store.kv.etcd import messages
+from orchestra.store.mvcc import errors
+from orchestra.store.mvcc.alarms import AlarmResult
+from orchestra.store.mvcc.checks import check_txn
+from orchestra.store.mvcc.commands import (
     AlarmActivate,
     AlarmDeactivate,
     Command,
@@ -23,9 +28,9 @@ from orchestra.mvcc.commands import (
     LeaseRevoke,
     encode,
 )
-from orchestra.mvcc.leases import Lease
-from orchestra.mvcc.machine import Machine
-from orchestra.mvcc.model import (
+from orchestra.store.mvcc.leases import Lease
+from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.model import (
     AlarmMember,
     AlarmType,
     Compare,
@@ -44,11 +49,6 @@ from orchestra.mvcc.model import (
     Txn,
     TxnResult,
 )
-from orchestra.pb import etcd_cluster_pb2 as cluster
-from orchestra.pb import etcd_cluster_pb2_grpc as cluster_grpc
-from orchestra.pb import etcd_rpc_pb2 as rpc
-from orchestra.pb import etcd_rpc_pb2_grpc as rpc_grpc
-from orchestra.store.etcd import messages
 from tests.integration.etcd_server import EtcdServer
 
 STEPS = 600

@@ -3,8 +3,8 @@
 import os
 import signal
 
-from orchestra.cli.local_cluster import LocalCluster
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster
 from tests.integration.access.secure_master import eventually
 
 

@@ -9,13 +9,13 @@ import pytest
 
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError, Conflict, NotFound, Unavailable
-from orchestra.mvcc.model import DeleteRange, Put, Range, Txn
 from orchestra.objects.kinds import EVENT, POD, ApiObject
 from orchestra.pb import core
-from orchestra.store.election import LEADER_KEY, Leader
-from orchestra.store.etcd import EtcdElection, EtcdStore, election
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informer, Informers
+from orchestra.store.kv.election import LEADER_KEY, Leader
+from orchestra.store.kv.etcd import EtcdElection, EtcdStore, election
+from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
 from orchestra.store.objects import ObjectStore
 from tests.integration.cuttable import Cuttable
 from tests.integration.etcd_server import EtcdServer

@@ -10,14 +10,14 @@ import pytest
 import pytest_asyncio
 
 from orchestra.base.errors import Forbidden
-from orchestra.cli.local_cluster import LocalCluster
 from orchestra.cli.readiness import wait_for_nodes, wait_for_object
 from orchestra.cli.waiting import until
-from orchestra.distribution.client import Registry
-from orchestra.distribution.endpoints import Login, master_endpoint
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.endpoints import Login, master_endpoint
+from orchestra.images.oci import media_types
+from orchestra.images.oci.digests import digest_of
 from orchestra.objects.kinds import NODE
-from orchestra.oci import media_types
-from orchestra.oci.digests import digest_of
 from tests.conformance.place import Place, pod
 from tests.conformance.test_sig_node_images import waiting
 from tests.faulty_registry import FaultyRegistry, gzipped, refusal

@@ -7,10 +7,10 @@ import pytest
 
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Invalid
-from orchestra.cluster.member import Member
 from orchestra.objects.kinds import POD, SERVICE
 from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
+from orchestra.store.replication.member import Member
 from tests.unit.store.samples import pod, service
 
 

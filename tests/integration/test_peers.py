@@ -14,13 +14,13 @@ import pytest
 
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.base.errors import PreconditionFailed, Unavailable
-from orchestra.cli.local_addresses import free_port
-from orchestra.cluster.hello import ask_hello
-from orchestra.cluster.messages import PeerMessage, Propose
-from orchestra.cluster.peer_link import QUEUED_BYTES_MAX, QUEUED_MAX
-from orchestra.cluster.peers import PeerLinks
+from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import raft_v1_pb2 as pb
-from orchestra.raft.model import Heartbeat
+from orchestra.store.raft.model import Heartbeat
+from orchestra.store.replication.hello import ask_hello
+from orchestra.store.replication.messages import PeerMessage, Propose
+from orchestra.store.replication.peer_link import QUEUED_BYTES_MAX, QUEUED_MAX
+from orchestra.store.replication.peers import PeerLinks
 
 SECONDS = 30
 LOCAL = "127.0.0.1:0"
@@ -144,7 +144,7 @@ async def test_a_peer_that_is_killed_is_missed_without_a_ping(monkeypatch: pytes
     one = await End(1).open()
     body = (
         "import asyncio, sys\n"
-        "from orchestra.cluster.peers import PeerLinks\n"
+        "from orchestra.store.replication.peers import PeerLinks\n"
         "async def main():\n"
         "    links = PeerLinks()\n"
         "    port = await links.listen('127.0.0.1:0')\n"

@@ -6,9 +6,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from orchestra.cli.local_cluster import LocalCluster
 from orchestra.cli.readiness import wait_for_nodes
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import EVENT, POD
 from tests.conformance.networking import becomes
 from tests.conformance.place import Place, container, is_over, pod

@@ -12,9 +12,9 @@ import pytest_asyncio
 
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.cli import main
-from orchestra.cli.local_cluster import LocalCluster, free_port
 from orchestra.cli.readiness import wait_for_nodes
 from orchestra.client import Client, Exchange
+from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.kinds import POD
 from tests.integration.machine import processes_with, until

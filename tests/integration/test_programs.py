@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from orchestra.cli.local_cluster import LocalCluster, free_port
 from orchestra.cli.readiness import wait_for_nodes
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.objects.kinds import CONFIG_MAP, POD
 from orchestra_agent.volumes.disk_use import disk_use
 from scripts.load import ask

@@ -12,7 +12,7 @@ import pytest
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import ApiError
-from orchestra.cli.local_addresses import free_ports
+from orchestra.hosts.local.addresses import free_ports
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, meta
 from orchestra_agent.main import stop_leftovers

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.cli.local_cluster import free_port
+from orchestra.hosts.local.cluster import free_port
 from orchestra.pb import core
 from orchestra_agent.pods import static
 from tests.integration.api_master import Master, serving

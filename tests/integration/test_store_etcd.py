@@ -4,9 +4,9 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from orchestra.mvcc.model import DeleteRange, Txn
-from orchestra.store.contract import Store
-from orchestra.store.etcd import EtcdStore
+from orchestra.store.kv.contract import Store
+from orchestra.store.kv.etcd import EtcdStore
+from orchestra.store.mvcc.model import DeleteRange, Txn
 from tests.integration.etcd_server import EtcdServer
 
 pytest.register_assert_rewrite("tests.contract.store_contract")

@@ -12,11 +12,11 @@ import pytest
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
-from orchestra.mvcc.model import Put, Range, Txn
-from orchestra.store.contract import StoreUnavailable
-from orchestra.store.etcd import EtcdStore
-from orchestra.store.etcd.connection import ATTEMPT_SECONDS
-from orchestra.store.etcd_access import EtcdAccess
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.kv.etcd import EtcdStore
+from orchestra.store.kv.etcd.connection import ATTEMPT_SECONDS
+from orchestra.store.kv.etcd_access import EtcdAccess
+from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.integration.etcd_server import EtcdServer
 from tests.integration.machine import until
 

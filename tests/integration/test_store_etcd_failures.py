@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.mvcc.errors import RequestTooLarge
-from orchestra.mvcc.keyindex import prefix_end
-from orchestra.mvcc.model import DeleteRange, Event, KeyValue, Put, Range, Txn
-from orchestra.mvcc.retention import Retention
-from orchestra.store.contract import Compacted, NoSpace, Store, StoreUnavailable
-from orchestra.store.etcd import EtcdCompactor, EtcdStore, addresses_of
-from orchestra.store.etcd import watch as watch_module
+from orchestra.store.kv.contract import Compacted, NoSpace, Store, StoreUnavailable
+from orchestra.store.kv.etcd import EtcdCompactor, EtcdStore, addresses_of
+from orchestra.store.kv.etcd import watch as watch_module
+from orchestra.store.mvcc.errors import RequestTooLarge
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import DeleteRange, Event, KeyValue, Put, Range, Txn
+from orchestra.store.mvcc.retention import Retention
 from tests.integration.cuttable import Cuttable
 from tests.integration.etcd_server import EtcdServer
 

@@ -5,8 +5,8 @@ import sys
 from asyncio.subprocess import PIPE
 from pathlib import Path
 
-from orchestra.cluster.member import Member
-from orchestra.mvcc.model import Range
+from orchestra.store.mvcc.model import Range
+from orchestra.store.replication.member import Member
 
 FILLER = Path(__file__).with_name("store_filler.py")
 ROOT = Path(__file__).parents[2]

@@ -6,8 +6,8 @@ import sys
 from asyncio.subprocess import PIPE
 from pathlib import Path
 
-from orchestra.cluster.member import Member
-from orchestra.mvcc.model import Range
+from orchestra.store.mvcc.model import Range
+from orchestra.store.replication.member import Member
 
 WRITER = Path(__file__).with_name("store_writer.py")
 ROOT = Path(__file__).parents[2]

@@ -6,10 +6,10 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from orchestra.apiserver.agents.vouching import ATTEND_SECONDS
 from orchestra.base.clock import NS_PER_SECOND
-from orchestra.cli.local_addresses import free_port
-from orchestra.controllers.liveness import NodeState
+from orchestra.control.agents.vouching import ATTEND_SECONDS
+from orchestra.control.controllers.liveness import NodeState
+from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.pods.fencing import AT_MOST_ONE, safe_after_ns
 from orchestra.pb import core
 from orchestra_agent.agent import Agent

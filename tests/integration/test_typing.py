@@ -13,9 +13,9 @@ import pytest
 import pytest_asyncio
 
 from orchestra.cli import main
-from orchestra.cli.local_cluster import LocalCluster, free_port
 from orchestra.cli.readiness import wait_for_nodes
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster, free_port
 from tests.integration.test_cluster import PATIENT
 from tests.integration.test_pod_streams import over, run, run_echo
 

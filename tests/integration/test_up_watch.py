@@ -9,7 +9,7 @@ from pathlib import Path
 import aiohttp
 
 from orchestra.aio.backoff import Backoff
-from tests.unit.building.sources import folder
+from tests.unit.images.building.sources import folder
 
 EXAMPLE = (Path(__file__).parents[2] / "examples/app/main.py").read_text()
 

@@ -4,9 +4,9 @@ import asyncio
 import shutil
 from pathlib import Path
 
-from orchestra.cli.local_cluster import LocalCluster, free_port
 from orchestra.cli.readiness import wait_for_nodes
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra_agent.reset import reset
 from tests.conformance.claims import claim, user

@@ -6,16 +6,16 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from orchestra.apiserver.cluster_info import MasterInfo
-from orchestra.apiserver.server import ApiServer
+from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.api.grpc.server import ApiServer
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.client import Client
-from orchestra.mvcc.commands import Command
-from orchestra.mvcc.machine import CommandResult, Machine
 from orchestra.pb import core, meta
-from orchestra.store.contract import StoreUnavailable
-from orchestra.store.local import LocalStore
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.kv.local import LocalStore
+from orchestra.store.mvcc.commands import Command
+from orchestra.store.mvcc.machine import CommandResult, Machine
 from orchestra.store.objects import ObjectStore
 
 SECONDS = 10

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 import grpc
 import pytest
 import pytest_asyncio
+from orchestra.cli.local_cluster import LocalCluster, free_port
 
 from orchestra.base.errors import (
     AlreadyExists,
@@ -21,7 +22,6 @@ from orchestra.base.errors import (
     OrchestraError,
     PreconditionFailed,
 )
-from orchestra.cli.local_cluster import LocalCluster, free_port
 from orchestra.client import Client, CommandResult, Exchange, ObjectList, Output, PortForward, WatchEvent
 from orchestra.objects.kinds import POD
 from orchestra.pb import api_v1_pb2, api_v1_pb2_grpc, apps, autoscaling, core, meta

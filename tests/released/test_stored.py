@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.cluster.datadir import read_machine
-from orchestra.cluster.salvage import save_offline
-from orchestra.mvcc.machine import Machine
-from orchestra.mvcc.model import Range
-from orchestra.storage.disk import SystemDisk
-from orchestra.storage.snapshots import read_chunks
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.model import Range
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra.store.persistence.snapshots import read_chunks
+from orchestra.store.replication.datadir import read_machine
+from orchestra.store.replication.salvage import save_offline
 from tests.integration.api_master import serving
 from tests.released.stored import KINDS, lost, objects, printed, released_objects
 

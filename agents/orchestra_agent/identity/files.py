@@ -11,7 +11,7 @@ from typing import NamedTuple
 from orchestra.aio.rpc.contract import Tls
 from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.pb import identity_v1_pb2 as pb
-from orchestra.storage.disk import SystemDisk, replace_file
+from orchestra.store.persistence.disk import SystemDisk, replace_file
 
 FOLDER = "identity"
 

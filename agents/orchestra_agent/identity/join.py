@@ -14,12 +14,12 @@ from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
 from orchestra.aio.rpc.contract import Code, Tls
 from orchestra.aio.rpc.metadata import AUTHORIZATION
-from orchestra.auth.tokens import parse_join_string
 from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.base.errors import BadRequest, OrchestraError
 from orchestra.base.local_sockets import other_end
 from orchestra.pb import identity_v1_pb2 as pb
-from orchestra.pki.keys import new_key, public_key_of
+from orchestra.security.auth.tokens import parse_join_string
+from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.identity.files import IdentityFiles, State
 from orchestra_agent.identity.join_order import JoinOrder, Outcome
 from orchestra_agent.runtime.spawner.process_tags import tag_as_relay
@@ -43,7 +43,7 @@ def _public_key(files: IdentityFiles) -> bytes:
 def _join(order: JoinOrder) -> None:
     files, tls, metadata = IdentityFiles(Path(order.data_dir)), None, []
     if order.join_string:
-        from orchestra.pki.certificates import pinned_authority
+        from orchestra.security.pki.certificates import pinned_authority
 
         join = parse_join_string(order.join_string)
         tls = Tls(pinned_authority(join.pin), server_name=CLUSTER_NAME)

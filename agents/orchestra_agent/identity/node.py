@@ -15,12 +15,12 @@ from orchestra.aio.rpc.contract import CallError, Channel, Code, Tls
 from orchestra.aio.rpc.http2.certificates import client_context
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.waiting import in_thread
-from orchestra.auth.tokens import token_id
 from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import identity_v1_pb2 as pb
+from orchestra.security.auth.tokens import token_id
 from orchestra_agent.identity.files import IdentityFiles, State
 from orchestra_agent.identity.join_order import JoinOrder, Outcome
 from orchestra_agent.link.registration import Registration

@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.log import get_logger
+from orchestra.images.oci.references import parse_reference
 from orchestra.objects.node_images import SHARED_MAX, largest_images
 from orchestra.objects.pods.images import images_of
-from orchestra.oci.references import parse_reference
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.identity.node import NodeIdentity

@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 from typing import Any, Final
 
-from orchestra.oci.references import parse_reference
+from orchestra.images.oci.references import parse_reference
 from orchestra_agent.images.contract import Image, ImageConfig
 from orchestra_agent.images.layout import FACTS
 

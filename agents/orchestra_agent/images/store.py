@@ -10,9 +10,9 @@ from typing import Final
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.oci.digests import digest_of
-from orchestra.oci.errors import FormatError
-from orchestra.oci.references import Reference, parse_reference
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.references import Reference, parse_reference
 from orchestra_agent.images.contract import (
     INVALID_NAME,
     NEVER_PULL,

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Final
 
+from orchestra.images.oci import labels
 from orchestra.objects.pods.signals import SIGNALS
-from orchestra.oci import labels
 from orchestra.pb import core
 from orchestra_agent.images.contract import Image, ImageConfig
 

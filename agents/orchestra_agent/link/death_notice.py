@@ -5,9 +5,9 @@ The spawner has no gRPC, so the agent encodes the call in advance: all the bytes
 
 from collections.abc import Callable, Iterable, Sequence
 
-from orchestra.http2 import frames
-from orchestra.http2.grpc.heads import request_block, request_block_rest
-from orchestra.http2.grpc.messages import framed
+from orchestra.aio.http2 import frames
+from orchestra.aio.http2.grpc.heads import request_block, request_block_rest
+from orchestra.aio.http2.grpc.messages import framed
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.link.session import MasterSession
 from orchestra_agent.runtime.contract import Runtime

@@ -18,7 +18,7 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra.storage.disk import Disk, SystemDisk, replace_file
+from orchestra.store.persistence.disk import Disk, SystemDisk, replace_file
 from orchestra_agent.node import sealed_configs
 from orchestra_agent.node.damaged_files import SUFFIX, move_aside
 

@@ -21,7 +21,7 @@ def sealed(dump: bytes, data_dir: Path) -> bytes:
     files = IdentityFiles(data_dir)
     if not any(each.object.HasField("secret") for each in wire.Orders.FromString(dump).orders):
         return dump
-    from orchestra.pki.sealing import KEY_BYTES, seal
+    from orchestra.security.pki.sealing import KEY_BYTES, seal
 
     path = files.folder / _KEY
     if not path.is_file() or path.stat().st_size != KEY_BYTES:
@@ -33,6 +33,6 @@ def opened(stored: bytes, data_dir: Path) -> bytes:
     """The opposite. Raises: OSError, ValueError."""
     if not stored.startswith(_MARK):
         return stored
-    from orchestra.pki.sealing import unseal
+    from orchestra.security.pki.sealing import unseal
 
     return unseal((IdentityFiles(data_dir).folder / _KEY).read_bytes(), stored.removeprefix(_MARK), _MARK)

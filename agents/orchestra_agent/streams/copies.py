@@ -13,7 +13,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.objects import volumes
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.pb.copies_v1_pb2 import CopyCommand
-from orchestra.storage.disk import SystemDisk
+from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.streams.call import StreamCall

@@ -7,7 +7,7 @@ from pathlib import Path
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
 from orchestra.pb import storage
-from orchestra.storage.disk import SystemDisk
+from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.removal import mounts_below, remove_tree

@@ -9,14 +9,14 @@ import socket
 import time
 from typing import TYPE_CHECKING, Any, Final
 
+from orchestra.aio.http2.connection import DATA, HEADERS, ROOM, Connection
+from orchestra.aio.http2.errors import Http2Error
+from orchestra.aio.http2.grpc.heads import ResponseHead, Trailers, request_block, request_block_rest
+from orchestra.aio.http2.grpc.inbox import Inbox
+from orchestra.aio.http2.grpc.messages import PREFIX, BadMessage
+from orchestra.aio.http2.grpc.metadata import Metadata
+from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
-from orchestra.http2.connection import DATA, HEADERS, ROOM, Connection
-from orchestra.http2.errors import Http2Error
-from orchestra.http2.grpc.heads import ResponseHead, Trailers, request_block, request_block_rest
-from orchestra.http2.grpc.inbox import Inbox
-from orchestra.http2.grpc.messages import PREFIX, BadMessage
-from orchestra.http2.grpc.metadata import Metadata
-from orchestra.http2.grpc.status import Code
 
 if TYPE_CHECKING:
     from orchestra.aio.rpc.contract import Tls

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn, Protocol, Self
 
+from orchestra.aio.http2.grpc.metadata import COMPRESSED as COMPRESSED
+from orchestra.aio.http2.grpc.status import Code as Code
 from orchestra.aio.rpc import causes
 from orchestra.base.errors import OrchestraError
-from orchestra.http2.grpc.metadata import COMPRESSED as COMPRESSED
-from orchestra.http2.grpc.status import Code as Code
 
 # Keys are lower case. Values of keys that end in "-bin" are bytes, all others text.
 Metadata = tuple[tuple[str, str | bytes], ...]

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from orchestra.cli.printing.tabs import align, printable
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.kinds.strategy import strategy_of
 from orchestra.objects.printers.description import Description
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
 
 

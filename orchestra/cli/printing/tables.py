@@ -6,8 +6,8 @@ from typing import NamedTuple
 from orchestra.cli.printing.tabs import align, printable
 from orchestra.cli.printing.words import qualified
 from orchestra.objects.kinds import ApiObject, Kind
-from orchestra.objects.kinds.strategy import strategy_of
 from orchestra.objects.printers.labels import labels_text
+from orchestra.objects.strategies.strategy import strategy_of
 
 _PADDING = 3
 _WIDTH_MIN = 6

@@ -7,7 +7,7 @@ from orchestra.cli.printing.structured import STRUCTURED
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import NAMESPACE, kind_named
-from orchestra.objects.kinds.role import RULE_COLUMNS, rule_rows
+from orchestra.objects.strategies.role import RULE_COLUMNS, rule_rows
 from orchestra.pb import rbac
 
 

@@ -11,7 +11,12 @@ from orchestra.cli.flags import FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE
 from orchestra.cli.printing.words import object_name
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, ApiObject, kind_of
-from orchestra.objects.kinds.certificate_signing_request import APPROVED, DENIED, add_condition, decisions_of
+from orchestra.objects.strategies.certificate_signing_request import (
+    APPROVED,
+    DENIED,
+    add_condition,
+    decisions_of,
+)
 
 
 async def _decided(session: Session, request: ApiObject, verb: str, decision: str) -> ApiObject:

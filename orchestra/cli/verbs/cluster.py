@@ -6,7 +6,6 @@ import time
 from collections.abc import Awaitable, Callable
 
 from orchestra.aio.backoff import Backoff
-from orchestra.auth.model import SUPERUSERS, UNSECURED
 from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import NotSupported, OrchestraError
 from orchestra.cli.command import Command
@@ -19,6 +18,7 @@ from orchestra.client.credentials import of_context
 from orchestra.objects.times import format_seconds
 from orchestra.pb.access_v1_pb2 import SecurityStatus
 from orchestra.pb.trust_v1_pb2 import MOVING, OPEN, PREPARING, SECURE, Credential
+from orchestra.security.auth.model import SUPERUSERS, UNSECURED
 
 _STAGES = {
     OPEN: "open: everybody who reaches a master may do everything (see orchestra cluster secure)",

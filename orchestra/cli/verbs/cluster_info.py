@@ -9,9 +9,9 @@ from orchestra.cli.printing.members import UNREACHABLE, ordered
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.member import members_seen
 from orchestra.objects.kinds import NODE, SERVICE, SERVICE_CIDR
-from orchestra.objects.kinds.node import node_status
 from orchestra.objects.network.ranges import KUBERNETES, joined, ranges_of
 from orchestra.objects.printers.ages import duration
+from orchestra.objects.strategies.node import node_status
 from orchestra.pb import api_v1_pb2 as api
 
 

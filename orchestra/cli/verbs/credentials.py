@@ -6,7 +6,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from orchestra.auth.tokens import is_join_string, parse_join_string, token_id
 from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
@@ -17,6 +16,7 @@ from orchestra.cli.session import Session
 from orchestra.client.contexts import Config, Context
 from orchestra.objects.printers.ages import duration
 from orchestra.pb.trust_v1_pb2 import Credential
+from orchestra.security.auth.tokens import is_join_string, parse_join_string, token_id
 
 _ROLES = {Credential.AGENT_TOKEN: "agent", Credential.MASTER_TOKEN: "master"}
 _HOLDERS = ("node", "master", "user", "token")
@@ -92,8 +92,8 @@ async def _list_users(session: Session) -> int:
 
 
 async def _create_user(session: Session) -> int:
-    from orchestra.pki.keys import new_key, public_key_of
-    from orchestra.storage.disk import SystemDisk, replace_file
+    from orchestra.security.pki.keys import new_key, public_key_of
+    from orchestra.store.persistence.disk import SystemDisk, replace_file
 
     options, name, masters, ttl = (
         session.options,

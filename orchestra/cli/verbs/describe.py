@@ -11,7 +11,7 @@ from orchestra.cli.flags import ALL_NAMESPACES, FILENAME, RECURSIVE, SELECTOR, F
 from orchestra.cli.printing.descriptions import describe
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import EVENT, ApiObject, kind_of
-from orchestra.objects.kinds.strategy import strategy_of
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
 
 

@@ -9,12 +9,12 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.structured import STRUCTURED
 from orchestra.cli.session import Session
-from orchestra.doctor.clocks import apart
-from orchestra.doctor.findings import Finding, worst_first
-from orchestra.doctor.here import apply_fix, own_facts, own_purpose
-from orchestra.doctor.host import host_findings
-from orchestra.doctor.purpose import Purpose
-from orchestra.machine.layout import MASTER, ROLES
+from orchestra.hosts.doctor.clocks import apart
+from orchestra.hosts.doctor.findings import Finding, worst_first
+from orchestra.hosts.doctor.here import apply_fix, own_facts, own_purpose
+from orchestra.hosts.doctor.host import host_findings
+from orchestra.hosts.doctor.purpose import Purpose
+from orchestra.hosts.services.layout import MASTER, ROLES
 
 
 @dataclass

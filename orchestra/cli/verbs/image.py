@@ -14,11 +14,11 @@ from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.image_archives import LOAD, SAVE
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.references import Reference, parse_reference
 from orchestra.objects.kinds import NODE, SECRET
 from orchestra.objects.pods.images import amount_pulled, logins_of
 from orchestra.objects.printers.ages import duration
-from orchestra.oci.errors import FormatError
-from orchestra.oci.references import Reference, parse_reference
 
 if TYPE_CHECKING:
     from orchestra.pb.images_v1_pb2 import Image

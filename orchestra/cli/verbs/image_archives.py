@@ -12,15 +12,15 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import REGISTRIES, Flag
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
-from orchestra.oci.references import parse_reference
+from orchestra.images.oci.references import parse_reference
 
 
 async def save(session: Session) -> int:
     """Writes images to an archive."""
     if not session.words or session.options.output in ("", "-"):
         raise UsageError("name images and a file, as in: orchestra image save nginx:1.29 -o images.tar")
-    from orchestra.building.archives import Named, write_archive
     from orchestra.cli.shipping import platforms_of, shipping
+    from orchestra.images.building.archives import Named, write_archive
 
     names = list(dict.fromkeys(map(parse_reference, session.words)))
     platforms, path = platforms_of(session.options.platform), Path(session.options.output)
@@ -67,8 +67,8 @@ def _replacing(path: Path) -> Iterator[IO[bytes]]:
 async def load(session: Session) -> int:
     """Stores the images of an archive with the masters."""
     word = session.one_word("file")
-    from orchestra.building.archives import read_archive
     from orchestra.cli.shipping import name_with_masters, shipping
+    from orchestra.images.building.archives import read_archive
 
     async with shipping(session, session.warn) as ship:
         found = await read_archive(Path("/dev/stdin" if word == "-" else word), ship.place)

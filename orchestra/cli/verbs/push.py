@@ -10,11 +10,11 @@ from orchestra.cli.building_flags import BASE, INCLUDE, PLATFORM, PYTHON
 from orchestra.cli.command import Command
 from orchestra.cli.flags import REGISTRIES, Flag
 from orchestra.cli.session import Session
-from orchestra.oci.references import Reference, parse_reference
+from orchestra.images.oci.references import Reference, parse_reference
 
 if TYPE_CHECKING:
-    from orchestra.building.images import Image
     from orchestra.cli.shipping import Shipping
+    from orchestra.images.building.images import Image
 
 _BUILDING = (BASE, INCLUDE, PLATFORM, PYTHON)
 
@@ -28,10 +28,10 @@ async def run(session: Session) -> int:
         raise UsageError(f"the masters' images are named NAME:TAG, without a host or a digest; got {name}")
     if not source.exists():
         raise OrchestraError(f"there is no file or folder {source}")
-    from orchestra.building.archives import is_layout
-    from orchestra.building.build import build
-    from orchestra.building.programs import is_program
     from orchestra.cli.shipping import platforms_of, shipping
+    from orchestra.images.building.archives import is_layout
+    from orchestra.images.building.build import build
+    from orchestra.images.building.programs import is_program
 
     say = session.hint if session.options.quiet else session.say
     is_folder = source.is_dir() and not is_layout(source)
@@ -61,9 +61,9 @@ def workload_name(path: str) -> str:
 
 
 async def _of_archive(ship: "Shipping", source: Path, name: Reference) -> "Image":
-    from orchestra.building.archives import read_archive
-    from orchestra.building.images import BuildError
     from orchestra.cli.shipping import name_with_masters
+    from orchestra.images.building.archives import read_archive
+    from orchestra.images.building.images import BuildError
 
     try:
         found = await read_archive(source, ship.place)

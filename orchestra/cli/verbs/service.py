@@ -10,11 +10,11 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
-from orchestra.machine.definitions import check_program
-from orchestra.machine.init_systems import service_of
-from orchestra.machine.layout import ROLES, Layout
-from orchestra.machine.service import Service, Status
-from orchestra.machine.supervised import SupervisedService
+from orchestra.hosts.services.definitions import check_program
+from orchestra.hosts.services.init_systems import service_of
+from orchestra.hosts.services.layout import ROLES, Layout
+from orchestra.hosts.services.service import Service, Status
+from orchestra.hosts.services.supervised import SupervisedService
 
 # As systemctl and init scripts.
 NOT_RUNNING = 3

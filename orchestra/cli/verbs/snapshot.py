@@ -16,8 +16,8 @@ from orchestra.cli.stored_backups import local_backup, print_backups, refuse_key
 from orchestra.pb.trust_v1_pb2 import Keyring
 
 if TYPE_CHECKING:
-    from orchestra.cluster.backup import BackupInfo
-    from orchestra.cluster.bootstrap import Bootstrap
+    from orchestra.store.replication.backup import BackupInfo
+    from orchestra.store.replication.bootstrap import Bootstrap
 
 _OUTPUT = Flag("output", "json or yaml.", "o")
 _KEY_FILE = Flag("key-file", "The file with the keys of the backup's Secrets (default: FILE.keys).")
@@ -73,7 +73,7 @@ async def _save(session: Session) -> int:
         raise UsageError("--key-file names the backup itself: the keys need a file of their own")
     if "data-dir" in session.given:
         return await _save_offline(session, path, place)
-    from orchestra.cluster.backup import BackupWriter
+    from orchestra.store.replication.backup import BackupWriter
 
     # The file is created only when the first part arrives.
     parts = session.client.snapshot()
@@ -120,7 +120,7 @@ def _key_file(session: Session, backup: Path) -> Path:
 
 
 def _save_keys(session: Session, backup: Path, keyring: Keyring) -> Path | None:
-    from orchestra.access.backups import save_keyring
+    from orchestra.security.access.backups import save_keyring
 
     if not keyring.version or session.options.no_keys:
         return None
@@ -141,8 +141,8 @@ async def _save_offline(session: Session, path: Path, place: Path) -> int:
     """Saves the store of a master that is not running. place: `path` without symbolic links."""
     if not session.options.data_dir:
         raise UsageError("--data-dir names no directory")
-    from orchestra.access.backups import keyring_in
-    from orchestra.cluster.salvage import save_offline
+    from orchestra.security.access.backups import keyring_in
+    from orchestra.store.replication.salvage import save_offline
 
     saved = await asyncio.to_thread(save_offline, Path(session.options.data_dir), place)
     keys = _save_keys(session, path, keyring_in(Path(session.options.data_dir)))
@@ -163,7 +163,7 @@ async def _save_offline(session: Session, path: Path, place: Path) -> int:
 
 
 async def _keys(session: Session) -> int:
-    from orchestra.access.backups import save_keyring
+    from orchestra.security.access.backups import save_keyring
 
     path = _file(session)
     refuse_keys_among_backups(place := file_to_replace(path))
@@ -182,7 +182,7 @@ async def _list(session: Session) -> int:
 
 async def _status(session: Session) -> int:
     _form(session)
-    from orchestra.cluster.backup import check_backup
+    from orchestra.store.replication.backup import check_backup
 
     async with local_backup(session) as path:
         _tell(session, check_backup(path))
@@ -194,7 +194,7 @@ async def _restore(session: Session) -> int:
     _form(session)
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
-    from orchestra.cluster.backup import check_backup
+    from orchestra.store.replication.backup import check_backup
 
     async with local_backup(session, must_be_named=len(_names(session)) > 1) as path:
         bootstrap = _bootstrap(session, check_backup(path).hash)
@@ -219,9 +219,9 @@ async def _restore(session: Session) -> int:
 def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "BackupInfo":
     import tempfile
 
-    from orchestra.access import backups, key_file
-    from orchestra.cluster.backup import copy_without, restore_backup, store_of
-    from orchestra.storage.disk import SystemDisk
+    from orchestra.security.access import backups, key_file
+    from orchestra.store.persistence.disk import SystemDisk
+    from orchestra.store.replication.backup import copy_without, restore_backup, store_of
 
     data_dir, store = Path(session.options.data_dir), store_of(path)
     if not (session.options.no_keys and backups.trust_in(store)):
@@ -251,7 +251,7 @@ def _bootstrap(session: Session, content: str) -> "Bootstrap":
     """The identity of the new cluster, which always differs from that of the saved one."""
     options = session.options
     from orchestra.cli.master_flags import initial_cluster
-    from orchestra.cluster.bootstrap import several_members, single_member
+    from orchestra.store.replication.bootstrap import several_members, single_member
 
     members = initial_cluster(options.initial_cluster)
     if not members:

@@ -12,7 +12,7 @@ from orchestra.objects.docs.pod import POD_DOCS
 from orchestra.objects.docs.security import SECURITY_DOCS
 from orchestra.objects.docs.volumes import VOLUME_DOCS
 from orchestra.objects.kinds import Kind
-from orchestra.objects.kinds.strategy import strategy_of
+from orchestra.objects.strategies.strategy import strategy_of
 
 # By message and field.
 SHARED = (META_DOCS, POD_DOCS, VOLUME_DOCS, SECURITY_DOCS, DEVICE_DOCS)

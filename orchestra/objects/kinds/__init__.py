@@ -102,7 +102,7 @@ class Kind:
     @cached_property
     def module(self) -> ModuleType:
         """The module with the kind's strategy. See `strategy.strategy_of`."""
-        return import_module(f"{__name__}.{self.oneof}")
+        return import_module(f"orchestra.objects.strategies.{self.oneof}")
 
     @cached_property
     def has_status(self) -> bool:

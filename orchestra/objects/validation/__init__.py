@@ -9,7 +9,7 @@ violations.
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.kinds.strategy import strategy_of
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_metadata, validate_metadata_update
 

@@ -7,8 +7,6 @@ from dataclasses import replace
 
 from orchestra.base.clock import NS_PER_SECOND, Clock
 from orchestra.base.errors import Forbidden
-from orchestra.mvcc.keyindex import prefix_end
-from orchestra.mvcc.model import Range
 from orchestra.objects.kinds import (
     PERSISTENT_VOLUME_CLAIM,
     POD,
@@ -27,6 +25,8 @@ from orchestra.objects.pods.service_accounts import account_of, inherits_pull_se
 from orchestra.objects.volume_matching import default_class, lacks_class
 from orchestra.objects.volumes import storage_bytes
 from orchestra.pb import core, networking, scheduling, storage
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Range
 from orchestra.store.objects.cluster_ips import service_cidrs
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.guarded_store import GuardedStore

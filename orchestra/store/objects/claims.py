@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from orchestra.base.errors import Invalid
-from orchestra.mvcc.model import Compare, KeyValue, Op, Put, Result, Target
 from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.store.mvcc.model import Compare, KeyValue, Op, Put, Result, Target
 from orchestra.store.objects.encoding import stored
 
 

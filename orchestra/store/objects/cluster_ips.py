@@ -10,10 +10,7 @@ from functools import partial
 from itertools import islice
 
 from orchestra.base.errors import Forbidden, Invalid, Violation, invalid
-from orchestra.mvcc.keyindex import prefix_end
-from orchestra.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
 from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR, ApiObject
-from orchestra.objects.kinds.ip_address import parent_text
 from orchestra.objects.network import cluster_ips as rules
 from orchestra.objects.network.ranges import (
     KUBERNETES,
@@ -23,10 +20,13 @@ from orchestra.objects.network.ranges import (
     ranges_of,
     service_networks,
 )
+from orchestra.objects.strategies.ip_address import parent_text
 from orchestra.objects.validation.addresses import family_of
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.service_addresses import HEADLESS, address_path
 from orchestra.pb import core, networking
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
 from orchestra.store.objects.claims import NO_CLAIMS, Claim, Claims
 from orchestra.store.objects.encoding import Decoder, stored
 from orchestra.store.objects.guarded_store import GuardedStore

@@ -12,8 +12,8 @@ from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import InternalError
 from orchestra.base.varint import read_varint, varint
-from orchestra.mvcc.model import KeyValue
 from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.store.mvcc.model import KeyValue
 
 # The size of the cache, counted in encoded objects; decoded ones take about seven times as much memory.
 CACHE_BYTES = 2 << 20

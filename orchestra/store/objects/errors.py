@@ -12,8 +12,7 @@ from orchestra.base.errors import (
     InternalError,
     Unavailable,
 )
-from orchestra.mvcc.errors import Corrupt, RequestTooLarge, SpaceExceeded
-from orchestra.store.contract import (
+from orchestra.store.kv.contract import (
     Compacted,
     FutureRevision,
     LeaseNotFound,
@@ -21,6 +20,7 @@ from orchestra.store.contract import (
     Refused,
     StoreUnavailable,
 )
+from orchestra.store.mvcc.errors import Corrupt, RequestTooLarge, SpaceExceeded
 
 RETRY_AFTER_MS = 200
 

@@ -2,7 +2,7 @@
 
 from orchestra.base.clock import NS_PER_SECOND, Clock
 from orchestra.base.errors import ApiError
-from orchestra.store.contract import LeaseNotFound
+from orchestra.store.kv.contract import LeaseNotFound
 from orchestra.store.objects.guarded_store import GuardedStore
 
 # An Event is kept this long, and up to SLICE_SECONDS longer.

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import TooManyRequests
-from orchestra.mvcc.model import KeyValue
 from orchestra.objects import lifecycle
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, ApiObject, Kind
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies import budgets
 from orchestra.pb import core, meta, policy
+from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.claims import NO_CLAIMS, Claims, rewriting, unchanged
 from orchestra.store.objects.deleting import is_dry_run
 from orchestra.store.objects.encoding import Decoder

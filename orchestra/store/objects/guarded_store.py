@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from orchestra.base.errors import Unavailable
-from orchestra.mvcc.model import Compare, KeyValue, Op, Range, RangeResult, Txn, TxnResult
-from orchestra.store.contract import Store
+from orchestra.store.kv.contract import Store
+from orchestra.store.mvcc.model import Compare, KeyValue, Op, Range, RangeResult, Txn, TxnResult
 from orchestra.store.objects.errors import NOT_THE_LEADER, RETRY_AFTER_MS, mapped
 
 TIMEOUT_SECONDS = 10.0

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from orchestra.base.errors import BadRequest, Expired
-from orchestra.mvcc.keyindex import prefix_end
-from orchestra.mvcc.model import Compare, KeyValue, Range, RangeResult, Result, Target
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.selectors import FieldSelector, Selector
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, KeyValue, Range, RangeResult, Result, Target
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.guarded_store import GuardedStore
 

@@ -5,11 +5,11 @@ the namespace for deletion changes the revision, so a create with a stale cache 
 """
 
 from orchestra.base.errors import Forbidden, not_found
-from orchestra.mvcc.model import Compare, KeyValue, Result, Target
 from orchestra.objects.kinds import NAMESPACE, POD, Kind
 from orchestra.objects.pods.isolation import DEVICES
 from orchestra.objects.pods.security_levels import level_of, violations
 from orchestra.pb import core
+from orchestra.store.mvcc.model import Compare, KeyValue, Result, Target
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.guarded_store import GuardedStore
 

@@ -8,10 +8,10 @@ import random
 from functools import partial
 
 from orchestra.base.errors import Invalid, TooManyRequests, Violation, invalid
-from orchestra.mvcc.keyindex import prefix_end
-from orchestra.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
-from orchestra.objects.kinds.service import allocates_node_ports, has_health_check
+from orchestra.objects.strategies.service import allocates_node_ports, has_health_check
 from orchestra.pb import core
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn
 from orchestra.store.objects.claims import Claim, Claims
 from orchestra.store.objects.guarded_store import GuardedStore
 

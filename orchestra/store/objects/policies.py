@@ -12,11 +12,11 @@ from dataclasses import dataclass
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Forbidden
-from orchestra.mvcc.model import Compare
 from orchestra.objects.kinds import EVENT, LIMIT_RANGE, POD, RESOURCE_QUOTA, ApiObject, Kind
 from orchestra.objects.policies import limit_ranges, quotas
 from orchestra.objects.policies.amounts import parsed
 from orchestra.pb import core
+from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects.claims import NO_CLAIMS, Claim, Claims, rewriting
 from orchestra.store.objects.listing import Filter, Lister
 from orchestra.store.objects.namespaces import CACHED_NAMESPACES

@@ -2,7 +2,7 @@
 
 from orchestra.base.errors import NotFound, PreconditionFailed, Violation, invalid
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
-from orchestra.objects.kinds.strategy import strategy_of
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import autoscaling
 
 

@@ -9,12 +9,12 @@ from typing import Literal
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound, Unavailable, not_found
-from orchestra.mvcc.model import Compare, KeyValue
 from orchestra.objects import lifecycle
 from orchestra.objects.kinds import POD, SERVICE, ApiObject, Kind, kind_of
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.pb import autoscaling, core, meta
-from orchestra.store.contract import Store
+from orchestra.store.kv.contract import Store
+from orchestra.store.mvcc.model import Compare, KeyValue
 from orchestra.store.objects import deleting, namespaces, patching, scaling
 from orchestra.store.objects.claims import Claims
 from orchestra.store.objects.encoding import Decoder

@@ -8,9 +8,9 @@ from types import TracebackType
 from typing import Literal, Self
 
 from orchestra.base.errors import Expired
-from orchestra.mvcc.model import Event, EventType, KeyValue, Range
 from orchestra.objects.kinds import ApiObject, Kind
-from orchestra.store.contract import Compacted, Watch
+from orchestra.store.kv.contract import Compacted, Watch
+from orchestra.store.mvcc.model import Event, EventType, KeyValue, Range
 from orchestra.store.objects.encoding import Decoder, with_revision
 from orchestra.store.objects.errors import mapped
 from orchestra.store.objects.guarded_store import GuardedStore

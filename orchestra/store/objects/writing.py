@@ -15,7 +15,6 @@ from functools import partial
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, Conflict, Unavailable, Violation, invalid
-from orchestra.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Result, Target
 from orchestra.objects import lifecycle
 from orchestra.objects.defaults import set_defaults
 from orchestra.objects.kinds import (
@@ -33,6 +32,7 @@ from orchestra.objects.network.cluster_ips import addresses_of
 from orchestra.objects.policies.limit_ranges import with_defaults
 from orchestra.objects.validation import validate_create, validate_status_update, validate_update
 from orchestra.pb import core
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Result, Target
 from orchestra.store.objects.admission import Admission
 from orchestra.store.objects.claims import NO_CLAIMS, Claims
 from orchestra.store.objects.cluster_ips import ClusterIps

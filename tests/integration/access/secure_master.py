@@ -9,19 +9,19 @@ from pathlib import Path
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.waiting import first_of
-from orchestra.auth.default_roles import default_bindings, default_roles
 from orchestra.base.errors import Unavailable
 from orchestra.base.live import Live
 from orchestra.cli.flags import parse
-from orchestra.cli.local_addresses import free_ports
 from orchestra.cli.main import run
 from orchestra.cli.master_flags import FLAGS, settings_of
 from orchestra.client import Client, Credentials
 from orchestra.client.credentials import NO_CREDENTIALS
+from orchestra.hosts.local.addresses import free_ports
 from orchestra.master.embedded import open_embedded
 from orchestra.master.run import serve
 from orchestra.pb import identity_v1_pb2 as identity
-from orchestra.pki.keys import new_key, public_key_of
+from orchestra.security.auth.default_roles import default_bindings, default_roles
+from orchestra.security.pki.keys import new_key, public_key_of
 
 
 async def eventually(holds):

@@ -6,12 +6,12 @@ import os
 
 import pytest
 
-from orchestra.access.sealed_store import key_number
 from orchestra.base.errors import OrchestraError
 from orchestra.client import Credentials
-from orchestra.mvcc.model import Range
 from orchestra.pb import core
 from orchestra.pb import etcd_rpc_pb2 as etcd
+from orchestra.security.access.sealed_store import key_number
+from orchestra.store.mvcc.model import Range
 from tests.integration.access.secure_master import eventually, files_with, secure_master, typed
 
 CREATE = "create secret generic s --from-literal=k=correct-horse"

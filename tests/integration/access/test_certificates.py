@@ -14,10 +14,10 @@ from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 from orchestra.base.errors import BadRequest, Forbidden, Invalid, Unauthorized
 from orchestra.client import Credentials
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST as CSR
-from orchestra.objects.kinds.certificate_signing_request import CLIENT_SIGNER, has_condition
+from orchestra.objects.strategies.certificate_signing_request import CLIENT_SIGNER, has_condition
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import rbac
-from orchestra.pki.keys import load_private
+from orchestra.security.pki.keys import load_private
 from tests.integration.access.secure_master import eventually, secure_master
 from tests.signing_requests import KEY, signing_request, trust_bundle
 

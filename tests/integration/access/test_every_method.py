@@ -8,8 +8,8 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from grpc_reflection.v1alpha import reflection_pb2 as reflection
 
 from orchestra.aio.rpc.contract import CallError, Code
-from orchestra.auth.tokens import parse_join_string
 from orchestra.client import Credentials
+from orchestra.security.auth.tokens import parse_join_string
 from tests.integration.access.secure_master import secure_master
 
 HEALTH = {f"/grpc.health.v1.Health/{method}" for method in ("Check", "List", "Watch")}

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.auth.tokens import parse_join_string
+from orchestra.security.auth.tokens import parse_join_string
 from scripts.chaos_scenarios.network import CENTRE
 from tests.integration.access import load
 from tests.integration.access.secure_master import files_with

@@ -4,9 +4,9 @@ import time
 
 import pytest
 
-from orchestra.auth.tokens import parse_join_string
 from orchestra.client import Credentials
 from orchestra.pb import identity_v1_pb2 as pb
+from orchestra.security.auth.tokens import parse_join_string
 from orchestra_agent.identity.node import NodeIdentity
 from orchestra_agent.identity.tokens import NodeTokens, PodTokens
 from orchestra_agent.settings import AgentSettings

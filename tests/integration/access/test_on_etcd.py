@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from orchestra.cli.local_cluster import LocalCluster
+from orchestra.hosts.local.cluster import LocalCluster
 from tests.integration.access.secure_master import Callers, files_with
 from tests.integration.etcd_server import EtcdServer
 

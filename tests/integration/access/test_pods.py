@@ -12,8 +12,8 @@ import pytest_asyncio
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import Forbidden, Unauthorized
 from orchestra.base.pod_account import MOUNT_PATH
-from orchestra.cli.local_cluster import LocalCluster
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from tests.integration.access.secure_master import Callers, eventually

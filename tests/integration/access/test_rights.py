@@ -17,11 +17,11 @@ from orchestra.base.errors import (
     TooManyRequests,
 )
 from orchestra.client import Credentials
-from orchestra.mvcc.keyindex import prefix_end
 from orchestra.objects.kinds import KINDS, POD
 from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import rbac
+from orchestra.store.mvcc.keyindex import prefix_end
 from tests.integration.access.secure_master import eventually, secure_master
 from tests.unit.store import samples
 

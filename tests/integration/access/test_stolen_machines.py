@@ -3,16 +3,16 @@
 import pytest
 
 from orchestra.aio.rpc.contract import CallError, Code
-from orchestra.auth.tokens import parse_join_string
 from orchestra.base.errors import Forbidden, Unauthorized, Unavailable
 from orchestra.client import Credentials
-from orchestra.controllers.plans.ownership import claim
+from orchestra.control.controllers.plans.ownership import claim
 from orchestra.objects.pods.static_pods import HASH
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.pb import raft_v1_pb2 as raft
-from orchestra.pki.certificates import authority_certificate, issue
-from orchestra.pki.keys import new_key, public_key_of
+from orchestra.security.auth.tokens import parse_join_string
+from orchestra.security.pki.certificates import authority_certificate, issue
+from orchestra.security.pki.keys import new_key, public_key_of
 from tests.integration.access.secure_master import eventually
 from tests.unit.store import samples
 

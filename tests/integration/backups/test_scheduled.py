@@ -6,9 +6,9 @@ import json
 import aiohttp
 
 from orchestra.aio.prometheus import Metrics
-from orchestra.backups.progress import KEY
-from orchestra.cli.local_addresses import free_ports
-from orchestra.mvcc.model import Put, Range, Txn
+from orchestra.hosts.local.addresses import free_ports
+from orchestra.master.backups.progress import KEY
+from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.integration.access.secure_master import eventually, files_with, secure_master, typed
 
 # Its times are in 2024 and 2079: no test runs into one.

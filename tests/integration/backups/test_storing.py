@@ -4,14 +4,14 @@ import shutil
 
 import pytest
 
-from orchestra.backups.job import Job, Outcome
-from orchestra.backups.places import open_place
-from orchestra.backups.plan import Backup
-from orchestra.backups.worker import carry_out
 from orchestra.base.errors import OrchestraError
-from orchestra.cluster.backup import write_backup
-from orchestra.cluster.member import Member
-from orchestra.mvcc.model import Put, Range, Txn
+from orchestra.master.backups.job import Job, Outcome
+from orchestra.master.backups.places import open_place
+from orchestra.master.backups.plan import Backup
+from orchestra.master.backups.worker import carry_out
+from orchestra.store.mvcc.model import Put, Range, Txn
+from orchestra.store.replication.backup import write_backup
+from orchestra.store.replication.member import Member
 from tests.integration.access.secure_master import secure_master, typed
 
 SERIES = "a" * 12

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.fleet.bundles import releases
-from orchestra.fleet.bundles.maker import Bundles
-from orchestra.fleet.checks import gather
-from orchestra.fleet.inventory.files import Host
-from orchestra.fleet.ssh.shell import Ssh
+from orchestra.hosts.fleet.bundles import releases
+from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.checks import gather
+from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.ssh.shell import Ssh
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.wheels import wheel_of
 

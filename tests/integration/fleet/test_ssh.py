@@ -6,9 +6,9 @@ import os
 
 import pytest
 
-from orchestra.fleet.inventory.files import Host
-from orchestra.fleet.ssh.process import OUTPUT_BYTES_MAX
-from orchestra.fleet.ssh.shell import TIMED_OUT, CommandFailed, Result, Ssh, Unreachable
+from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.ssh.process import OUTPUT_BYTES_MAX
+from orchestra.hosts.fleet.ssh.shell import TIMED_OUT, CommandFailed, Result, Ssh, Unreachable
 from tests.integration.fleet.machine_files import make_key
 from tests.integration.fleet.machines import Machines
 from tests.integration.netns_cluster import until

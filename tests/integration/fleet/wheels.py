@@ -4,7 +4,7 @@ import zipfile
 from collections.abc import Mapping
 from pathlib import Path
 
-from orchestra.fleet.bundles.source import running_source
+from orchestra.hosts.fleet.bundles.source import running_source
 
 
 def write_wheel(folder: Path, name: str, version: str, files, requires=(), tag="py3-none-any") -> Path:

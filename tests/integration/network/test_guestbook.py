@@ -2,9 +2,9 @@
 
 import pytest
 
-from orchestra.cli.local_cluster import LocalCluster
 from orchestra.cli.readiness import wait_for_nodes
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster
 from scripts.demo import signs_the_guestbook
 from scripts.tour import Tour
 

@@ -13,7 +13,7 @@ from urllib.parse import SplitResult, urlsplit
 
 import pytest
 
-from orchestra.cli.local_cluster import free_port
+from orchestra.hosts.local.cluster import free_port
 from scripts.load import Caller
 from tests.integration.examples import EXAMPLES
 from tests.integration.netns_cluster import ORCHESTRA

@@ -8,15 +8,15 @@ import pytest
 from aiohttp import web
 
 from orchestra.aio.rpc.contract import Tls
-from orchestra.cli.local_addresses import free_port
-from orchestra.distribution.client import Registry
-from orchestra.distribution.endpoints import Endpoint, Login, master_endpoint
-from orchestra.distribution.errors import RegistryError
-from orchestra.oci import media_types
-from orchestra.oci.errors import FormatError
-from orchestra.oci.manifests import parse_descriptor
-from orchestra.pki.certificates import authority_certificate, issue
-from orchestra.pki.keys import new_key, public_key_of
+from orchestra.hosts.local.addresses import free_port
+from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.endpoints import Endpoint, Login, master_endpoint
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci import media_types
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.manifests import parse_descriptor
+from orchestra.security.pki.certificates import authority_certificate, issue
+from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.images.contract import ImageFailure
 from tests.faulty_registry import refusal
 from tests.integration.pulling.node import BASE, HALF, TEXT, files, secret

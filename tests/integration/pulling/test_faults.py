@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.cli.local_addresses import free_port
-from orchestra.oci.digests import digest_of
+from orchestra.hosts.local.addresses import free_port
+from orchestra.images.oci.digests import digest_of
 from orchestra_agent.images.contract import ImageFailure
 from tests.faulty_registry import FaultyRegistry
 from tests.images import layer

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from orchestra.oci import media_types
-from orchestra.oci.digests import digest_of
+from orchestra.images.oci import media_types
+from orchestra.images.oci.digests import digest_of
 from orchestra_agent.images.contract import INVALID_NAME, NEVER_PULL, ImageFailure
 from tests.faulty_registry import FaultyRegistry, gzipped, refusal
 from tests.images import ARCHITECTURE, layer

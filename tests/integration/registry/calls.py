@@ -6,10 +6,10 @@ from typing import NamedTuple
 import aiohttp
 
 from orchestra.client.credentials import NO_CREDENTIALS
-from orchestra.distribution.client import Registry
-from orchestra.distribution.endpoints import master_endpoint
-from orchestra.oci.digests import digest_of
-from orchestra.oci.media_types import OCI_CONFIG, OCI_MANIFEST
+from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.endpoints import master_endpoint
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.media_types import OCI_CONFIG, OCI_MANIFEST
 
 
 class Answer(NamedTuple):

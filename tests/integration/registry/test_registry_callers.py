@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.distribution.errors import RegistryError
-from orchestra.oci.digests import digest_of
-from orchestra.oci.media_types import DOCKER_MANIFEST, OCI_MANIFEST
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.media_types import DOCKER_MANIFEST, OCI_MANIFEST
 from tests.integration.access.secure_master import eventually, secure_master
 from tests.integration.registry.calls import ask, pull, push
 
@@ -124,7 +124,7 @@ import asyncio, sys
 from tests.integration.access.secure_master import secure_master
 async def main():
     async with secure_master(sys.argv[1]):
-        assert "orchestra.registry.service" in sys.modules and "aiohttp" not in sys.modules
+        assert "orchestra.images.registry.service" in sys.modules and "aiohttp" not in sys.modules
 asyncio.run(main())
 """
     subprocess.run(

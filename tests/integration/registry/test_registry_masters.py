@@ -7,10 +7,10 @@ import shutil
 
 import pytest
 
-from orchestra.cli.local_addresses import free_ports
-from orchestra.cli.local_cluster import LocalCluster
-from orchestra.distribution.errors import RegistryError
-from orchestra.oci.digests import digest_of
+from orchestra.hosts.local.addresses import free_ports
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci.digests import digest_of
 from tests.integration.access.secure_master import Callers, eventually, secure_master
 from tests.integration.etcd_server import EtcdServer
 from tests.integration.registry.calls import ask, pull, push

@@ -8,13 +8,13 @@ import time
 
 import pytest
 
-from orchestra.distribution.errors import RegistryError
-from orchestra.oci.digests import digest_of
-from orchestra.registry.collector import UNUSED_SECONDS, collect
-from orchestra.registry.disk import Disk, reserve_of
-from orchestra.registry.errors import Refusal
-from orchestra.registry.service import RegistryService
-from orchestra.registry.uploads import IDLE_SECONDS_MAX, Uploads
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.registry.collector import UNUSED_SECONDS, collect
+from orchestra.images.registry.disk import Disk, reserve_of
+from orchestra.images.registry.errors import Refusal
+from orchestra.images.registry.service import RegistryService
+from orchestra.images.registry.uploads import IDLE_SECONDS_MAX, Uploads
 from orchestra.store.image_records import REMOVALS
 from tests.integration.access.secure_master import secure_master
 from tests.integration.registry.calls import ask, manifest_of, pull, push

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.machine.layout import Layout
-from orchestra.machine.state import State, identity, is_alive, load_state, pid_of, send, wait_until
-from orchestra.machine.supervised import SupervisedService
-from orchestra.machine.supervisor import Patience
+from orchestra.hosts.services.layout import Layout
+from orchestra.hosts.services.state import State, identity, is_alive, load_state, pid_of, send, wait_until
+from orchestra.hosts.services.supervised import SupervisedService
+from orchestra.hosts.services.supervisor import Patience
 
 SECONDS = 60
 ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
@@ -24,7 +24,7 @@ ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
 SCRIPTED = f"""#!{sys.executable} -u
 import asyncio, os, signal, subprocess, sys, time
 from orchestra.cli.processes import run_until_stopped
-from orchestra.machine import notify
+from orchestra.aio import notify
 
 async def main(stop):
     exec(open(sys.argv[3]).read(), {{**globals(), "loop": asyncio.get_running_loop()}})

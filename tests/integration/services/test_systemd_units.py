@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.machine.definitions import systemd_unit
-from orchestra.machine.layout import ROLES, Layout
+from orchestra.hosts.services.definitions import systemd_unit
+from orchestra.hosts.services.layout import ROLES, Layout
 
 ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
 

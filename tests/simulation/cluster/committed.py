@@ -9,10 +9,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from orchestra.mvcc.commands import Command
-from orchestra.mvcc.keyindex import prefix_end
-from orchestra.mvcc.machine import Machine
-from orchestra.mvcc.model import Event, Range, Target, Txn
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,
     EVENT,
@@ -23,7 +19,11 @@ from orchestra.objects.kinds import (
     RESOURCE_QUOTA,
     Kind,
 )
-from orchestra.store.election import LEADER_KEY
+from orchestra.store.kv.election import LEADER_KEY
+from orchestra.store.mvcc.commands import Command
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.model import Event, Range, Target, Txn
 from tests.simulation.cluster.state import State, Violation, controller_uid, is_evicted, title
 from tests.simulation.group.record import Record
 

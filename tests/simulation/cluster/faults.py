@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
 from orchestra.base.errors import ApiError
-from orchestra.mvcc.errors import Refused
-from orchestra.store.contract import StoreUnavailable
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.mvcc.errors import Refused
 from tests.simulation.cluster.masters import SKEW_NS_MAX, Master
 from tests.simulation.cluster.node import Node
 from tests.simulation.cluster.telling import INJECTED

@@ -10,25 +10,25 @@ from pathlib import Path
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
-from orchestra.apiserver.agents.hub import AgentHub
-from orchestra.apiserver.agents.service import AgentsService
+from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
-from orchestra.cluster.bootstrap import Bootstrap
-from orchestra.cluster.hello import HELLO_SECONDS
-from orchestra.cluster.settings import MemberSettings
-from orchestra.controllers.group import ControllerGroup
-from orchestra.controllers.settings import ControllerSettings
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.controllers.group import ControllerGroup
+from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.master.control_plane import ControlPlane, LeaderRunner
 from orchestra.master.embedded import EmbeddedBackend
 from orchestra.master.hello import HelloResponder
 from orchestra.master.settings import MasterSettings
-from orchestra.mvcc.retention import Retention
-from orchestra.mvcc.snapshot import state_hash
 from orchestra.pb import raft_v1_pb2 as pb
-from orchestra.raft.model import Configuration
-from orchestra.storage.errors import StorageError
+from orchestra.store.mvcc.retention import Retention
+from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.objects import ObjectStore
+from orchestra.store.persistence.errors import StorageError
+from orchestra.store.raft.model import Configuration
+from orchestra.store.replication.bootstrap import Bootstrap
+from orchestra.store.replication.hello import HELLO_SECONDS
+from orchestra.store.replication.settings import MemberSettings
 from tests.simulation.cluster.committed import Committed
 from tests.simulation.cluster.wire import Wire
 from tests.simulation.group import world as group

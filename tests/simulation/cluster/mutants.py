@@ -4,15 +4,15 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from orchestra.apiserver.agents.service import AgentsService
-from orchestra.cluster.replicated_log import ReplicatedLog
-from orchestra.controllers import node_health
-from orchestra.controllers.node_health import NodeHealth
-from orchestra.controllers.plans.nodes import Disruption
-from orchestra.mvcc.machine import Machine
-from orchestra.mvcc.model import Compare, Txn
-from orchestra.store.election import LEADER_KEY
+from orchestra.api.grpc.agent_service import AgentsService
+from orchestra.control.controllers import node_health
+from orchestra.control.controllers.node_health import NodeHealth
+from orchestra.control.controllers.plans.nodes import Disruption
+from orchestra.store.kv.election import LEADER_KEY
+from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.model import Compare, Txn
 from orchestra.store.objects import ObjectStore
+from orchestra.store.replication.replicated_log import ReplicatedLog
 
 
 def _unguarded(self: ObjectStore, guards: Sequence[Compare]) -> ObjectStore:

@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 from typing import Any
 
-from orchestra.mvcc.model import Event, EventType
 from orchestra.objects.kinds import BY_PLURAL, KINDS, Kind
 from orchestra.pb import core, meta
+from orchestra.store.mvcc.model import Event, EventType
 
 Key = tuple[str, str]
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.controllers.plans import daemons
-from orchestra.controllers.plans.daemon_rollouts import DaemonRollout
+from orchestra.control.controllers.plans import daemons
+from orchestra.control.controllers.plans.daemon_rollouts import DaemonRollout
 from orchestra.objects.kinds import DAEMON_SET, POD
 from orchestra.pb import meta
 from tests.simulation.cluster.daemons import daemon_set, settled, update, updates_under_faults

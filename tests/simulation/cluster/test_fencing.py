@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.controllers.settings import ControllerSettings
+from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.pods.fencing import AT_MOST_ONE, safe_after_ns
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.scenes import pods, ready, wants

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from orchestra.base.errors import AlreadyExists, DeadlineExceeded
-from orchestra.controllers.job_cleanup import ExpiredJobsReconciler
-from orchestra.controllers.jobs import JobsReconciler
-from orchestra.controllers.plans import cron_jobs
-from orchestra.controllers.writes import OwnWrites
+from orchestra.control.controllers.job_cleanup import ExpiredJobsReconciler
+from orchestra.control.controllers.jobs import JobsReconciler
+from orchestra.control.controllers.plans import cron_jobs
+from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects import jobs
 from orchestra.objects.kinds import CRON_JOB, JOB, POD, Kind
 from orchestra.objects.times import parse_time

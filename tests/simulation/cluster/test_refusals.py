@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Iterable
 
-from orchestra.controllers.plans.replicas import FINISHED_MAX
-from orchestra.controllers.settings import ControllerSettings
+from orchestra.control.controllers.plans.replicas import FINISHED_MAX
+from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.kinds import EVENT, POD
 from orchestra.pb import core
 from tests.simulation.cluster import builders

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from orchestra.controllers.plans import claims, reclaiming
+from orchestra.control.controllers.plans import claims, reclaiming
 from tests.simulation.cluster.storage import story
 from tests.simulation.cluster.world import Failed, simulate
 

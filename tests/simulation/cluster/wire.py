@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from orchestra.aio.rpc.contract import EOF
-from orchestra.apiserver.agents.service import AgentsService
+from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.base.errors import ApiError
 from orchestra.pb import agent_v1_pb2 as wire
 from tests.simulation.processes import Process, Timeline

@@ -8,10 +8,10 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from orchestra.controllers.settings import ControllerSettings
+from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.master import health
-from orchestra.mvcc.model import Event
 from orchestra.objects.kinds import Kind
+from orchestra.store.mvcc.model import Event
 from tests.simulation.cluster import convergence
 from tests.simulation.cluster.invariants import Invariants
 from tests.simulation.cluster.masters import Masters

@@ -5,9 +5,9 @@ import random
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, TypeVar
 
-from orchestra.mvcc.errors import Refused
-from orchestra.mvcc.model import Compare, DeleteRange, Op, Put, Range, Result, Target, Txn
-from orchestra.store.contract import Compacted, LeaseNotFound, Store, StoreUnavailable
+from orchestra.store.kv.contract import Compacted, LeaseNotFound, Store, StoreUnavailable
+from orchestra.store.mvcc.errors import Refused
+from orchestra.store.mvcc.model import Compare, DeleteRange, Op, Put, Range, Result, Target, Txn
 from tests.simulation.group.watches import Watched
 
 if TYPE_CHECKING:

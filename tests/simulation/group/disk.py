@@ -8,7 +8,7 @@ import errno
 import random
 from pathlib import Path
 
-from orchestra.storage.disk import File, Lock
+from orchestra.store.persistence.disk import File, Lock
 
 SECTOR_BYTES = 512
 

@@ -3,8 +3,8 @@
 import asyncio
 from dataclasses import dataclass, field, replace
 
-from orchestra.mvcc.model import Put, Range, Txn
-from orchestra.store.contract import StoreUnavailable
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.simulation.group.failover import quiet, world_of
 from tests.simulation.group.node import Node
 from tests.simulation.group.world import SETTINGS, World

@@ -7,8 +7,8 @@ import argparse
 import asyncio
 import random
 
-from orchestra.mvcc.model import Put, Txn
-from orchestra.store.contract import StoreUnavailable
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.mvcc.model import Put, Txn
 from tests.simulation.group.node import Node
 from tests.simulation.group.world import World
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from operator import eq, gt, lt, ne
 
-from orchestra.mvcc.model import (
+from orchestra.store.mvcc.model import (
     Compare,
     DeleteRange,
     DeleteResult,

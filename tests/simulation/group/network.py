@@ -3,9 +3,9 @@
 import random
 from collections.abc import Mapping, Sequence
 
-from orchestra.cluster.messages import PeerMessage
-from orchestra.cluster.transport import Lost, Receive
-from orchestra.raft.model import VoteRequest, VoteResponse
+from orchestra.store.raft.model import VoteRequest, VoteResponse
+from orchestra.store.replication.messages import PeerMessage
+from orchestra.store.replication.transport import Lost, Receive
 from tests.simulation.group.record import Violation
 from tests.simulation.processes import Process, Timeline
 

@@ -6,10 +6,10 @@ from collections.abc import Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from orchestra.cluster.bootstrap import Bootstrap
-from orchestra.cluster.member import Member
-from orchestra.cluster.settings import MemberSettings
-from orchestra.storage.errors import DiskFull, StorageError
+from orchestra.store.persistence.errors import DiskFull, StorageError
+from orchestra.store.replication.bootstrap import Bootstrap
+from orchestra.store.replication.member import Member
+from orchestra.store.replication.settings import MemberSettings
 from tests.simulation.group.clients import Client, Watcher
 from tests.simulation.group.disk import Disk
 from tests.simulation.group.io import Io

@@ -4,13 +4,13 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from orchestra.cluster import reads
-from orchestra.cluster.journal import Journal
-from orchestra.raft import core, election, membership, output, quorum, replication, roles
-from orchestra.raft import reads as raft_reads
-from orchestra.raft.log import RaftLog
-from orchestra.raft.model import Heartbeat
-from orchestra.raft.state import State
+from orchestra.store.raft import core, election, membership, output, quorum, replication, roles
+from orchestra.store.raft import reads as raft_reads
+from orchestra.store.raft.log import RaftLog
+from orchestra.store.raft.model import Heartbeat
+from orchestra.store.raft.state import State
+from orchestra.store.replication import reads
+from orchestra.store.replication.journal import Journal
 from tests.simulation.group.planting import Patches, mutant
 
 # Elections.

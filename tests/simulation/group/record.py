@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from orchestra.mvcc.commands import Command, Compact, LeaseExpire, LeaseGrant, LeaseRevoke, decode
-from orchestra.mvcc.errors import Refused
-from orchestra.mvcc.keyindex import in_range
-from orchestra.mvcc.leases import Lease
-from orchestra.mvcc.machine import CommandResult, Machine
-from orchestra.mvcc.model import Event, KeyValue
-from orchestra.raft.log import RaftLog
+from orchestra.store.mvcc.commands import Command, Compact, LeaseExpire, LeaseGrant, LeaseRevoke, decode
+from orchestra.store.mvcc.errors import Refused
+from orchestra.store.mvcc.keyindex import in_range
+from orchestra.store.mvcc.leases import Lease
+from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.model import Event, KeyValue
+from orchestra.store.raft.log import RaftLog
 
 
 class Violation(AssertionError):

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cluster.member import Member
-from orchestra.raft.core import RaftCore
-from orchestra.raft.model import Configuration
+from orchestra.store.raft.core import RaftCore
+from orchestra.store.raft.model import Configuration
+from orchestra.store.replication.member import Member
 from tests.simulation.group.node import Node
 from tests.simulation.group.world import World
 

@@ -4,16 +4,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from orchestra.cluster import datadir, proposals, restart
-from orchestra.cluster.housekeeping import Housekeeping
-from orchestra.cluster.journal import _Replay
-from orchestra.cluster.leader_service import LeaderService
-from orchestra.cluster.role import RoleTracker
-from orchestra.mvcc.history import History
-from orchestra.mvcc.machine import Machine
-from orchestra.storage.wal import Wal
-from orchestra.store.lessor import Lessor
-from orchestra.store.watch_hub import HistoryWatch, WatchHub
+from orchestra.store.kv.lessor import Lessor
+from orchestra.store.kv.watch_hub import HistoryWatch, WatchHub
+from orchestra.store.mvcc.history import History
+from orchestra.store.mvcc.machine import Machine
+from orchestra.store.persistence.wal import Wal
+from orchestra.store.replication import datadir, proposals, restart
+from orchestra.store.replication.housekeeping import Housekeeping
+from orchestra.store.replication.journal import _Replay
+from orchestra.store.replication.leader_service import LeaderService
+from orchestra.store.replication.role import RoleTracker
 from tests.simulation.group.planting import Patches, mutant
 
 # Durability.

@@ -5,8 +5,8 @@ etcd's guarantees: filtered, ordered, unique, reliable, atomic, resumable, bookm
 
 from dataclasses import dataclass, field
 
-from orchestra.mvcc.model import Event
-from orchestra.store.contract import WatchBatch
+from orchestra.store.kv.contract import WatchBatch
+from orchestra.store.mvcc.model import Event
 from tests.simulation.group.record import Record, Violation
 
 

@@ -9,13 +9,13 @@ from dataclasses import replace
 from itertools import count
 from typing import Any
 
-from orchestra.cluster.bootstrap import Bootstrap
-from orchestra.cluster.settings import MemberSettings
-from orchestra.mvcc.retention import Retention
-from orchestra.mvcc.snapshot import state_hash
 from orchestra.pb import raft_v1_pb2 as pb
-from orchestra.raft.log import RaftLog
-from orchestra.raft.model import Configuration, Role
+from orchestra.store.mvcc.retention import Retention
+from orchestra.store.mvcc.snapshot import state_hash
+from orchestra.store.raft.log import RaftLog
+from orchestra.store.raft.model import Configuration, Role
+from orchestra.store.replication.bootstrap import Bootstrap
+from orchestra.store.replication.settings import MemberSettings
 from tests.simulation.group.clients import Watcher
 from tests.simulation.group.history import History
 from tests.simulation.group.leases import Promises

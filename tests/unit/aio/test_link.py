@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
+from orchestra.aio.http2.connection import Event
+from orchestra.aio.http2.limits import Limits
 from orchestra.aio.rpc.http2.link import Link
 from orchestra.aio.rpc.limits import Keepalive
-from orchestra.http2.connection import Event
-from orchestra.http2.limits import Limits
 from tests.simulation.loop import run
 
 PINGING = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)

@@ -10,17 +10,17 @@ from typing import Any
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
+from orchestra.aio.http2 import connection as http2
+from orchestra.aio.http2 import frames
+from orchestra.aio.http2.connection import Connection
+from orchestra.aio.http2.errors import ErrorCode
+from orchestra.aio.http2.grpc import heads
+from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc.contract import CallError, Method
 from orchestra.aio.rpc.http2 import server_connection, sockets
 from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.http2.server import Http2Server
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, Keepalive
-from orchestra.http2 import connection as http2
-from orchestra.http2 import frames
-from orchestra.http2.connection import Connection
-from orchestra.http2.errors import ErrorCode
-from orchestra.http2.grpc import heads
-from orchestra.http2.grpc.status import Code
 
 PATH = "/t.T/Call"
 HEAD = heads.request_block(PATH, "h", b"http", "stranger")

@@ -13,6 +13,7 @@ import grpc.aio
 import pytest
 import uvloop
 
+from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Method, Tls
 from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
@@ -22,7 +23,6 @@ from orchestra.aio.rpc.http2.server import Http2Server
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.base.errors import UsageError
-from orchestra.http2.grpc.status import Code
 from tests.unit.aio.certificates import Authority, Pair
 
 PATH = "/orchestra.test.Tls/Echo"

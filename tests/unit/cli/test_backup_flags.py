@@ -4,10 +4,10 @@ import shlex
 
 import pytest
 
-from orchestra.backups.credentials import Credentials, load_credentials
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.flags import parse
 from orchestra.cli.master_flags import FLAGS, settings_of
+from orchestra.master.backups.credentials import Credentials, load_credentials
 
 
 @pytest.mark.parametrize(

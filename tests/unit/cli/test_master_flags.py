@@ -8,7 +8,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.flags import parse
 from orchestra.cli.master_flags import FLAGS, settings_of
 from orchestra.master.settings import MasterSettings
-from orchestra.store.etcd_access import OPEN_ACCESS
+from orchestra.store.kv.etcd_access import OPEN_ACCESS
 
 THREE = "--initial-cluster=m1=10.0.0.1:7071,m2=10.0.0.2:7071,m3=10.0.0.3:7071"
 

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import NotFound, OrchestraError
-from orchestra.cli.local_addresses import api_addresses, free_port, reserve_block, reserve_for_masters
 from orchestra.cli.printing.members import data, name, ordered, row, wide_row
 from orchestra.cli.verbs.cluster_info import master_lines
 from orchestra.cli.verbs.member import find_member
+from orchestra.hosts.local.addresses import api_addresses, free_port, reserve_block, reserve_for_masters
 from orchestra.pb import api_v1_pb2 as api
 
 LEADER = api.ClusterMember(

@@ -17,7 +17,7 @@ from orchestra.objects.kinds import (
     SERVICE,
     Kind,
 )
-from orchestra.objects.kinds.strategy import strategy_of
+from orchestra.objects.strategies.strategy import strategy_of
 from tests.unit.cli.written import NOW_NS, ago, golden, obj
 
 

@@ -12,24 +12,12 @@ from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
-from orchestra.auth.tokens import JoinString, is_join_string, new_token, parse_join_string, token_id
+from orchestra.api.etcd.errors import EtcdError
+from orchestra.api.etcd.requests import NEVER_COMPACTED, decoded, txn_of
+from orchestra.api.etcd.rules import KEYS, RULES
 from orchestra.base.errors import ApiError, BadRequest, Unauthorized, UsageError
 from orchestra.cli import network_flags
 from orchestra.cli.flags import parse
-from orchestra.cluster import peer_encoding
-from orchestra.cluster.backup import backup_parts, check_backup
-from orchestra.cluster.bootstrap import single_member
-from orchestra.cluster.datadir import identity_of
-from orchestra.cluster.journal import Journal
-from orchestra.etcdapi.errors import EtcdError
-from orchestra.etcdapi.requests import NEVER_COMPACTED, decoded, txn_of
-from orchestra.etcdapi.rules import KEYS, RULES
-from orchestra.mvcc.checks import check_txn
-from orchestra.mvcc.commands import encode
-from orchestra.mvcc.errors import Refused
-from orchestra.mvcc.machine import Machine
-from orchestra.mvcc.model import Put, Range, Txn
-from orchestra.mvcc.snapshot import snapshot
 from orchestra.objects.certificate_requests import applicant_of, client_refusal
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.defaults import set_defaults
@@ -42,13 +30,25 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.objects.validation import validate_create
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import raft_v1_pb2 as raft
-from orchestra.pki.certificates import issue, issue_requested, pinned_authority, subject_of
-from orchestra.pki.keys import derived_key, load_public, public_key_of, unwrap
-from orchestra.pki.web_tokens import Claims, sign, verify
-from orchestra.raft.model import Entry, EntryKind, HardState, SnapshotMark
-from orchestra.storage.disk import SystemDisk
-from orchestra.storage.errors import StorageError
+from orchestra.security.auth.tokens import JoinString, is_join_string, new_token, parse_join_string, token_id
+from orchestra.security.pki.certificates import issue, issue_requested, pinned_authority, subject_of
+from orchestra.security.pki.keys import derived_key, load_public, public_key_of, unwrap
+from orchestra.security.pki.web_tokens import Claims, sign, verify
+from orchestra.store.mvcc.checks import check_txn
+from orchestra.store.mvcc.commands import encode
+from orchestra.store.mvcc.errors import Refused
+from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.model import Put, Range, Txn
+from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.objects.patching import parse_patch, patched
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra.store.persistence.errors import StorageError
+from orchestra.store.raft.model import Entry, EntryKind, HardState, SnapshotMark
+from orchestra.store.replication import peer_encoding
+from orchestra.store.replication.backup import backup_parts, check_backup
+from orchestra.store.replication.bootstrap import single_member
+from orchestra.store.replication.datadir import identity_of
+from orchestra.store.replication.journal import Journal
 from orchestra_agent.load_balancer import packets
 from orchestra_agent.load_balancer.election import Advertisement, Election
 from orchestra_agent.services.fallback.addresses import LoopbackAddresses, decode_assignments

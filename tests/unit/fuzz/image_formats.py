@@ -9,21 +9,21 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
-from orchestra.building.archives import read_archive
-from orchestra.building.images import BuildError
-from orchestra.distribution.errors import words_of
-from orchestra.distribution.logins import logins_in
-from orchestra.distribution.registries import load_registries
-from orchestra.oci.errors import FormatError
-from orchestra.oci.manifests import Index, parse_manifest
-from orchestra.oci.platforms import platform_of
-from orchestra.oci.references import parse_reference
-from orchestra.storage.workplace import Workplace
+from orchestra.images.building.archives import read_archive
+from orchestra.images.building.images import BuildError
+from orchestra.images.distribution.errors import words_of
+from orchestra.images.distribution.logins import logins_in
+from orchestra.images.distribution.registries import load_registries
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.manifests import Index, parse_manifest
+from orchestra.images.oci.platforms import platform_of
+from orchestra.images.oci.references import parse_reference
+from orchestra.images.workplace import Workplace
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.images.puller.limits import Refused
 from orchestra_agent.images.puller.plans import check_manifest, plan_of
 from tests.unit.agents.images.archives import archive, directory, entry, hard_link, symlink, unpacked
-from tests.unit.building.sources import docker_archive
+from tests.unit.images.building.sources import docker_archive
 
 _DIGEST = "sha256:" + "a" * 64
 _BLOB = {"digest": _DIGEST, "size": 1, "platform": {"os": "linux", "architecture": "arm", "variant": "7"}}

@@ -10,8 +10,8 @@ from pathlib import Path
 import atheris
 
 with atheris.instrument_imports(include=["orchestra", "orchestra_agent", "joserfc", "dnslib"]):
+    from tests.unit.aio.http2.fuzz.targets import TARGETS
     from tests.unit.fuzz import decoders
-    from tests.unit.http2.fuzz.targets import TARGETS
 
 if __name__ == "__main__":
     target, seconds, folder = sys.argv[1:]

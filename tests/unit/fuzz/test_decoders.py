@@ -5,10 +5,10 @@ import random
 import pytest
 
 from orchestra.base.errors import BadRequest
-from orchestra.cluster.peer_encoding import decode
-from orchestra.mvcc.snapshot import restore
 from orchestra.pb import raft_v1_pb2 as raft
 from orchestra.pb import store_v1_pb2 as store
+from orchestra.store.mvcc.snapshot import restore
+from orchestra.store.replication.peer_encoding import decode
 from tests.unit.fuzz.decoders import TARGETS
 
 

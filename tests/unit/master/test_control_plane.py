@@ -6,15 +6,15 @@ from collections.abc import AsyncIterator, Sequence
 
 import pytest
 
-from orchestra.apiserver.agents.hub import AgentHub
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
+from orchestra.control.agents.hub import AgentHub
 from orchestra.master.control_plane import LeaderRunner
-from orchestra.mvcc.model import Compare, Put, Result, Target, Txn
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.pb import core
-from orchestra.store.election import LEADER_KEY, Leader
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.election import LEADER_KEY, Leader
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.mvcc.model import Compare, Put, Result, Target, Txn
 from orchestra.store.objects import ObjectStore
 
 

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import Unavailable
-from orchestra.cluster.bootstrap import several_members
-from orchestra.cluster.member import Member
 from orchestra.master.hello import HelloResponder
 from orchestra.master.joining import has_run
+from orchestra.store.replication.bootstrap import several_members
+from orchestra.store.replication.member import Member
 
 _CLUSTER = {"m1": ["127.0.0.1:1"], "m2": ["127.0.0.1:2"], "m3": ["127.0.0.1:3"]}
 

@@ -10,8 +10,8 @@ from orchestra.objects.absent_kinds import ABSENT_KINDS
 from orchestra.objects.codec import schema_of
 from orchestra.objects.docs import field_doc, message_doc
 from orchestra.objects.kinds import DEPLOYMENT, KINDS, Kind, kind_named, kind_of
-from orchestra.objects.kinds.strategy import Strategy, WorkloadStrategy, strategy_of
 from orchestra.objects.printers.description import Description
+from orchestra.objects.strategies.strategy import Strategy, WorkloadStrategy, strategy_of
 from orchestra.pb import api_v1_pb2 as api
 
 NOW_NS = 1_700_000_000 * 10**9
@@ -132,7 +132,7 @@ def test_names_load_no_messages() -> None:
 
 def test_tables_load_no_rules_of_pods() -> None:
     code = (
-        "from orchestra.objects.kinds import KINDS\nfrom orchestra.objects.kinds.strategy import strategy_of\n"
+        "from orchestra.objects.kinds import KINDS\nfrom orchestra.objects.strategies.strategy import strategy_of\n"
         "for kind in KINDS: strategy_of(kind).row(kind.new(), 0)"
     )
     loaded = loaded_by(code)

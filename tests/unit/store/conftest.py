@@ -5,7 +5,7 @@ import random
 import pytest
 
 from orchestra.base.clock import ManualClock
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 
 

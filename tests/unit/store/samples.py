@@ -5,9 +5,9 @@ from typing import Any
 
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind
-from orchestra.objects.kinds.strategy import WorkloadStrategy, strategy_of
 from orchestra.objects.network import ranges
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
+from orchestra.objects.strategies.strategy import WorkloadStrategy, strategy_of
 from orchestra.pb import apps, core, discovery, meta, networking, rbac, resource, scheduling, storage
 from orchestra.pb import node as node_pb
 from tests.signing_requests import signing_request, trust_bundle

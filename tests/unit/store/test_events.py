@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator
 import pytest
 
 from orchestra.base.clock import ManualClock
-from orchestra.mvcc.model import Range
 from orchestra.objects.kinds import EVENT, NAMESPACE
 from orchestra.pb import core
 from orchestra.store import events
 from orchestra.store.events import BURST, QUEUE_BOUND, EventRecorder
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.event_lease import EVENT_TTL_SECONDS, SLICE_SECONDS
 from tests.unit.store.samples import namespace, node, pod, sample

@@ -14,7 +14,7 @@ from orchestra.base.errors import DeadlineExceeded
 from orchestra.objects.kinds import NODE, POD, SERVICE, name_of
 from orchestra.pb import meta
 from orchestra.store.informer import BY_CONTROLLER, BY_NODE, BY_OWNER, Informer, Informers
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.unit.store.samples import namespace, node, pod, sample
 

@@ -7,13 +7,13 @@ import pytest
 
 from orchestra.base.clock import ManualClock
 from orchestra.base.errors import BadRequest, DeadlineExceeded, InternalError, Unavailable
-from orchestra.mvcc.model import DeleteRange, Put, Range, RangeResult, Txn, TxnResult
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.selectors import parse_label_selector
-from orchestra.store.contract import StoreUnavailable
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informer, Informers
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.mvcc.model import DeleteRange, Put, Range, RangeResult, Txn, TxnResult
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.guarded_store import GuardedStore

@@ -21,11 +21,11 @@ from typing import Any, Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
-from orchestra.distribution.client import Registry
-from orchestra.distribution.errors import RegistryError
-from orchestra.oci.errors import FormatError
-from orchestra.oci.platforms import platform_of
-from orchestra.oci.references import parse_reference
+from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.platforms import platform_of
+from orchestra.images.oci.references import parse_reference
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.images.layout import FACTS, FILES, Layout, entries
 from orchestra_agent.images.puller import stacks

@@ -11,12 +11,12 @@ from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
-from orchestra.distribution.client import Registry, download
-from orchestra.distribution.endpoints import Endpoint
-from orchestra.distribution.errors import RegistryError
-from orchestra.distribution.session import Session
-from orchestra.oci.errors import FormatError
-from orchestra.oci.manifests import Descriptor
+from orchestra.images.distribution.client import Registry, download
+from orchestra.images.distribution.endpoints import Endpoint
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.distribution.session import Session
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.manifests import Descriptor
 from orchestra_agent.images.layout import Layout
 from orchestra_agent.images.puller.limits import Refused
 from orchestra_agent.images.puller.plans import Layer, hex_of

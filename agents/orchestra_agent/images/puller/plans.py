@@ -2,12 +2,12 @@
 
 from typing import Final, NamedTuple
 
-from orchestra.oci import media_types
-from orchestra.oci.digests import check_digest, digest_of
-from orchestra.oci.documents import load_object, member, members, string_map
-from orchestra.oci.errors import FormatError
-from orchestra.oci.manifests import MANIFEST_BYTES_MAX, Descriptor, Manifest
-from orchestra.oci.platforms import Platform
+from orchestra.images.oci import media_types
+from orchestra.images.oci.digests import check_digest, digest_of
+from orchestra.images.oci.documents import load_object, member, members, string_map
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.manifests import MANIFEST_BYTES_MAX, Descriptor, Manifest
+from orchestra.images.oci.platforms import Platform
 from orchestra_agent.images.contract import ImageConfig
 from orchestra_agent.images.puller.limits import LAYER_BYTES_MAX, LAYERS_MAX
 

@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
-from orchestra.distribution.endpoints import Endpoint, Login, master_endpoint
-from orchestra.distribution.errors import RegistryError
-from orchestra.distribution.logins import logins_in, own_logins
-from orchestra.oci.errors import FormatError
-from orchestra.oci.references import Reference
+from orchestra.images.distribution.endpoints import Endpoint, Login, master_endpoint
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.distribution.logins import logins_in, own_logins
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.references import Reference
 from orchestra_agent.images.contract import ImageFailure
 
 
@@ -61,7 +61,7 @@ def registry_sources(
     secrets: by digest. problems: gets those of credentials, which matter only if the pull fails.
     """
     # Pulls from the masters need no YAML.
-    from orchestra.distribution.registries import load_registries
+    from orchestra.images.distribution.registries import load_registries
 
     for place in load_registries(registries).places(reference):
         logins: list[tuple[Login | None, str]] = []

@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from orchestra.oci.digests import Digester
+from orchestra.images.oci.digests import Digester
 from orchestra_agent.images.layout import FACTS, FILES
 from orchestra_agent.images.puller.compression import decompressed
 from orchestra_agent.images.puller.limits import Refused, check_bytes, check_entries

@@ -1,1 +1,1 @@
-"""Orchestra's own engine: moves bytes between sockets and `orchestra.http2`, on asyncio."""
+"""Orchestra's own engine: moves bytes between sockets and `orchestra.aio.http2`, on asyncio."""

@@ -8,6 +8,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.http2.grpc import heads
+from orchestra.aio.http2.grpc.metadata import Metadata
+from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Tls
 from orchestra.aio.rpc.http2.client_call import ClientCall, ClientMethod
@@ -23,9 +26,6 @@ from orchestra.aio.rpc.limits import (
     Keepalive,
 )
 from orchestra.base.addresses import host_and_port
-from orchestra.http2.grpc import heads
-from orchestra.http2.grpc.metadata import Metadata
-from orchestra.http2.grpc.status import Code
 
 if TYPE_CHECKING:
     import ssl

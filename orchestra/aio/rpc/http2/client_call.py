@@ -4,18 +4,18 @@ import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Generator, Iterable
 from typing import Any, Final, NamedTuple, Protocol
 
+from orchestra.aio.http2.connection import Stream
+from orchestra.aio.http2.errors import ErrorCode, StreamFailure
+from orchestra.aio.http2.grpc.heads import ResponseHead, Trailers, request_block_rest, response_head, trailers
+from orchestra.aio.http2.grpc.inbox import Inbox
+from orchestra.aio.http2.grpc.messages import BadMessage, framed, parsed
+from orchestra.aio.http2.grpc.metadata import COMPRESSED, Metadata
+from orchestra.aio.http2.grpc.status import BY_RESET, Code
+from orchestra.aio.http2.hpack import Fields
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import EOF, CallError
 from orchestra.aio.rpc.http2.client_connection import ClientConnection
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
-from orchestra.http2.connection import Stream
-from orchestra.http2.errors import ErrorCode, StreamFailure
-from orchestra.http2.grpc.heads import ResponseHead, Trailers, request_block_rest, response_head, trailers
-from orchestra.http2.grpc.inbox import Inbox
-from orchestra.http2.grpc.messages import BadMessage, framed, parsed
-from orchestra.http2.grpc.metadata import COMPRESSED, Metadata
-from orchestra.http2.grpc.status import BY_RESET, Code
-from orchestra.http2.hpack import Fields
 
 # Timers of two ends are not more exact than this.
 _TIMER_SECONDS: Final = 0.002

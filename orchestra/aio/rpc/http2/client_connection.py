@@ -5,14 +5,14 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from orchestra.aio.http2 import connection as http2
+from orchestra.aio.http2.connection import Event
+from orchestra.aio.http2.errors import StreamFailure
+from orchestra.aio.http2.grpc.status import Code
+from orchestra.aio.http2.limits import Limits
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.http2.link import Link, Refusal
 from orchestra.aio.rpc.limits import METADATA_BYTES_MAX, Keepalive
-from orchestra.http2 import connection as http2
-from orchestra.http2.connection import Event
-from orchestra.http2.errors import StreamFailure
-from orchestra.http2.grpc.status import Code
-from orchestra.http2.limits import Limits
 
 _LIMITS: Final = Limits(
     header_list_bytes_max=METADATA_BYTES_MAX * 2, header_block_bytes_max=METADATA_BYTES_MAX * 2

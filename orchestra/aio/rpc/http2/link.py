@@ -4,12 +4,12 @@ import asyncio
 from contextvars import Context
 from typing import Final, cast
 
+from orchestra.aio.http2.connection import CLOSED, Connection, Event
+from orchestra.aio.http2.limits import Limits, Memory
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Origin
 from orchestra.aio.rpc.http2.sockets import is_acknowledged
 from orchestra.aio.rpc.limits import Keepalive
-from orchestra.http2.connection import CLOSED, Connection, Event
-from orchestra.http2.limits import Limits, Memory
 
 # Output that is written at once instead of at the end of the event loop's turn.
 WRITE_BYTES: Final = 1 << 18

@@ -1,9 +1,9 @@
 """Requests that are no gRPC calls, such as a browser's."""
 
-from orchestra.http2.errors import ErrorCode
-from orchestra.http2.grpc.heads import Refusal
-from orchestra.http2.sending import Sender
-from orchestra.http2.stream import Stream
+from orchestra.aio.http2.errors import ErrorCode
+from orchestra.aio.http2.grpc.heads import Refusal
+from orchestra.aio.http2.sending import Sender
+from orchestra.aio.http2.stream import Stream
 
 
 class PlainRequest:

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
+from orchestra.aio.http2.limits import Limits
 from orchestra.aio.rpc.contract import Http1, Method, Tls
 from orchestra.aio.rpc.http2.accepting import Acceptor
 from orchestra.aio.rpc.http2.handover import Handover
@@ -24,7 +25,6 @@ from orchestra.aio.rpc.limits import (
     Keepalive,
 )
 from orchestra.base.addresses import host_and_port
-from orchestra.http2.limits import Limits
 
 _BACKLOG: Final = 1024
 # Far below any timeout of a keep-alive.

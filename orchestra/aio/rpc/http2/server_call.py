@@ -3,18 +3,18 @@
 import asyncio
 from typing import Any, Final, NoReturn
 
+from orchestra.aio.http2.connection import Stream
+from orchestra.aio.http2.errors import ErrorCode
+from orchestra.aio.http2.grpc import heads
+from orchestra.aio.http2.grpc.heads import RequestHead
+from orchestra.aio.http2.grpc.inbox import Inbox, only_message
+from orchestra.aio.http2.grpc.messages import PREFIX_BYTES, BadMessage, framed, parsed
+from orchestra.aio.http2.grpc.metadata import COMPRESSED, Metadata
+from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc.contract import EOF, Aborted, CallError, Method, Origin
 from orchestra.aio.rpc.http2.link import WRITE_BYTES, Link, peer_of
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.base.log import get_logger
-from orchestra.http2.connection import Stream
-from orchestra.http2.errors import ErrorCode
-from orchestra.http2.grpc import heads
-from orchestra.http2.grpc.heads import RequestHead
-from orchestra.http2.grpc.inbox import Inbox, only_message
-from orchestra.http2.grpc.messages import PREFIX_BYTES, BadMessage, framed, parsed
-from orchestra.http2.grpc.metadata import COMPRESSED, Metadata
-from orchestra.http2.grpc.status import Code
 
 log = get_logger("rpc")
 

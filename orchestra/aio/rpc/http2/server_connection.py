@@ -5,17 +5,17 @@ from collections import deque
 from time import perf_counter
 from typing import Final
 
+from orchestra.aio.http2 import connection as http2
+from orchestra.aio.http2.connection import Event, Stream
+from orchestra.aio.http2.errors import StreamFailure
+from orchestra.aio.http2.grpc import heads
+from orchestra.aio.http2.grpc.heads import RequestHead
+from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc.http2.link import Link
 from orchestra.aio.rpc.http2.plain import PlainRequest
 from orchestra.aio.rpc.http2.server_call import ServerCall
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
-from orchestra.http2 import connection as http2
-from orchestra.http2.connection import Event, Stream
-from orchestra.http2.errors import StreamFailure
-from orchestra.http2.grpc import heads
-from orchestra.http2.grpc.heads import RequestHead
-from orchestra.http2.grpc.status import Code
 
 # One read can bring 20,000 requests. A connection works through it in slices, and lets the rest of the
 # process run after each turn.

@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Mapping, Set
 from typing import Any, Final, Protocol
 
+from orchestra.aio.http2.connection import Connection
+from orchestra.aio.http2.grpc.status import Code
+from orchestra.aio.http2.limits import Limits, Memory
 from orchestra.aio.rpc.contract import Method, Origin
 from orchestra.aio.rpc.limits import Keepalive
-from orchestra.http2.connection import Connection
-from orchestra.http2.grpc.status import Code
-from orchestra.http2.limits import Limits, Memory
 
 # How long a stopping server waits for its callers to hear of it.
 _DRAIN_SECONDS_MAX: Final = 1.0

@@ -3,8 +3,8 @@
 import io
 import tarfile
 
-from orchestra.oci.digests import digest_of
-from orchestra.oci.manifests import Descriptor
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.manifests import Descriptor
 from orchestra_agent.images.puller.plans import Layer
 from orchestra_agent.images.puller.unpacking import unpack
 

@@ -6,14 +6,14 @@ import contextlib
 import pytest
 
 from orchestra.aio.rpc.contract import Tls
-from orchestra.distribution.client import download
-from orchestra.distribution.endpoints import Endpoint
-from orchestra.distribution.errors import RegistryError
-from orchestra.distribution.session import Session
-from orchestra.oci.digests import digest_of
-from orchestra.oci.manifests import Descriptor
-from orchestra.pki.certificates import authority_certificate, issue
-from orchestra.pki.keys import new_key, public_key_of
+from orchestra.images.distribution.client import download
+from orchestra.images.distribution.endpoints import Endpoint
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.distribution.session import Session
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.manifests import Descriptor
+from orchestra.security.pki.certificates import authority_certificate, issue
+from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.images.blob_server import CONNECTIONS_MAX, BlobServer
 
 DATA = bytes(range(251)) * 4000

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.oci.digests import digest_of
-from orchestra.oci.manifests import Descriptor
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.manifests import Descriptor
 from orchestra_agent.images.puller.limits import Refused
 from orchestra_agent.images.puller.plans import Layer
 from orchestra_agent.images.puller.unpacking import unpack

@@ -10,9 +10,9 @@ import pytest
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra.storage.disk import SystemDisk
+from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.local_store import LocalStore, without_transient_fields
-from tests.unit.storage.crashing import Crash, CrashingDisk
+from tests.unit.store.persistence.crashing import Crash, CrashingDisk
 
 
 def pod(uid: str, restarts: int = 0) -> core.Pod:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from orchestra.base.descriptors import raise_open_files_limit
-from orchestra.cli.local_addresses import free_port
+from orchestra.hosts.local.addresses import free_port
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.services.datagrams import FLOWS_MAX

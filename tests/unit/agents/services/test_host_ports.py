@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from orchestra.cli.local_addresses import is_free
+from orchestra.hosts.local.addresses import is_free
 from orchestra.pb import core
 from orchestra_agent.pods.ports import mark_claims_ending, reclaim_ports, release_ports, reserve_ports
 from orchestra_agent.services.host_ports import NoFreePort, PortReservations, PortTaken, ephemeral_range

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
 import pytest
 
-from orchestra.cli.local_addresses import free_port, free_ports
+from orchestra.hosts.local.addresses import free_port, free_ports
 from orchestra.pb import core, discovery
 from orchestra_agent.services.balancer import Balancer
 from orchestra_agent.services.proxy import NodePortProxy

@@ -6,7 +6,7 @@ from orchestra.objects import volumes
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra_agent.streams.copies import objection
 from orchestra_agent.volumes.catalog import VolumeCatalog
-from tests.unit.controllers.plans.test_copies import World
+from tests.unit.control.controllers.plans.test_copies import World
 
 
 @pytest.mark.parametrize(

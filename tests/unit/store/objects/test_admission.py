@@ -6,7 +6,7 @@ from orchestra.base.clock import NS_PER_SECOND, ManualClock
 from orchestra.base.errors import Forbidden, Invalid
 from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS
 from orchestra.pb import core, scheduling
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission import DEFAULT_CLASS_NS
 from tests.unit.store.samples import pod, sample

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from orchestra.base.errors import PreconditionFailed, TooManyRequests
-from orchestra.controllers.plans.ownership import controller_reference
+from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.kinds import POD
 from orchestra.pb import meta
 from orchestra.store.objects import ObjectStore

@@ -9,7 +9,7 @@ import pytest
 from orchestra.base.errors import BadRequest, Expired, Unavailable
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.listing import CHUNK_KEYS
 from tests.unit.store.samples import namespace, node, pod

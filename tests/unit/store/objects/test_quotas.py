@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
 from orchestra.objects.kinds import POD, RESOURCE_QUOTA, SERVICE
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.conformance.place import message
 from tests.conformance.policies import asking, budget, claim, limit_range, quota, service, texts

@@ -20,12 +20,12 @@ from orchestra.base.errors import (
     PreconditionFailed,
     Unavailable,
 )
-from orchestra.mvcc.errors import DuplicateKey, RequestTooLarge
-from orchestra.mvcc.model import Compare, Put, Range, Result, Target, Txn
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, NAMESPACE, NODE, POD, REPLICA_SET, SERVICE
 from orchestra.pb import autoscaling, core, meta
-from orchestra.store.contract import Compacted, FutureRevision, LeaseNotFound, StoreUnavailable
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.contract import Compacted, FutureRevision, LeaseNotFound, StoreUnavailable
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.mvcc.errors import DuplicateKey, RequestTooLarge
+from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.errors import api_error
 from orchestra.store.objects.patching import LAST_APPLIED

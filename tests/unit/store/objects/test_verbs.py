@@ -6,12 +6,12 @@ import json
 import pytest
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, InternalError, Invalid, NotFound
-from orchestra.mvcc.model import Put, Range, Txn
 from orchestra.objects import kinds
 from orchestra.objects.kinds import KINDS, NAMESPACE, Kind
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.pb import meta
-from orchestra.store.memory import MemoryStore
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import with_revision
 from tests.unit.store.samples import sample

@@ -1,0 +1,95 @@
+"""The Huffman code of strings. Source: RFC 7541 §5.2, appendix B.
+
+The code is canonical, so the lengths of its symbols say all. Strings are decoded four bits at a time, by a
+table that is filled as it is needed.
+"""
+
+from typing import Final
+
+from orchestra.aio.http2.hpack.integers import HpackError
+
+_EOS: Final = 256
+# Bits of the code of each byte, and of the end of the string.
+_LENGTHS: Final = (
+    13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28,
+    28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5, 5, 6, 6,
+    6, 6, 6, 6, 6, 7, 8, 15, 6, 12, 10, 13, 6, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7, 7,
+    7, 7, 7, 8, 7, 8, 13, 19, 13, 14, 6, 15, 5, 6, 5, 6, 5, 6, 6, 6, 5, 7, 7, 6, 6, 6, 5, 6, 7, 6, 5, 5,
+    6, 7, 7, 7, 7, 7, 15, 11, 14, 13, 28, 20, 22, 20, 20, 22, 22, 22, 23, 22, 23, 23, 23, 23, 23, 24,
+    23, 24, 24, 22, 23, 24, 23, 23, 23, 23, 21, 22, 23, 22, 23, 23, 24, 22, 21, 20, 22, 22, 23, 23, 21,
+    23, 22, 22, 24, 21, 22, 23, 23, 21, 21, 22, 21, 23, 22, 23, 23, 20, 22, 22, 22, 23, 22, 22, 23, 26,
+    26, 20, 19, 22, 23, 22, 25, 26, 26, 26, 27, 27, 26, 24, 25, 19, 21, 26, 27, 27, 26, 27, 24, 21, 21,
+    26, 26, 28, 27, 27, 27, 20, 24, 20, 21, 22, 21, 21, 23, 22, 22, 25, 25, 24, 24, 26, 23, 26, 27, 26,
+    26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26, 30,
+)  # fmt: skip
+
+# From a node of the code's tree and four bits: to which node they lead, and the symbol that they complete.
+# -1: no code. No code is shorter than five bits, so there is one symbol at most.
+_Step = tuple[int, bytes]
+
+
+class _Tree:
+    def __init__(self) -> None:
+        self._children: list[list[int]] = [[0, 0]]
+        code = last = 0
+        for symbol in sorted(range(_EOS + 1), key=lambda symbol: (_LENGTHS[symbol], symbol)):
+            length = _LENGTHS[symbol]
+            code <<= length - last
+            last = length
+            self._add(code, length, symbol)
+            code += 1
+        self.steps: list[_Step | None] = [None] * (len(self._children) * 16)
+        # The nodes at which a string may end: up to seven ones of padding.
+        self.ends = {0}
+        node = 0
+        for _ in range(7):
+            node = self._children[node][1]
+            self.ends.add(node)
+
+    def _add(self, code: int, length: int, symbol: int) -> None:
+        """Leaves are negative."""
+        node = 0
+        for shift in range(length - 1, 0, -1):
+            bit = code >> shift & 1
+            if not self._children[node][bit]:
+                self._children.append([0, 0])
+                self._children[node][bit] = len(self._children) - 1
+            node = self._children[node][bit]
+        self._children[node][code & 1] = ~symbol
+
+    def step(self, node: int, bits: int) -> _Step:
+        """Follows four bits, and remembers where they lead."""
+        at, symbol = node, b""
+        for shift in (3, 2, 1, 0):
+            at = self._children[at][bits >> shift & 1]
+            if at < 0:
+                if ~at == _EOS:
+                    raise HpackError("a string with the symbol that ends it")
+                symbol, at = bytes((~at,)), 0
+        step = self.steps[node << 4 | bits] = (at, symbol)
+        return step
+
+
+_tree: _Tree | None = None
+
+
+def decode(data: bytes) -> bytes:
+    """The string. Raises: HpackError."""
+    global _tree  # noqa: PLW0603 - made when the first such string arrives
+    if _tree is None:
+        _tree = _Tree()
+    steps, missing = _tree.steps, _tree.step
+    node = 0
+    symbols: list[bytes] = []
+    for byte in data:
+        bits = byte >> 4
+        node, symbol = steps[node << 4 | bits] or missing(node, bits)
+        if symbol:
+            symbols.append(symbol)
+        bits = byte & 15
+        node, symbol = steps[node << 4 | bits] or missing(node, bits)
+        if symbol:
+            symbols.append(symbol)
+    if node not in _tree.ends:
+        raise HpackError("a string that ends within a symbol")
+    return b"".join(symbols)

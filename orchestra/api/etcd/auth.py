@@ -1,0 +1,85 @@
+"""etcd's Auth service: a client logs in with a user's name, and that user's token as the password.
+
+The cluster's users and roles are not etcd's: otherwise it answers like an etcd that has none.
+Adding users and roles is refused with etcd's error for an unsupported feature.
+"""
+
+from orchestra.api.etcd.errors import (
+    AUTH_FAILED,
+    AUTH_NOT_ENABLED,
+    NOT_CAPABLE,
+    PERMISSION_NOT_GIVEN,
+    ROLE_EMPTY,
+    ROLE_NOT_FOUND,
+    ROOT_USER_NOT_EXIST,
+    USER_EMPTY,
+    USER_NOT_FOUND,
+    EtcdError,
+)
+from orchestra.api.etcd.header import Headers
+from orchestra.base.errors import Unauthorized
+from orchestra.pb import etcd_auth_pb2 as pb
+from orchestra.pb.trust_v1_pb2 import MOVING
+from orchestra.security.access.calls import SOURCE
+from orchestra.security.access.gate import Gate
+
+
+class AuthService:
+    """Each method answers one request. Raises: EtcdError."""
+
+    def __init__(self, headers: Headers, gate: Gate | None = None) -> None:
+        self._gate = gate
+        self._headers = headers
+
+    @property
+    def _is_enabled(self) -> bool:
+        return self._gate is not None and self._gate.keys.is_secure
+
+    async def enable(self, request: pb.AuthEnableRequest) -> pb.AuthEnableResponse:
+        raise EtcdError(ROOT_USER_NOT_EXIST)
+
+    async def disable(self, request: pb.AuthDisableRequest) -> pb.AuthDisableResponse:
+        if self._is_enabled:
+            raise EtcdError(NOT_CAPABLE)
+        return pb.AuthDisableResponse(header=self._headers.now())
+
+    async def status(self, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
+        return pb.AuthStatusResponse(header=self._headers.now(), enabled=self._is_enabled, authRevision=1)
+
+    async def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
+        if self._gate is None or self._gate.keys.trust.stage < MOVING:
+            raise EtcdError(AUTH_NOT_ENABLED)
+        try:
+            user = await self._gate.review(request.password, "")
+        except Unauthorized as error:
+            self._gate.refused("Authenticate", SOURCE.get(), error)
+            raise EtcdError(AUTH_FAILED) from None
+        # etcdctl cuts --user at the first colon, so a ServiceAccount goes by its last name.
+        if request.name not in (user.name, user.name.rpartition(":")[2]):
+            raise EtcdError(AUTH_FAILED)
+        return pb.AuthenticateResponse(header=self._headers.now(), token=request.password)
+
+    async def user_add(self, request: pb.AuthUserAddRequest) -> pb.AuthUserAddResponse:
+        raise EtcdError(NOT_CAPABLE if request.name else USER_EMPTY)
+
+    async def user_list(self, request: pb.AuthUserListRequest) -> pb.AuthUserListResponse:
+        return pb.AuthUserListResponse(header=self._headers.now())
+
+    async def unknown_user(self, request: object) -> None:
+        """Requests that name a user: there is none."""
+        raise EtcdError(USER_NOT_FOUND)
+
+    async def role_add(self, request: pb.AuthRoleAddRequest) -> pb.AuthRoleAddResponse:
+        raise EtcdError(NOT_CAPABLE if request.name else ROLE_EMPTY)
+
+    async def role_list(self, request: pb.AuthRoleListRequest) -> pb.AuthRoleListResponse:
+        return pb.AuthRoleListResponse(header=self._headers.now())
+
+    async def role_grant(
+        self, request: pb.AuthRoleGrantPermissionRequest
+    ) -> pb.AuthRoleGrantPermissionResponse:
+        raise EtcdError(ROLE_NOT_FOUND if request.HasField("perm") else PERMISSION_NOT_GIVEN)
+
+    async def unknown_role(self, request: object) -> None:
+        """Requests that name a role: there is none."""
+        raise EtcdError(ROLE_NOT_FOUND)

@@ -1,0 +1,132 @@
+"""etcd's Election service."""
+
+from orchestra.aio.rpc.contract import Context
+from orchestra.api.etcd.backend import Backend
+from orchestra.api.etcd.concurrency import (
+    as_unknown_errors,
+    clean_up,
+    created_at,
+    first_created,
+    range_in,
+    session_lease,
+    wait_turn,
+)
+from orchestra.api.etcd.errors import (
+    ELECTION_NO_LEADER,
+    ELECTION_NOT_LEADER,
+    MISSING_LEADER_KEY,
+    EtcdError,
+)
+from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.lease import RandomBits
+from orchestra.api.etcd.responses import kv_message
+from orchestra.pb import etcd_election_pb2 as pb
+from orchestra.store.kv.contract import StoreUnavailable, Watch
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import DeleteRange, Event, EventType, KeyValue, Put, Range, Txn
+
+
+class ElectionService:
+    """Each method answers one request. Raises: EtcdError and what the store raises."""
+
+    def __init__(self, backend: Backend, headers: Headers, rng: RandomBits) -> None:
+        self._rng = rng
+        self._store = backend.store
+        self._headers = headers
+
+    async def campaign(self, request: pb.CampaignRequest) -> pb.CampaignResponse:
+        """Returns once the caller is the leader.
+
+        A caller that disconnects before that leaves the election.
+        """
+        lease = await session_lease(self._store, request.lease, self._rng)
+        prefix = request.name + b"/"
+        key = prefix + format(lease, "x").encode()
+        with as_unknown_errors():
+            result = await self._store.txn(
+                Txn((created_at(key, 0),), (Put(key, request.value, lease),), (Range(key),))
+            )
+        mine = result.revision
+        try:
+            if not result.succeeded:
+                existing = range_in(result, 0).kvs[0]
+                mine = existing.create_revision
+                if existing.value != request.value:
+                    await self._proclaim(key, mine, lease, request.value)
+            await wait_turn(self._store, prefix, mine)
+        except BaseException:
+            await clean_up(self._store, DeleteRange(key), guards=(created_at(key, mine),))
+            raise
+        leader = pb.LeaderKey(name=request.name, key=key, rev=mine, lease=lease)
+        return pb.CampaignResponse(header=self._headers.at(result.revision), leader=leader)
+
+    async def proclaim(self, request: pb.ProclaimRequest) -> pb.ProclaimResponse:
+        if not request.HasField("leader"):
+            raise EtcdError(MISSING_LEADER_KEY)
+        leader = request.leader
+        lease = await session_lease(self._store, leader.lease, self._rng)
+        revision = await self._proclaim(leader.key, leader.rev, lease, request.value)
+        return pb.ProclaimResponse(header=self._headers.at(revision))
+
+    async def leader(self, request: pb.LeaderRequest) -> pb.LeaderResponse:
+        found = await self._store.range(first_created(request.name + b"/"))
+        if not found.kvs:
+            raise EtcdError(ELECTION_NO_LEADER)
+        return pb.LeaderResponse(header=self._headers.at(found.revision), kv=kv_message(found.kvs[0]))
+
+    async def resign(self, request: pb.ResignRequest) -> pb.ResignResponse:
+        """Does nothing if the caller is no longer the leader."""
+        if not request.HasField("leader"):
+            raise EtcdError(MISSING_LEADER_KEY)
+        leader = request.leader
+        with as_unknown_errors():
+            result = await self._store.txn(
+                Txn((created_at(leader.key, leader.rev),), (DeleteRange(leader.key),))
+            )
+        return pb.ResignResponse(header=self._headers.at(result.revision))
+
+    async def observe(self, request: pb.LeaderRequest, context: Context) -> None:
+        """Sends each leader and its proclaimed values until the caller disconnects.
+
+        It may skip old values.
+        """
+        prefix = request.name + b"/"
+        while True:
+            found = await self._store.range(first_created(prefix))
+            if found.kvs:
+                kv, revision = found.kvs[0], found.revision
+            else:
+                kv = await self._first_put(prefix, found.revision)
+                revision = kv.mod_revision
+            await self._send(context, kv, revision)
+            with self._store.watch(kv.key, start_revision=revision + 1) as watch:
+                await self._follow(watch, context)
+
+    async def _follow(self, watch: Watch, context: Context) -> None:
+        """Sends the leader's values until its key is deleted."""
+        async for batch in watch:
+            for event in batch.events:
+                if event.type is EventType.DELETE:
+                    return
+                await self._send(context, event.kv, batch.revision)
+        raise StoreUnavailable("the watch has ended")
+
+    async def _first_put(self, prefix: bytes, revision: int) -> KeyValue:
+        with self._store.watch(prefix, prefix_end(prefix), start_revision=revision) as watch:
+            async for batch in watch:
+                put: Event | None = next((each for each in batch.events if each.type is EventType.PUT), None)
+                if put is not None:
+                    return put.kv
+        raise StoreUnavailable("the watch has ended")
+
+    async def _send(self, context: Context, kv: KeyValue, revision: int) -> None:
+        await context.write(pb.LeaderResponse(header=self._headers.at(revision), kv=kv_message(kv)))
+
+    async def _proclaim(self, key: bytes, create_revision: int, lease: int, value: bytes) -> int:
+        with as_unknown_errors():
+            result = await self._store.txn(
+                Txn((created_at(key, create_revision),), (Put(key, value, lease),))
+            )
+        if not result.succeeded:
+            raise EtcdError(ELECTION_NOT_LEADER)
+        return result.revision

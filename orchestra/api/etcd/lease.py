@@ -1,0 +1,100 @@
+"""etcd's Lease service."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, Protocol
+
+from orchestra.aio.rpc.contract import EOF, Context
+from orchestra.api.etcd.backend import Backend
+from orchestra.api.etcd.header import Headers
+from orchestra.api.etcd.rules import right_to, right_to_overwrite
+from orchestra.base.varint import varint
+from orchestra.pb import etcd_rpc_pb2 as pb
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.model import Attributes
+from orchestra.store.mvcc.errors import LeaseNotFound
+
+# etcd's minimum with its default election timeout.
+TTL_SECONDS_MIN: Final = 2
+# The tags of a LeaseKeepAliveResponse.
+_ID_FIELD: Final = b"\x10"
+_TTL_FIELD: Final = b"\x18"
+
+
+class RandomBits(Protocol):
+    """A random generator, for lease ids."""
+
+    def getrandbits(self, bits: int, /) -> int: ...
+
+
+def new_lease_id(rng: RandomBits) -> int:
+    """A random lease id of 63 bits, as in etcd."""
+    return rng.getrandbits(63) or 1
+
+
+class LeaseService:
+    """Each method answers one request. Raises: what the store raises."""
+
+    def __init__(self, backend: Backend, headers: Headers, rng: RandomBits) -> None:
+        self._rng = rng
+        self._backend = backend
+        self._store = backend.store
+        self._headers = headers
+
+    async def grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:
+        ttl_seconds = max(request.TTL, TTL_SECONDS_MIN)
+        lease = await self._store.lease_grant(ttl_seconds, request.ID or new_lease_id(self._rng))
+        return pb.LeaseGrantResponse(header=self._headers.now(), ID=lease, TTL=ttl_seconds)
+
+    async def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse:
+        await self._require_keys(request.ID, partial(right_to_overwrite, "delete"))
+        await self._store.lease_revoke(request.ID)
+        return pb.LeaseRevokeResponse(header=self._headers.now())
+
+    async def _require_keys(self, lease: int, right: Callable[[bytes], Attributes]) -> None:
+        caller = CALLER.get()
+        if not caller.user.is_superuser:
+            await self._store.read_barrier()
+            machine = self._store.machine
+            for asked in set(map(right, machine.lease_keys(lease) if lease in machine.leases else ())):
+                await caller.require(asked)
+
+    async def keep_alive(self, _: object, context: Context) -> None:
+        """Answers each request of the stream. TTL 0: the lease does not exist."""
+        while True:
+            request = await context.read()
+            if request is EOF:
+                return
+            # Made before the renewal, so that its revision is not newer than that.
+            header, lease = self._headers.encoded(self._store.revision), request.ID
+            try:
+                ttl = await self._store.lease_keep_alive(lease)
+            except LeaseNotFound:
+                ttl = 0
+            await context.write(header + _ID_FIELD + varint(lease) + _TTL_FIELD + varint(ttl))
+
+    async def time_to_live(self, request: pb.LeaseTimeToLiveRequest) -> pb.LeaseTimeToLiveResponse:
+        """TTL -1: the lease does not exist."""
+        try:
+            remaining = await self._backend.lease_remaining(request.ID)
+            # A lease granted through another member may not be applied here yet.
+            await self._store.read_barrier()
+        except LeaseNotFound:
+            remaining = -1
+        record = self._store.machine.leases.get(request.ID)
+        response = pb.LeaseTimeToLiveResponse(header=self._headers.now(), ID=request.ID, TTL=-1)
+        if record is not None and remaining >= 0:
+            response.TTL = remaining
+            response.grantedTTL = record.ttl_seconds
+            if request.keys:
+                await self._require_keys(request.ID, partial(right_to, "get"))
+                response.keys.extend(self._store.machine.lease_keys(request.ID))
+        return response
+
+    async def leases(self, request: pb.LeaseLeasesRequest) -> pb.LeaseLeasesResponse:
+        """The leases, ascending."""
+        await self._store.read_barrier()
+        response = pb.LeaseLeasesResponse(header=self._headers.now())
+        for lease in self._store.machine.lease_ids():
+            response.leases.add(ID=lease)
+        return response

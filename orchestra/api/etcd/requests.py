@@ -1,0 +1,176 @@
+"""Converts etcd's requests to the store's, and validates them with etcd's checks, in etcd's order.
+
+Source: etcd's server/etcdserver/api/v3rpc/key.go.
+"""
+
+from collections.abc import Sequence
+from typing import Final, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from orchestra.aio.rpc.contract import Code
+from orchestra.api.etcd.errors import (
+    COMPACTED,
+    EMPTY_KEY,
+    INVALID_SORT_OPTION,
+    KEY_NOT_FOUND,
+    LEASE_PROVIDED,
+    REQUEST_TOO_LARGE,
+    TOO_MANY_OPS,
+    UNREADABLE,
+    VALUE_PROVIDED,
+    EtcdError,
+    RpcStatus,
+)
+from orchestra.pb import etcd_rpc_pb2 as pb
+from orchestra.store.mvcc.checks import MAX_COMMAND_BYTES, MAX_OPERATIONS
+from orchestra.store.mvcc.model import (
+    Compare,
+    DeleteRange,
+    Op,
+    Put,
+    Range,
+    Result,
+    SortOrder,
+    SortTarget,
+    Target,
+    Txn,
+)
+
+# The limit of etcd's gRPC server: its request limit (MAX_COMMAND_BYTES) and 512 KiB.
+MESSAGE_BYTES_MAX: Final = 2048 * 1024
+# etcd's compact revision before the first compaction.
+NEVER_COMPACTED: Final = -1
+
+M = TypeVar("M", bound=Message)
+
+_ORDERS: Final = tuple(SortOrder)
+_SORT_TARGETS: Final = tuple(SortTarget)
+_TARGETS: Final = tuple(Target)
+_RESULTS: Final = tuple(Result)
+
+
+def decoded(message: type[M], encoded: bytes) -> M:
+    """Decodes a request. Raises: EtcdError."""
+    if len(encoded) > MESSAGE_BYTES_MAX:
+        # The message of gRPC for Go.
+        text = f"grpc: received message larger than max ({len(encoded)} vs. {MESSAGE_BYTES_MAX})"
+        raise EtcdError(RpcStatus(Code.RESOURCE_EXHAUSTED, text))
+    try:
+        return message.FromString(encoded)
+    except DecodeError as error:
+        raise EtcdError(UNREADABLE) from error
+
+
+def check_size(encoded: bytes) -> None:
+    """Raises: EtcdError for a write that is larger than etcd's limit."""
+    if len(encoded) > MAX_COMMAND_BYTES:
+        raise EtcdError(REQUEST_TOO_LARGE)
+
+
+def range_of(request: pb.RangeRequest) -> Range:
+    """Raises: EtcdError."""
+    if not request.key:
+        raise EtcdError(EMPTY_KEY)
+    order, target = request.sort_order, request.sort_target
+    if not (0 <= order < len(_ORDERS) and 0 <= target < len(_SORT_TARGETS)):
+        raise EtcdError(INVALID_SORT_OPTION)
+    return Range(
+        request.key,
+        request.range_end,
+        request.limit,
+        request.revision,
+        request.keys_only,
+        request.count_only,
+        request.serializable,
+        _ORDERS[order],
+        _SORT_TARGETS[target],
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    )
+
+
+def put_of(request: pb.PutRequest) -> Put:
+    """Raises: EtcdError."""
+    put = Put(
+        request.key, request.value, request.lease, request.prev_kv, request.ignore_value, request.ignore_lease
+    )
+    if not put.key:
+        raise EtcdError(EMPTY_KEY)
+    if put.ignore_value and put.value:
+        raise EtcdError(VALUE_PROVIDED)
+    if put.ignore_lease and put.lease:
+        raise EtcdError(LEASE_PROVIDED)
+    return put
+
+
+def delete_of(request: pb.DeleteRangeRequest) -> DeleteRange:
+    """Raises: EtcdError."""
+    if not request.key:
+        raise EtcdError(EMPTY_KEY)
+    return DeleteRange(request.key, request.range_end, request.prev_kv)
+
+
+def txn_of(
+    request: pb.TxnRequest, compacted: int = NEVER_COMPACTED, operations_max: int = MAX_OPERATIONS
+) -> Txn:
+    """compacted: the store's compact revision. Raises: EtcdError."""
+    most = max(len(request.compare), len(request.success), len(request.failure))
+    if most > operations_max:
+        raise EtcdError(TOO_MANY_OPS)
+    left = operations_max - most
+    return Txn(
+        [_compare_of(compare) for compare in request.compare],
+        _ops_of(request.success, compacted, left),
+        _ops_of(request.failure, compacted, left),
+    )
+
+
+def _ops_of(requests: Sequence[pb.RequestOp], compacted: int, operations_max: int) -> list[Op]:
+    ops: list[Op] = []
+    for request in requests:
+        which = request.WhichOneof("request")
+        if which == "request_put":
+            put = request.request_put
+            key = put.key
+            # Inline for plain puts, which large transactions consist of.
+            if not key or put.ignore_value or put.ignore_lease:
+                ops.append(put_of(put))
+            else:
+                ops.append(Put(key, put.value, put.lease, put.prev_kv))
+        elif which == "request_range":
+            wanted = range_of(request.request_range)
+            if wanted.revision < min(0, compacted):
+                # A negative revision means the newest, but within a transaction etcd compares it first.
+                raise EtcdError(COMPACTED)
+            ops.append(wanted)
+        elif which == "request_delete_range":
+            ops.append(delete_of(request.request_delete_range))
+        elif which == "request_txn":
+            ops.append(txn_of(request.request_txn, compacted, operations_max))
+        else:
+            raise EtcdError(KEY_NOT_FOUND)
+    return ops
+
+
+def _compare_of(request: pb.Compare) -> Compare:
+    """Reads the operand in the field of the target; like etcd, ignores other fields."""
+    if not request.key:
+        raise EtcdError(EMPTY_KEY)
+    if not (0 <= request.target < len(_TARGETS) and 0 <= request.result < len(_RESULTS)):
+        raise EtcdError(RpcStatus(EMPTY_KEY.code, "etcdserver: invalid comparison"))
+    target = _TARGETS[request.target]
+    value: int | bytes
+    if target is Target.MOD:
+        value = request.mod_revision
+    elif target is Target.CREATE:
+        value = request.create_revision
+    elif target is Target.VERSION:
+        value = request.version
+    elif target is Target.VALUE:
+        value = request.value
+    else:
+        value = request.lease
+    return Compare(request.key, target, _RESULTS[request.result], value, request.range_end)

@@ -1,0 +1,63 @@
+"""Takes CopyCommands to agents, and passes a copy's bytes from one agent's call to another's.
+
+The bytes are in the leader's memory only, a few pieces at a time. Nodes need not reach each other.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing
+from typing import Final
+
+from orchestra.api.grpc.pod_streams import open_stream
+from orchestra.base.errors import BadRequest, Unavailable
+from orchestra.control.agents.hub import AgentHub
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
+
+_PIECES_MAX: Final = 4
+
+
+async def run_commands(hub: AgentHub, commands: Sequence[tuple[str, CopyCommand]]) -> CopyResult:
+    """Runs a command on a node, or two that talk to each other. Returns the first one's result.
+
+    Raises: BadRequest with an agent's own error; Unavailable, TooManyRequests.
+    """
+    queues: list[asyncio.Queue[bytes]] = [asyncio.Queue(_PIECES_MAX) for _ in range(2)]
+    try:
+        async with asyncio.TaskGroup() as group:
+            tasks = [
+                group.create_task(_run(hub, node, command, queues[at], queues[1 - at]))
+                for at, (node, command) in enumerate(commands)
+            ]
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+    return tasks[0].result()
+
+
+async def _run(
+    hub: AgentHub, node: str, command: CopyCommand, inbox: asyncio.Queue[bytes], outbox: asyncio.Queue[bytes]
+) -> CopyResult:
+    session = hub.session(node)
+    if session is None:
+        raise Unavailable(f'the agent of node "{node}" is not connected')
+    if not session.has_images:
+        raise BadRequest(f'the agent of node "{node}" is too old for volumes (0.3.0): upgrade it')
+
+    def order(id_: str) -> agent.MasterMessage:
+        return agent.MasterMessage(open_stream=agent.OpenStream(id=id_, copy=command.SerializeToString()))
+
+    async def inputs() -> AsyncIterator[bytes]:
+        while True:
+            yield streams.StreamInput(data=await inbox.get()).SerializeToString()
+
+    try:
+        async with aclosing(open_stream(hub, session, "volume's data", order, inputs())) as outputs:
+            async for encoded in outputs:
+                output = streams.StreamOutput.FromString(encoded)
+                if output.HasField("result"):
+                    return CopyResult.FromString(output.result)
+                await outbox.put(output.data)
+    except BadRequest as error:
+        raise BadRequest(f'node "{node}": {error.message}') from None
+    raise Unavailable(f'the agent of node "{node}" has sent no result')

@@ -1,0 +1,152 @@
+"""Forwards calls that only the leading master can answer, as encoded messages."""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import aclosing
+from typing import Final, NoReturn
+
+from orchestra.aio.rpc.channel import TlsFor, no_tls, open_channel
+from orchestra.aio.rpc.contract import Call, CallError, Channel, Context, Metadata, Tls
+from orchestra.aio.rpc.limits import UNARY_SECONDS_DEFAULT
+from orchestra.aio.rpc.metadata import FORWARDED_BY, acting_as
+from orchestra.aio.rpc.status import from_call_error, is_from_orchestra
+from orchestra.base.errors import Unavailable
+from orchestra.security.access.calls import CALLER
+from orchestra.store.kv.election import Leader
+
+RETRY_MS: Final = 100
+
+
+class Forwarding:
+    """Errors, deadlines and cancellation pass through unchanged.
+
+    name: this master's. leader: the current leader.
+    """
+
+    def __init__(self, name: str, leader: Callable[[], Leader | None], tls: TlsFor = no_tls) -> None:
+        self._tls = tls
+        self._channel_tls: Tls | None = None
+        self._name = name
+        self._leader = leader
+        self._address = ""
+        self._channel: Channel | None = None
+        # How many calls each channel carries; one to an earlier leader closes with its last call.
+        self._calls: dict[Channel, int] = {}
+        self._closed = False
+
+    async def unary(self, method: str, request: bytes, context: Context) -> bytes:
+        """Forwards a unary call; returns the encoded response.
+
+        Raises: Unavailable when there is no leader, it cannot be reached, or this master has just become it.
+        """
+        channel = await self._acquire(context)
+        left = context.time_remaining()
+        try:
+            response: bytes = await channel.unary_unary(method)(
+                request,
+                timeout=UNARY_SECONDS_DEFAULT if left is None else left,
+                metadata=self._metadata(),
+            )
+            return response
+        except CallError as error:
+            await self._raise(error, context)
+        finally:
+            await self._release(channel)
+
+    async def stream(self, method: str, request: bytes, context: Context) -> AsyncGenerator[bytes, None]:
+        """Forwards a server-streaming call; yields the encoded responses. Raises: as unary()."""
+
+        def begin(channel: Channel) -> Call:
+            return channel.unary_stream(method)(
+                request, timeout=context.time_remaining(), metadata=self._metadata()
+            )
+
+        async with aclosing(self._responses(begin, context)) as responses:
+            async for response in responses:
+                yield response
+
+    async def both(
+        self, method: str, requests: AsyncIterator[bytes], context: Context
+    ) -> AsyncGenerator[bytes, None]:
+        """Forwards a bidirectional call. Raises: as unary()."""
+
+        def begin(channel: Channel) -> Call:
+            return channel.stream_stream(method)(
+                requests, timeout=context.time_remaining(), metadata=self._metadata()
+            )
+
+        async with aclosing(self._responses(begin, context)) as responses:
+            async for response in responses:
+                yield response
+
+    async def _responses(
+        self, begin: Callable[[Channel], Call], context: Context
+    ) -> AsyncGenerator[bytes, None]:
+        channel = await self._acquire(context)
+        call = begin(channel)
+        try:
+            async for response in call:
+                yield response
+        except CallError as error:
+            await self._raise(error, context)
+        finally:
+            call.cancel()
+            await self._release(channel)
+
+    async def close(self) -> None:
+        """Ends all forwarded calls."""
+        self._closed = True
+        channels = {*self._calls, *((self._channel,) if self._channel is not None else ())}
+        self._channel, self._address = None, ""
+        self._calls.clear()
+        for channel in channels:
+            await channel.close()
+
+    def _metadata(self) -> Metadata:
+        """The leader checks the caller's rights again, and audits the call under its name."""
+        return ((FORWARDED_BY, self._name), *acting_as(*CALLER.get().user))
+
+    async def _acquire(self, context: Context) -> Channel:
+        """The channel to the leader, for one call; end it with _release()."""
+        forwarded_by = dict(context.invocation_metadata()).get(FORWARDED_BY)
+        leader = self._leader()
+        if forwarded_by is not None:
+            # Never twice: two masters that each take the other for the leader would loop.
+            raise _unavailable(
+                f"this master does not lead, but {str(forwarded_by)!r} forwarded the call to it"
+            )
+        if leader is None or not leader.address or self._closed:
+            raise _unavailable("no master leads now: check that a majority of them runs")
+        if leader.name == self._name:
+            raise _unavailable("this master has just become the leader and is not ready yet")
+        tls = self._tls(leader.address)
+        if self._channel is None or (leader.address, tls) != (self._address, self._channel_tls):
+            before, self._channel_tls = self._channel, tls
+            self._address, self._channel = leader.address, open_channel(leader.address, session=True, tls=tls)
+            if before is not None and before not in self._calls:
+                await before.close()
+        channel = self._channel
+        self._calls[channel] = self._calls.get(channel, 0) + 1
+        return channel
+
+    async def _release(self, channel: Channel) -> None:
+        left = self._calls.get(channel, 0) - 1
+        if left > 0:
+            self._calls[channel] = left
+            return
+        if self._calls.pop(channel, None) is not None and channel is not self._channel:
+            await channel.close()
+
+    async def _raise(self, error: CallError, context: Context) -> NoReturn:
+        """Ends the caller's call with the leader's error. Raises: Aborted, ApiError."""
+        if is_from_orchestra(error):
+            await context.abort(error.code, error.details, error.trailing_metadata)
+        translated = from_call_error(error, self._address)
+        if isinstance(translated, Unavailable):
+            raise _unavailable(
+                f"the leading master cannot be reached: {translated.message}", not_done=not error.sent
+            ) from None
+        raise translated from None
+
+
+def _unavailable(why: str, *, not_done: bool = True) -> Unavailable:
+    return Unavailable(f"{why}; retry", retry_after_ms=RETRY_MS, not_done=not_done)

@@ -1,0 +1,206 @@
+"""The Cluster service's calls about the members of the replicated store: list, change and back up."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any, Final, Protocol
+
+from orchestra.base.errors import (
+    AlreadyExists,
+    ApiError,
+    BadRequest,
+    NotFound,
+    PreconditionFailed,
+    Unavailable,
+)
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.kv.election import Leader, LeaderElection
+from orchestra.store.replication.conditions import Condition
+from orchestra.store.replication.membership import (
+    ChangeUnderWay,
+    InvalidMember,
+    LearnerNotReady,
+    MemberExists,
+    MemberInfo,
+    MemberNotFound,
+    Membership,
+    MembershipRefused,
+    NotALearner,
+    PeerAddressExists,
+    TooManyLearners,
+    UnhealthyCluster,
+)
+
+RETRY_AFTER_MS: Final = 200
+# How long move_leader() waits until this member knows the new leader.
+MOVED_SECONDS: Final = 2.0
+
+_API_ERRORS: Final[Mapping[type[MembershipRefused], Callable[[str], ApiError]]] = {
+    MemberNotFound: NotFound,
+    MemberExists: AlreadyExists,
+    PeerAddressExists: AlreadyExists,
+    NotALearner: PreconditionFailed,
+    LearnerNotReady: PreconditionFailed,
+    TooManyLearners: PreconditionFailed,
+    UnhealthyCluster: PreconditionFailed,
+    ChangeUnderWay: lambda why: Unavailable(why, retry_after_ms=RETRY_AFTER_MS, not_done=True),
+    InvalidMember: BadRequest,
+}
+
+
+class StoreMember(Protocol):
+    """The part of orchestra.store.replication.member.Member that is used here."""
+
+    @property
+    def cluster_id(self) -> str: ...
+
+    @property
+    def leader(self) -> int:
+        """The leader's id, 0 while there is none."""
+        ...
+
+    def active(self) -> Sequence[int] | None:
+        """Ids of the members that the leader has heard from lately; None on any other member."""
+        ...
+
+    def membership(self) -> Membership: ...
+
+    async def add_member(self, name: str, peer_addresses: Sequence[str], learner: bool) -> Any: ...
+
+    async def remove_member(self, id: int) -> Any: ...
+
+    async def promote_member(self, id: int) -> Any: ...
+
+    async def move_leader(self, to: int = 0) -> Any: ...
+
+    def snapshot_chunks(self) -> AsyncIterator[bytes]:
+        """The bytes of a backup file."""
+        ...
+
+
+class Members:
+    """Answers on any member; the member forwards changes to the leader."""
+
+    def __init__(
+        self,
+        member: StoreMember,
+        election: LeaderElection,
+        conditions: Callable[[], Mapping[int, Condition]] = dict,
+    ) -> None:
+        """conditions: problems of members, by id; healthy ones are left out."""
+        self._member = member
+        self._election = election
+        self._conditions = conditions
+
+    def listed(self) -> api.MembersResponse:
+        """All members, as this one knows them."""
+        leader, active = self._member.leader, self._member.active()
+        response = api.MembersResponse(cluster=self._member.cluster_id)
+        conditions = self._conditions()
+        for info in self._member.membership():
+            member = response.members.add(
+                id=hex_id(info.id),
+                name=info.name,
+                peer_addresses=info.peer_addresses,
+                api_address=info.api_address,
+                etcd_address=info.etcd_address,
+                learner=info.is_learner,
+                leader=info.id == leader,
+                started=info.started,
+            )
+            if active is not None:
+                member.active = info.id in active
+            if condition := conditions.get(info.id):
+                member.reason, member.problem = condition.reason, condition.problem
+        return response
+
+    async def add(self, request: api.AddMemberRequest) -> api.MembersResponse:
+        """Raises: AlreadyExists, PreconditionFailed, BadRequest."""
+        if not request.name:
+            raise BadRequest("the new member has no name: set name")
+        if not request.peer_addresses:
+            raise BadRequest("the new member has no peer address: set peer_addresses to HOST:PORT")
+        self.check_reachable()
+        with _api_errors():
+            await self._member.add_member(request.name, tuple(request.peer_addresses), request.learner)
+        response = self.listed()
+        response.added = hex_id(self._find(request.name).id)
+        return response
+
+    def check_reachable(self) -> None:
+        """Raises: PreconditionFailed unless a new master could reach all others."""
+        for info in self._member.membership():
+            if not info.peer_addresses:
+                raise PreconditionFailed(
+                    f"master {info.name} has no peer address, so no other master can reach it: "
+                    "restart it with --peer-listen HOST:PORT"
+                )
+
+    async def remove(self, request: api.MemberRequest) -> api.MembersResponse:
+        """Raises: NotFound, PreconditionFailed."""
+        info = self._find(request.member)
+        with _api_errors():
+            try:
+                await self._member.remove_member(info.id)
+            except StoreUnavailable:
+                # A member that removes itself stops before it gets the answer.
+                if any(member.id == info.id for member in self._member.membership()):
+                    raise
+        return self.listed()
+
+    async def promote(self, request: api.MemberRequest) -> api.MembersResponse:
+        """Raises: NotFound, PreconditionFailed."""
+        info = self._find(request.member)
+        with _api_errors():
+            await self._member.promote_member(info.id)
+        return self.listed()
+
+    async def move_leader(self, request: api.MemberRequest) -> api.MembersResponse:
+        """Raises: NotFound, PreconditionFailed."""
+        to = self._find(request.member) if request.member else None
+        if to is not None and to.is_learner:
+            raise PreconditionFailed(f"{to.name} is a learner and cannot lead: promote it first")
+        before = self._election.leader
+        with _api_errors():
+            await self._member.move_leader(to.id if to is not None else 0)
+        if to is None or before is None or to.name != before.name:
+            await self._wait_moved(before)
+        return self.listed()
+
+    async def _wait_moved(self, before: Leader | None) -> None:
+        """Waits until this member knows the new leader, so that the response names it."""
+        election = self._election
+        try:
+            async with asyncio.timeout(MOVED_SECONDS):
+                while election.leader is None or election.leader == before:
+                    await election.changed()
+        except TimeoutError:
+            return
+
+    def snapshot(self) -> AsyncIterator[bytes]:
+        """The bytes of a backup file, as `orchestra snapshot save` writes it."""
+        return self._member.snapshot_chunks()
+
+    def _find(self, wanted: str) -> MemberInfo:
+        """By name or by id. Raises: NotFound."""
+        members = self._member.membership()
+        for info in members:
+            if wanted in (info.name, hex_id(info.id)):
+                return info
+        known = ", ".join(sorted(info.name or hex_id(info.id) for info in members))
+        raise NotFound(f'member "{wanted}" not found (there are: {known})', kind="members", name=wanted)
+
+
+def hex_id(id_: int) -> str:
+    """16 hexadecimal digits."""
+    return f"{id_:016x}"
+
+
+@contextmanager
+def _api_errors() -> Iterator[None]:
+    """Turns the member's refusals into ApiErrors."""
+    try:
+        yield
+    except MembershipRefused as error:
+        raise _API_ERRORS.get(type(error), PreconditionFailed)(str(error)) from error

@@ -1,0 +1,153 @@
+"""The Identity service: certificates for nodes, and tokens for their pods."""
+
+import contextlib
+from collections.abc import AsyncGenerator, Callable, Iterator
+from typing import Final
+
+from orchestra.aio.rpc.contract import Context
+from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
+from orchestra.base.log import get_logger
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.controllers.service_accounts import create_default_account
+from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, ApiObject, Kind
+from orchestra.objects.names import dns_subdomain
+from orchestra.objects.pods.service_accounts import (
+    DEFAULT,
+    TOKEN_SECONDS,
+    TOKEN_SECONDS_MIN,
+    account_of,
+    projected_tokens,
+)
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.pb import identity_v1_pb2 as pb
+from orchestra.pb.trust_v1_pb2 import MOVING
+from orchestra.security.access.calls import CALLER
+from orchestra.security.access.credentials import TTL_SECONDS_MAX, Credentials
+from orchestra.security.access.gate import Gate
+from orchestra.security.access.trust import authorities_version
+from orchestra.security.auth.model import AUTHENTICATED, Attributes, node_user
+from orchestra.security.pki.web_tokens import AUDIENCE, Claims, sign
+from orchestra.store.objects import ObjectStore
+
+log = get_logger("access")
+
+_AUDIENCES_CHARS_MAX: Final = 4096
+# As in Kubernetes, a mounted token is renewed often and lasts long: programs may read it only once, and a
+# master's clock may jump. It ends with its pod in any case.
+_MOUNTED_SECONDS: Final = 365 * 86400
+
+
+@contextlib.contextmanager
+def joining(gate: Gate, name: str, context: Context) -> Iterator[str]:
+    """Logs how a machine's joining ends. Yields the id of its join token, "" for an administrator."""
+    if wrong := dns_subdomain(name):
+        raise BadRequest(f'the name "{name[:64]}" is not valid: {wrong}')
+    caller = CALLER.get()
+    try:
+        yield "" if AUTHENTICATED in caller.user.groups else caller.credential
+    except (Unauthorized, AlreadyExists) as error:
+        gate.refused("Join", context.peer(), error)
+        raise
+    log.info("a machine has joined", name=name, peer=context.peer(), by=caller.user.name)
+
+
+class IdentityService:
+    """Any master answers."""
+
+    def __init__(self, gate: Gate, objects: ObjectStore, hub: Callable[[], AgentHub | None]) -> None:
+        self._hub = hub
+        self._gate = gate
+        self._keys = gate.keys
+        self._objects = objects
+        self._credentials = Credentials(gate.records)
+
+    async def Join(self, request: pb.JoinRequest, context: Context) -> pb.Certificate:
+        await self._gate.records.ready()
+        with joining(self._gate, request.name, context) as token:
+            node = None
+            with contextlib.suppress(NotFound):
+                node = await self._objects.get(NODE, "", request.name)
+            await self._credentials.join_node(
+                request.name, request.public_key, token, is_taken=node is not None
+            )
+        return self._keys.certificate(node_user(request.name).name, request.public_key)
+
+    async def Renew(self, request: pb.RenewRequest, context: Context) -> AsyncGenerator[pb.Certificate, None]:
+        keys, caller = self._keys, CALLER.get()
+        await keys.until(lambda: keys.trust.stage >= MOVING and keys.has_keyring)
+        # A master that is behind would hand out what the caller has replaced.
+        await self._gate.records.catch_up()
+        credential = self._gate.records.by_id.get(caller.credential)
+        if credential is None or not caller.user.node:
+            yield pb.Certificate()
+            return
+        if request.version == authorities_version(keys.trust):
+            await self._credentials.confirm(credential.id, request.version)
+        await keys.until(lambda: keys.has_keyring and request.version != authorities_version(keys.trust))
+        yield keys.certificate(caller.user.name, credential.public_key)
+
+    async def CreateToken(self, request: pb.TokenRequest, context: Context) -> pb.TokenResponse:
+        caller, namespace, name = CALLER.get(), request.namespace, request.service_account
+        node = caller.user.node
+        if not node or not request.pod:
+            await caller.require(Attributes("create", "", SERVICE_ACCOUNT.plural, namespace, name, "token"))
+        seconds = request.expiration_seconds or (_MOUNTED_SECONDS if node else TOKEN_SECONDS)
+        if not TOKEN_SECONDS_MIN <= seconds <= TTL_SECONDS_MAX:
+            raise BadRequest("a token lasts for at least 10 minutes, and at most 100 years")
+        if len(",".join(request.audiences)) > _AUDIENCES_CHARS_MAX:
+            raise BadRequest(f"the audiences have more than {_AUDIENCES_CHARS_MAX} characters")
+        await self._keys.ready()
+        pod_uid = await self._pod_uid(request, node) if request.pod else ""
+        account = self._cached(node, SERVICE_ACCOUNT, namespace, name) or await self._account(namespace, name)
+        if (
+            request.automatic
+            and account.HasField("automountServiceAccountToken")
+            and not account.automountServiceAccountToken
+        ):
+            return pb.TokenResponse()
+        key, now = self._keys.trust.authorities[-1].id, self._gate.records.now_seconds()
+        claims = Claims(
+            key, namespace, name, account.metadata.uid, tuple(request.audiences) or (AUDIENCE,), now,
+            now + seconds, request.pod, pod_uid, caller.credential if node else "",
+        )  # fmt: skip
+        return pb.TokenResponse(
+            token=sign(claims, self._keys.keyring.token_keys[key]), expiration_seconds=seconds
+        )
+
+    def _cached(self, node: str, kind: Kind, namespace: str, name: str) -> ApiObject | None:
+        """For a node, the leader's caches are new enough: its pod has come from them."""
+        hub = self._hub() if node else None
+        return None if hub is None else hub.informers.of(kind).get(namespace, name)
+
+    async def _pod_uid(self, request: pb.TokenRequest, node: str) -> str:
+        """A node gets only the tokens that a pod of its own asks for. It makes mirror pods up itself."""
+        with contextlib.suppress(NotFound):
+            pod = self._cached(node, POD, request.namespace, request.pod) or await self._objects.get(
+                POD, request.namespace, request.pod
+            )
+            uid: str = pod.metadata.uid
+            audiences = {each.audience for each in projected_tokens(pod)}
+            is_own = (
+                pod.spec.nodeName == node and not mirrored(pod) and audiences.issuperset(request.audiences)
+            )
+            if (
+                account_of(pod) == request.service_account
+                and request.pod_uid in ("", uid)
+                and (is_own or not node)
+            ):
+                return uid
+        where = f' on node "{node}"' if node else ""
+        raise Forbidden(
+            f'no pod "{request.pod}"{where} asks for such a token of ServiceAccount '
+            f'"{request.service_account}"'
+        )
+
+    async def _account(self, namespace: str, name: str) -> ApiObject:
+        try:
+            return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
+        except NotFound:
+            if name != DEFAULT:
+                raise
+        # A new namespace's first pod may be faster than the controller.
+        await create_default_account(self._objects.guarded(()), namespace)
+        return await self._objects.get(SERVICE_ACCOUNT, namespace, name)

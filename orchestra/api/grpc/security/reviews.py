@@ -1,0 +1,70 @@
+"""The Reviews service: tells callers who they are and what they may do."""
+
+from typing import Any, Final
+
+from orchestra.aio.rpc.contract import Context
+from orchestra.base.errors import BadRequest
+from orchestra.pb import access_v1_pb2 as pb
+from orchestra.security.access.calls import CALLER
+from orchestra.security.access.gate import Gate
+from orchestra.security.auth.model import Attributes, User
+
+_GROUPS_MAX: Final = 256
+
+
+class ReviewsService:
+    """Any master answers."""
+
+    def __init__(self, gate: Gate) -> None:
+        self._gate = gate
+
+    async def WhoAmI(self, request: pb.WhoAmIRequest, context: Context) -> pb.UserInfo:
+        user = CALLER.get().user
+        return pb.UserInfo(name=user.name, groups=user.groups)
+
+    async def CanI(self, request: pb.CanIRequest, context: Context) -> pb.CanIResponse:
+        return await self._decision(CALLER.get().user, request)
+
+    async def ReviewAccess(self, request: pb.ReviewAccessRequest, context: Context) -> pb.CanIResponse:
+        user, action = request.user, request.action
+        if not (user.name or user.groups) or len(user.groups) > _GROUPS_MAX:
+            raise BadRequest(f"a review names a user or a group, and at most {_GROUPS_MAX} groups")
+        if not action.verb or bool(action.resource) == bool(action.path):
+            raise BadRequest("a review names a verb, and either a resource or a path")
+        if request.local and (action.path or not action.namespace):
+            raise BadRequest("a local review is about a resource in a namespace")
+        return await self._decision(User(user.name, tuple(user.groups)), action)
+
+    async def _decision(self, user: User, request: pb.CanIRequest) -> pb.CanIResponse:
+        asked = Attributes(
+            request.verb,
+            request.group,
+            request.resource,
+            request.namespace,
+            request.name,
+            request.subresource,
+            path=request.path,
+        )
+        return pb.CanIResponse(allowed=await self._gate.allows(user, asked))
+
+    async def Rules(self, request: pb.RulesRequest, context: Context) -> pb.RulesResponse:
+        policy, response = self._gate.policy, pb.RulesResponse()
+        policy.cache_roles()
+        await policy.catch_up()
+        for rule in policy.rules_of(CALLER.get().user, request.namespace):
+            response.rules.add(
+                verbs=rule.verbs,
+                groups=rule.apiGroups,
+                resources=rule.resources,
+                names=rule.resourceNames,
+                paths=rule.nonResourceURLs,
+            )
+        return response
+
+    async def ReviewToken(self, request: pb.ReviewTokenRequest, context: Context) -> pb.UserInfo:
+        user = await self._gate.review(request.token, request.audience)
+        return pb.UserInfo(name=user.name, groups=user.groups)
+
+    async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> Any:
+        await self._gate.records.ready()
+        return self._gate.keys.certificate()

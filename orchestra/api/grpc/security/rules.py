@@ -1,0 +1,172 @@
+"""What each method of the API port asks for. A method that is missing here keeps the master from starting."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from orchestra.api.grpc.objects import requested_kind, requested_object
+from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.objects.kinds import NAMESPACE, Kind, kind_of
+from orchestra.objects.lifecycle import NAMESPACE_DEFAULT
+from orchestra.security.access.calls import Describe, always, any_user, needs
+from orchestra.security.auth.machines import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
+from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
+from orchestra.store.objects.store import namespaced_name
+
+
+def _about(verb: str, kind: Kind, namespace: str, name: str, subresource: str = "") -> Attributes:
+    if not kind.namespaced:
+        # As in Kubernetes, the roles within a namespace count for the Namespace itself.
+        namespace = name if kind is NAMESPACE and verb not in ("list", "watch") else ""
+    return Attributes(verb, kind.group, kind.plural, namespace, name, subresource)
+
+
+def _named(verb: str, subresource: str | None = None) -> Describe:
+    """subresource: None for the request's own."""
+
+    def describe(request: Any) -> Sequence[Attributes]:
+        kind, part = requested_kind(request.kind), request.subresource if subresource is None else subresource
+        asked = _about(verb, kind, request.namespace, request.name, part)
+        if (verb, part) == ("patch", "scale"):
+            # The response is the whole object.
+            return asked, asked._replace(verb="get", subresource="")
+        return (asked,)
+
+    return describe
+
+
+def _written(verb: str, subresource: str | None = None) -> Describe:
+    def describe(request: Any) -> Sequence[Attributes]:
+        obj = requested_object(request.object)
+        kind, part = kind_of(obj), request.subresource if subresource is None else subresource
+        return (_about(verb, kind, *namespaced_name(kind, obj), part),)
+
+    return describe
+
+
+def _selected(verb: str) -> Describe:
+    def describe(request: Any) -> Sequence[Attributes]:
+        kind = requested_kind(request.kind)
+        if not request.field_selector or verb == "deletecollection":
+            return (_about(verb, kind, request.namespace, ""),)
+        fields = parse_field_selector(request.field_selector)
+        asked = _about(verb, kind, request.namespace, fields.exact("metadata.name") or "")
+        return (asked._replace(node=fields.exact("spec.nodeName") or ""),)
+
+    return describe
+
+
+def _update_scale(request: Any) -> Sequence[Attributes]:
+    metadata = request.scale.metadata
+    return (
+        _about(
+            "update",
+            requested_kind(request.kind),
+            metadata.namespace or NAMESPACE_DEFAULT,
+            metadata.name,
+            "scale",
+        ),
+    )
+
+
+def _usage(resource: str) -> Describe:
+    return lambda request: (
+        Attributes(
+            "get" if request.name else "list",
+            "metrics.k8s.io",
+            resource,
+            getattr(request, "namespace", ""),
+            request.name,
+        ),
+    )
+
+
+def _for_admins(verb: str, resource: str, *fields: str) -> Describe:
+    """Each of these leads to all other rights. fields: of the request, with a name for the audit log."""
+    return lambda request: (
+        Attributes(verb, ORCHESTRA_GROUP, resource, name="".join(getattr(request, each) for each in fields)),
+        EVERYTHING,
+    )
+
+
+def _for_name(asked: Attributes, field: str) -> Describe:
+    return lambda request: (asked._replace(name=getattr(request, field)),)
+
+
+def _review_access(request: Any) -> Sequence[Attributes]:
+    asked = Attributes("create", "authorization.k8s.io", "subjectaccessreviews")
+    if request.local:
+        asked = asked._replace(resource="localsubjectaccessreviews", namespace=request.action.namespace)
+    return (asked,)
+
+
+_SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
+    "api.v1.Objects": {
+        "Get": _named("get"),
+        "List": _selected("list"),
+        "Watch": _selected("watch"),
+        "Create": _written("create", ""),
+        "Update": _written("update"),
+        "UpdateStatus": _written("update", "status"),
+        "Patch": _named("patch"),
+        "Apply": _written("patch", ""),
+        "Delete": _named("delete", ""),
+        "Evict": lambda request: (
+            Attributes("create", "", "pods", request.metadata.namespace, request.metadata.name, "eviction"),
+        ),
+        "DeleteCollection": _selected("deletecollection"),
+        "GetScale": _named("get", "scale"),
+        "UpdateScale": _update_scale,
+    },
+    "api.v1.Logs": {
+        "Read": lambda request: (Attributes("get", "", "pods", request.namespace, request.pod, "log"),)
+    },
+    # Its first message names the pod.
+    "streams.v1.Streams": {"Open": any_user},
+    "metrics.v1.Metrics": {"Nodes": _usage("nodes"), "Pods": _usage("pods")},
+    "images.v1.Images": {
+        method: _for_name(Attributes(verb, "", "nodes", subresource="images"), "node")
+        for method, verb in (("List", "get"), ("Pull", "create"), ("Remove", "delete"), ("Prune", "delete"))
+    },
+    "api.v1.Cluster": {
+        "Version": always(Attributes("get", path="/version")),
+        "Status": needs("get", "members"),
+        "Members": needs("list", "members"),
+        "AddMember": _for_admins("create", "members", "name"),
+        "RemoveMember": _for_admins("delete", "members", "member"),
+        "PromoteMember": _for_admins("update", "members", "member"),
+        "MoveLeader": _for_admins("update", "members", "member"),
+        "Snapshot": needs("get", "snapshots"),
+    },
+    "agent.v1.Agents": {
+        # A session checks the name that it registers. The others need a random id that only that session has.
+        **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), always(CONNECT_AGENT)),
+        **dict.fromkeys(("Vouch", "Attend"), _for_name(CONNECT_AGENT, "node")),
+        "FindImage": always(CONNECT_AGENT),
+    },
+    "identity.v1.Identity": {
+        "Join": _for_name(JOIN_AGENT, "name"),
+        "Renew": always(CONNECT_AGENT),
+        # Nodes and users are checked in different ways.
+        "CreateToken": any_user,
+    },
+    "access.v1.Reviews": {
+        **dict.fromkeys(("WhoAmI", "CanI", "Rules", "Authorities"), any_user),
+        "ReviewAccess": _review_access,
+        "ReviewToken": always(Attributes("create", "authentication.k8s.io", "tokenreviews")),
+    },
+    "access.v1.Access": {
+        "CreateJoinToken": _for_admins("create", "jointokens"),
+        "CreateUser": _for_admins("create", "users", "name"),
+        "ListCredentials": needs("list", "credentials"),
+        "Revoke": _for_admins("delete", "credentials", "token", "user", "node", "master"),
+        "Status": needs("get", "security"),
+        **dict.fromkeys(("Secure", "RotateAuthority", "RotateSecretKey"), _for_admins("update", "security")),
+        "ExportKeyring": _for_admins("export", "keyrings"),
+        "JoinMaster": _for_name(JOIN_MASTER, "name"),
+    },
+}
+RULES: Final[Mapping[str, Describe]] = {
+    f"/orchestra.{service}/{method}": rule
+    for service, rules in _SERVICES.items()
+    for method, rule in rules.items()
+}

@@ -1,0 +1,130 @@
+"""ApiServer: all gRPC services of a master on one port."""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from orchestra.aio.rpc.channel import TlsFor, no_tls
+from orchestra.aio.rpc.contract import Guard, Http1
+from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
+from orchestra.aio.rpc.server import RpcServer
+from orchestra.api.grpc.agent_service import AgentsService, Changed
+from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
+from orchestra.api.grpc.forwarding import Forwarding
+from orchestra.api.grpc.images import IMAGES, ImagesService
+from orchestra.api.grpc.logs import LogsService
+from orchestra.api.grpc.members import Members
+from orchestra.api.grpc.metrics import MetricsService
+from orchestra.api.grpc.objects import ObjectsService
+from orchestra.api.grpc.streams import StreamsService
+from orchestra.control.agents.hub import AgentHub
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb import metrics_v1_pb2 as metrics
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.kv.election import Leader
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.errors import api_error
+
+if TYPE_CHECKING:
+    from orchestra.aio.prometheus import Metrics
+
+
+def _no_leader() -> Leader | None:
+    return None
+
+
+class ApiServer:
+    """Objects, Logs, Streams, Metrics, Images, Cluster, Agents, health and reflection.
+
+    It runs as long as the process, whether this master leads or not; serve_agents() and stop_agents() follow
+    its leadership.
+    objects: writes without a leader's guards. leader: the current leader, this master included.
+    leader_changed: returns when it is another (LeaderElection.changed). members: None when the store is an
+    external etcd cluster. guard: None lets every caller in. tls: for calls to the leader.
+    """
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        info: MasterInfo,
+        *,
+        leader: Callable[[], Leader | None] = _no_leader,
+        leader_changed: Changed | None = None,
+        members: Members | None = None,
+        keepalive: Keepalive = SESSION_KEEPALIVE,
+        guard: Guard | None = None,
+        tls: TlsFor = no_tls,
+        http1: Http1 | None = None,
+    ) -> None:
+        self.objects = ObjectsService(objects)
+        self._store = objects
+        self._info = info
+        self._agents = AgentsService(info.name, leader, leader_changed)
+        self._forwarding = Forwarding(info.name, leader, tls)
+        self._server = RpcServer(
+            translate={StoreUnavailable: api_error},
+            keepalive=keepalive,
+            wall_ns=objects.clock.wall_ns,
+            guard=guard,
+            http1=http1,
+        )
+        services = api.DESCRIPTOR.services_by_name
+        # Adds a service, before start().
+        self.add = add = self._server.add
+        add(services["Objects"], self.objects)
+        add(services["Logs"], LogsService(objects, self._agents, self._forwarding))
+        add(
+            streams.DESCRIPTOR.services_by_name["Streams"],
+            StreamsService(objects, self._agents, self._forwarding),
+        )
+        add(
+            metrics.DESCRIPTOR.services_by_name["Metrics"],
+            MetricsService(objects, self._agents, self._forwarding),
+        )
+        add(
+            services["Cluster"],
+            ClusterService(objects, self._agents, self._forwarding, info, leader, members),
+        )
+        add(IMAGES, ImagesService(objects, self._agents, self._forwarding))
+        add(agent.DESCRIPTOR.services_by_name["Agents"], self._agents)
+
+    @property
+    def hub(self) -> AgentHub | None:
+        """The agents' hub while this master leads, else None."""
+        return self._agents.hub
+
+    async def metrics(self) -> "Metrics":
+        """One scrape by Prometheus."""
+        # Imported here, so that masters without metrics do not load it.
+        from orchestra.api.grpc.prometheus import master_metrics
+
+        return await master_metrics(self._store, self._server, self._info, self.hub)
+
+    def serve_agents(self, hub: AgentHub) -> None:
+        """This master leads: starts the hub and serves agents with it. May be called before start().
+
+        The caller makes a new hub and a new Liveness each time, and runs the informers and the recorder that
+        it made the hub with. The informers should be in sync.
+        """
+        self._agents.open(hub)
+
+    def stop_agents(self) -> None:
+        """This master does not lead: ends all sessions; agents are referred to the leader.
+
+        Safe to call twice.
+        """
+        self._agents.close()
+
+    async def start(self, listen: str) -> int:
+        """Serves on HOST:PORT; port 0 takes a free one. Returns the port. Raises: ListenError, UsageError."""
+        return await self._server.start(listen)
+
+    async def stop(self, grace_seconds: float) -> None:
+        """Ends sessions and watches at once; unary calls have the grace period to finish.
+
+        Safe to call twice.
+        """
+        self._agents.close()
+        await self._server.stop(grace_seconds)
+        await self._forwarding.close()

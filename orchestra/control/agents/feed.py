@@ -1,0 +1,245 @@
+"""Sends agents what they need to know of the cluster, as orders.
+
+A pod goes to its node's agent, after the ConfigMaps and Secrets that it refers to; no other node gets these.
+Services, EndpointSlices and the pod network go to every agent.
+"""
+
+from collections.abc import Callable, Hashable, Iterable
+from typing import Final
+
+from orchestra.control.agents.drain_notifier import DrainNotifier
+from orchestra.control.agents.drains import stopping_uids
+from orchestra.control.agents.network_feed import NetworkFeed
+from orchestra.control.agents.outbox import order
+from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.trust_bundles import TrustBundles
+from orchestra.control.agents.volume_feed import VolumeFeed
+from orchestra.control.controllers.plans import pods as podq
+from orchestra.control.controllers.plans.selections import Selections
+from orchestra.objects.kinds import CONFIG_MAP, ENDPOINT_SLICE, POD, SECRET, SERVICE, ApiObject, kind_of
+from orchestra.objects.pods.readiness import gates_of, is_doubted
+from orchestra.objects.pods.references import Reference, config_references
+from orchestra.store.informer import BY_NODE, Informers
+
+# Index of EndpointSlices by the uids of the pods that they list as terminating.
+_BY_STOPPING: Final = "stopping"
+# Index of bound pods by the ConfigMaps and Secrets that they refer to.
+_BY_CONFIG: Final = "config"
+
+
+def _stopping(endpoints: ApiObject) -> Iterable[str]:
+    return sorted(stopping_uids(endpoints))
+
+
+def _config_key(namespace: str, reference: Reference) -> str:
+    return f"{reference[0]}/{namespace}/{reference[1]}"
+
+
+def _config_keys(pod: ApiObject) -> Iterable[str]:
+    if not pod.spec.nodeName:
+        return ()
+    namespace = pod.metadata.namespace
+    return sorted(_config_key(namespace, reference) for reference in config_references(pod))
+
+
+class Feed:
+    """Turns the informers' changes into orders, and tells the DrainNotifier of pods and slices."""
+
+    def __init__(self, informers: Informers, sessions: Sessions, draining: DrainNotifier) -> None:
+        self.pods = informers.of(POD)
+        self.network = NetworkFeed(informers, sessions)
+        self._volumes = VolumeFeed(informers, sessions)
+        self._services = informers.of(SERVICE)
+        self._selections = Selections()
+        self._slices = informers.of(ENDPOINT_SLICE)
+        self._slices.add_index(_BY_STOPPING, _stopping)
+        self.pods.add_index(_BY_CONFIG, _config_keys)
+        # ConfigMaps and Secrets, by the kind's singular name.
+        self._configs = {kind.singular: informers.of(kind) for kind in (CONFIG_MAP, SECRET)}
+        self._bundles = TrustBundles(informers)
+        self._sessions = sessions
+        self._draining = draining
+        # Orders that every agent gets, encoded once.
+        self._shared: dict[Hashable, bytes] = {}
+        self._unsubscribe: list[Callable[[], None]] = []
+
+    def start(self) -> None:
+        """Subscribes to the informers; objects that exist count as new."""
+        self._unsubscribe = [
+            *self.network.subscribe(),
+            *self._volumes.subscribe(),
+            self._services.subscribe(self._selections.service_changed),
+            self._services.subscribe(self._service_changed),
+            self._slices.subscribe(self._slice_changed),
+            *(configs.subscribe(self._config_changed) for configs in self._configs.values()),
+            self._bundles.informer.subscribe(self._bundle_changed),
+            self.pods.subscribe(self._pod_changed),
+        ]
+
+    def stop(self) -> None:
+        """Unsubscribes."""
+        for unsubscribe in self._unsubscribe:
+            unsubscribe()
+        self._unsubscribe = []
+
+    async def wait_current(self, revision: int) -> None:
+        """Returns once the informers have seen everything up to a revision. Raises: DeadlineExceeded."""
+        for informer in (
+            self.pods,
+            self._services,
+            self._slices,
+            self._bundles.informer,
+            *self._configs.values(),
+            *self.network.informers,
+            *self._volumes.informers,
+        ):
+            await informer.wait_revision(revision)
+
+    def snapshot(self, node: str) -> dict[Hashable, bytes]:
+        """All orders that a newly connected agent needs."""
+        snapshot = self.network.orders | self._shared | self._volumes.snapshot(node)
+        pods = self.pods.by_index(BY_NODE, node)
+        # Before the pods, which could not start without them.
+        for config in self._referenced(pods).values():
+            snapshot[_key(config)] = order(config)
+        session = self._sessions.get(node)
+        for pod in pods:
+            snapshot[_key(pod)] = order(session.clock.pod_for_node(pod) if session is not None else pod)
+        return snapshot
+
+    def _referenced(self, pods: Iterable[ApiObject]) -> dict[Hashable, ApiObject]:
+        """The existing ConfigMaps and Secrets that pods refer to."""
+        found: dict[Hashable, ApiObject] = {}
+        for pod in pods:
+            found.update((_key(each), each) for each in self._bundles.configs_of(pod))
+            for kind, name in config_references(pod):
+                config = self._configs[kind].get(pod.metadata.namespace, name)
+                if config is not None:
+                    found[_key(config)] = config
+        return found
+
+    def _config_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        config = new if new is not None else old
+        assert config is not None
+        value = _config_key(config.metadata.namespace, (kind_of(config).singular, config.metadata.name))
+        nodes = {pod.spec.nodeName for pod in self.pods.by_index(_BY_CONFIG, value)}
+        sessions = [session for node in nodes if (session := self._sessions.get(node)) is not None]
+        if sessions:
+            key, entry = _key(config), order(config, removed=new is None)
+            for session in sessions:
+                session.outbox.push(key, entry)
+
+    def _bundle_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        for pod in self._bundles.changed(new if new is not None else old):
+            if (session := self._sessions.get(pod.spec.nodeName)) is not None:
+                for config in self._bundles.configs_of(pod):
+                    session.outbox.push(_key(config), order(config))
+
+    def _send_configs(self, node: str, old: ApiObject | None, new: ApiObject | None) -> None:
+        """Sends a node what its pod refers to now, and removes what none of its pods refers to any more."""
+        session = self._sessions.get(node)
+        if session is None:
+            return
+        before = self._referenced([old] if old is not None else [])
+        after = self._referenced([new] if new is not None else [])
+        for key, config in after.items():
+            if key not in before:
+                session.outbox.push(key, order(config))
+        dropped = {key: config for key, config in before.items() if key not in after}
+        if dropped:
+            in_use = self._referenced(self.pods.by_index(BY_NODE, node))
+            for key, config in dropped.items():
+                if key not in in_use:
+                    session.outbox.push(key, order(config, removed=True))
+
+    def _pod_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        before = old.spec.nodeName if old is not None else ""
+        after = new.spec.nodeName if new is not None else ""
+        if old is not None and before and before != after:
+            self._send_pod(before, old, removed=True)
+            self._send_configs(before, old, None)
+        if new is not None and after and (before != after or old is None or _concerns_agent(old, new)):
+            self._send_configs(after, old if before == after else None, new)
+            self._send_pod(after, new)
+        if new is None:
+            assert old is not None
+            self._pod_gone(old)
+        elif new.metadata.HasField("deletionTimestamp") and after:
+            self._pod_stopping(new, is_first_sight=old is None)
+
+    def _pod_stopping(self, pod: ApiObject, *, is_first_sight: bool) -> None:
+        """is_first_sight: the pod was already being deleted when this master began to lead."""
+        session = self._sessions.get(pod.spec.nodeName)
+        slice_due = self._is_slice_due(pod)
+        if session is not None:
+            session.pod_reports.pod_stopping(pod)
+        self._draining.pod_stopping(pod, until_deadline=is_first_sight, slice_due=slice_due)
+
+    def _pod_gone(self, pod: ApiObject) -> None:
+        self._draining.drains.pod_gone(pod.metadata.uid)
+        session = self._sessions.get(pod.spec.nodeName)
+        if session is not None:
+            session.pod_reports.pod_gone(pod.metadata.uid)
+
+    def _is_slice_due(self, pod: ApiObject) -> bool:
+        """Whether a slice has yet to list the pod as terminating, and may list it as ready before that.
+
+        So it is when the pod is ready, a Service selects it, and no known slice lists it as terminating.
+        """
+        uid = pod.metadata.uid
+        if self._draining.drains.is_listed(uid) or not podq.is_ready(pod) or not pod.status.podIP:
+            return False
+        if self._slices.by_index(_BY_STOPPING, uid):
+            return False
+        return bool(self._selections.of(pod))
+
+    def _send_pod(self, node: str, pod: ApiObject, *, removed: bool = False) -> None:
+        session = self._sessions.get(node)
+        if session is not None:
+            session.outbox.push(_key(pod), order(session.clock.pod_for_node(pod), removed=removed))
+
+    def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if new is not None:
+            self._send_to_all(new)
+        elif old is not None:
+            self._send_to_all(old, removed=True)
+
+    def _slice_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        # First: orders carry the version that contains them.
+        drained = self._draining.drains.slice_changed(old, new)
+        if new is not None:
+            self._send_to_all(new)
+        elif old is not None:
+            self._send_to_all(old, removed=True)
+        self._draining.notify(drained)
+
+    def _send_to_all(self, obj: ApiObject, *, removed: bool = False) -> None:
+        key, entry = _key(obj), order(obj, removed=removed)
+        if removed:
+            self._shared.pop(key, None)
+        else:
+            self._shared[key] = entry
+        self._sessions.push_to_all(key, entry)
+
+
+def _key(obj: ApiObject) -> Hashable:
+    """By uid, so that an order for a recreated object does not replace the removal of the old one."""
+    return kind_of(obj).number, obj.metadata.uid
+
+
+def _concerns_agent(old: ApiObject, new: ApiObject) -> bool:
+    """Whether more has changed than the status that the agent itself reported.
+
+    When the master marks a pod's status as doubtful, the agent has to report it again.
+    """
+    before, after = old.metadata, new.metadata
+    return bool(
+        before.uid != after.uid
+        or before.deletionTimestamp != after.deletionTimestamp
+        or before.deletionGracePeriodSeconds != after.deletionGracePeriodSeconds
+        or before.labels != after.labels
+        or before.annotations != after.annotations
+        or old.spec != new.spec
+        or (new.spec.readinessGates and gates_of(old) != gates_of(new))
+        or (is_doubted(new) and not is_doubted(old))
+    )

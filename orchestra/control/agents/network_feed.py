@@ -1,0 +1,84 @@
+"""Sends every agent the cluster's ranges, and where the pods of each node are."""
+
+from collections.abc import Callable, Hashable
+from typing import Final
+
+from orchestra.control.agents.sessions import Sessions
+from orchestra.objects.kinds import NODE, SERVICE_CIDR, ApiObject
+from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
+from orchestra.objects.pods.network import NETWORK_LABEL, VXLAN, ZONE_LABEL
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core
+from orchestra.store.informer import Informers
+
+_CLUSTER: Final = "cluster network"
+
+
+def _key(node: str) -> Hashable:
+    return "node network", node
+
+
+def _entry(obj: agent.OrderedObject, *, removed: bool = False) -> bytes:
+    return agent.Orders(orders=[agent.Order(object=obj, removed=removed)]).SerializeToString()
+
+
+def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
+    labels = node.metadata.labels
+    network = agent.NodeNetwork(
+        name=node.metadata.name,
+        address=next((each.address for each in node.status.addresses if each.type == "InternalIP"), ""),
+        pod_cidrs=node.spec.podCIDRs,
+        vxlan=labels.get(NETWORK_LABEL) == VXLAN,
+        zone=labels.get(ZONE_LABEL, ""),
+        why_no_cidrs=why_no_cidrs,
+    )
+    return agent.OrderedObject(node_network=network)
+
+
+class NetworkFeed:
+    """Makes an order only when its content changes. orders: the current ones, for a new session."""
+
+    def __init__(self, informers: Informers, sessions: Sessions) -> None:
+        self._cidrs = informers.of(SERVICE_CIDR)
+        self._nodes = informers.of(NODE)
+        self._sessions = sessions
+        self.informers = (self._cidrs, self._nodes)
+        self.orders: dict[Hashable, bytes] = {}
+
+    def subscribe(self) -> list[Callable[[], None]]:
+        """Follows the informers. Returns the functions that end that."""
+        return [self._cidrs.subscribe(self._cidr_changed), self._nodes.subscribe(self._node_changed)]
+
+    def explain_wait(self, name: str, why: str) -> None:
+        """Tells a node's agent why the node has no ranges."""
+        node, session = self._nodes.get("", name), self._sessions.get(name)
+        if (
+            node is not None
+            and session is not None
+            and not node.spec.podCIDRs
+            and why != session.why_no_cidrs
+        ):
+            session.why_no_cidrs = why
+            session.outbox.push(_key(name), _entry(_network_of(node, why)))
+
+    def _cidr_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if (default := self._cidrs.get("", KUBERNETES)) is not None:
+            ranges = ranges_of(default)
+            network = agent.ClusterNetwork(
+                pod_cidrs=map(str, ranges.pods),
+                service_cidrs=map(str, service_networks(self._cidrs.list())),
+                domain=ranges.domain,
+            )
+            self._set(_CLUSTER, _entry(agent.OrderedObject(cluster_network=network)))
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        if new is not None and new.spec.podCIDRs:
+            self._set(_key(new.metadata.name), _entry(_network_of(new)))
+        elif old is not None and self.orders.pop(key := _key(old.metadata.name), None) is not None:
+            gone = agent.OrderedObject(node_network=agent.NodeNetwork(name=old.metadata.name))
+            self._sessions.push_to_all(key, _entry(gone, removed=True))
+
+    def _set(self, key: Hashable, entry: bytes) -> None:
+        if self.orders.get(key) != entry:
+            self.orders[key] = entry
+            self._sessions.push_to_all(key, entry)

@@ -1,0 +1,81 @@
+"""One agent's session: its identity, its last reports, and the parts that serve it."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from orchestra.base.errors import ApiError
+from orchestra.base.log import get_logger
+from orchestra.control.agents.node_clock import NodeClock
+from orchestra.control.agents.node_status import NodeStatusWriter
+from orchestra.control.agents.outbox import Outbox
+from orchestra.control.agents.pod_reports import PodReportWriter
+from orchestra.control.agents.registration import home_of
+from orchestra.control.agents.volume_reports import VolumeReportWriter
+from orchestra.pb import agent_v1_pb2 as agent
+
+log = get_logger("agents")
+
+
+class AgentSession:
+    """An agent that has registered, for as long as its Session call is open."""
+
+    def __init__(
+        self,
+        register: agent.Register,
+        clock: NodeClock,
+        outbox: Outbox,
+        pod_reports: PodReportWriter,
+        node_status: NodeStatusWriter,
+        volume_reports: VolumeReportWriter,
+    ) -> None:
+        self.node = register.name
+        self.instance = register.instance
+        self.home = home_of(register)
+        # Whether the agent's spawner calls the master when the agent dies (see Vouching).
+        self.attended = register.attended
+        self.has_images = register.HasField("images")
+        self.clock = clock
+        self.outbox = outbox
+        self.pod_reports = pod_reports
+        self.node_status = node_status
+        self.volume_reports = volume_reports
+        # The last one; it carries the node's usage.
+        self.heartbeat: agent.Heartbeat | None = None
+        # Whether the agent has applied the initial snapshot.
+        self.synced = False
+        # The masters' addresses, as the agent has them.
+        self.masters: tuple[str, ...] = ()
+        # Why the node has no pod ranges, as the agent has it.
+        self.why_no_cidrs = ""
+        # From the agent's Goodbye: when its successor is due, and whether its spawner calls meanwhile.
+        self.restarting_seconds: int | None = None
+        self.spawner_calls = False
+        # Other instances that have asked for this node's name, and when each did first (monotonic).
+        self.rivals: dict[str, int] = {}
+        self.ended = asyncio.Event()
+        self._renewal: asyncio.Task[None] | None = None
+
+    def renew_lease(self, asked_ns: int, confirm_leader: Callable[[], Awaitable[None]]) -> None:
+        """Answers a heartbeat with Heard once this master has confirmed that it leads.
+
+        Ignored while an earlier one is under way: the agent asks again.
+        """
+        if self._renewal is None or self._renewal.done():
+            self._renewal = asyncio.get_running_loop().create_task(self._renew(asked_ns, confirm_leader))
+
+    async def _renew(self, asked_ns: int, confirm_leader: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await confirm_leader()
+        except ApiError as error:
+            log.info("cannot renew an agent's lease", node=self.node, why=error)
+        else:
+            self.outbox.send(agent.MasterMessage(heard=agent.Heard(asked_ns=asked_ns)))
+
+    async def has_ended(self, within_seconds: float) -> bool:
+        """Whether the session ends within a time."""
+        try:
+            async with asyncio.timeout(within_seconds):
+                await self.ended.wait()
+        except TimeoutError:
+            return False
+        return True

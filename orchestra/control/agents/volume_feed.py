@@ -1,0 +1,78 @@
+"""Sends each agent the persistent volumes that its node holds, and the claims and volumes of its pods."""
+
+from collections.abc import Callable, Hashable
+
+from orchestra.control.agents.outbox import order
+from orchestra.control.agents.sessions import Sessions
+from orchestra.objects.kinds import PERSISTENT_VOLUME, ApiObject, kind_of
+from orchestra.objects.volume_matching import claim_key, claim_keys, reservation_key
+from orchestra.objects.volumes import holders
+from orchestra.pb import core
+from orchestra.store.informer import BY_NODE, Informers
+from orchestra.store.volume_caches import VolumeCaches
+
+_BY_HOLDER = "holder"
+
+
+class VolumeFeed:
+    """Turns changes of claims, volumes and pods into orders."""
+
+    def __init__(self, informers: Informers, sessions: Sessions) -> None:
+        self._sessions = sessions
+        self._caches = VolumeCaches(informers)
+        self._caches.volumes.add_index(_BY_HOLDER, holders)
+        self.informers = (self._caches.claims, self._caches.volumes)
+
+    def subscribe(self) -> list[Callable[[], None]]:
+        """Follows the informers. Returns what ends that."""
+        return [
+            *(informer.subscribe(self._changed) for informer in self.informers),
+            self._caches.pods.subscribe(self._pod_changed),
+        ]
+
+    def snapshot(self, node: str) -> dict[Hashable, bytes]:
+        """The orders for a newly connected agent."""
+        found = self._caches.volumes.by_index(_BY_HOLDER, node)
+        for pod in self._caches.pods.by_index(BY_NODE, node):
+            for _, key in sorted(_uses(pod)):
+                found += self._behind(key)
+        return {_key(obj): order(obj) for obj in found}
+
+    def _behind(self, key: str) -> list[ApiObject]:
+        claim = self._caches.claim(key)
+        return [*self._caches.volumes_for(key), *([] if claim is None else [claim])]
+
+    def _audience(self, obj: ApiObject | None) -> set[str]:
+        if obj is None:
+            return set()
+        is_volume = kind_of(obj) is PERSISTENT_VOLUME
+        pods = self._caches.pods_with(reservation_key(obj) if is_volume else claim_key(obj))
+        return {pod.spec.nodeName for pod in pods}.union(holders(obj) if is_volume else ())
+
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        audience = self._audience(new)
+        for node in sorted(self._audience(old) - audience):
+            self._send(node, old, removed=True)
+        for node in sorted(audience):
+            self._send(node, new, removed=False)
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        for node, key in sorted(_uses(old) ^ _uses(new)):
+            for obj in self._behind(key):
+                self._send(node, obj, removed=node not in self._audience(obj))
+
+    def _send(self, node: str, obj: ApiObject, *, removed: bool) -> None:
+        if (session := self._sessions.get(node)) is not None:
+            session.outbox.push(_key(obj), order(obj, removed=removed))
+
+
+def _uses(pod: core.Pod | None) -> set[tuple[str, str]]:
+    """Its node, with each of its claims."""
+    if pod is None or not pod.spec.volumes or not pod.spec.nodeName:
+        return set()
+    return {(pod.spec.nodeName, key) for key in claim_keys(pod)}
+
+
+def _key(obj: ApiObject) -> Hashable:
+    """By name, as agents keep them."""
+    return kind_of(obj).number, obj.metadata.namespace, obj.metadata.name

@@ -1,0 +1,77 @@
+"""The disruption controller: keeps the status of PodDisruptionBudgets."""
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.control.controllers.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    cooldown_for,
+    key_of,
+    until,
+)
+from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, ApiObject
+from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.policies import budgets
+from orchestra.objects.times import ns_of
+from orchestra.pb import core
+
+
+class BudgetsReconciler:
+    """Counts each budget's pods. An eviction counts for itself, so a late status never lets one through."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._clock = context.clock
+        self._recorder = context.recorder("disruption-controller")
+        self._budgets = context.informers.of(POD_DISRUPTION_BUDGET)
+        self._pods = context.informers.of(POD)
+        self._owners = {kind: context.informers.of(kind) for kind in KINDS if kind.scalable}
+        self._budgets.subscribe(lambda old, new: self.queue.add(key_of(new or old)))
+        self._pods.subscribe(self._pod_changed)
+        for owners in self._owners.values():
+            owners.subscribe(self._owner_changed)
+        self.informers = (self._budgets, self._pods, *self._owners.values())
+
+    def all_keys(self) -> list[Key]:
+        """Every budget."""
+        return [key_of(budget) for budget in self._budgets.list()]
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        states = [pod for pod in (old, new) if pod is not None]
+        for budget in self._budgets.list(states[0].metadata.namespace):
+            if budgets.selected(budget, states):
+                self.queue.add(key_of(budget))
+
+    def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if old is None or new is None or _counted(old) != _counted(new):
+            for budget in filter(budgets.needs_replicas, self._budgets.list(key_of(new or old)[0])):
+                self.queue.add(key_of(budget))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Writes the budget's status if it has changed."""
+        budget = self._budgets.get(*key)
+        if budget is None:
+            return DONE
+        # An eviction writes the budget and the pod at one revision.
+        await self._pods.wait_revision(int(budget.metadata.resourceVersion))
+        pods, now_ns = self._pods.list(key[0]), self._clock.wall_ns()
+        status = budgets.status_of(
+            budget,
+            budgets.selected(budget, pods),
+            lambda kind, name: self._owners[kind].get(key[0], name),
+            now_ns,
+        )
+        if status != budget.status:
+            counted = copy_of(budget)
+            counted.status.CopyFrom(status)
+            await self._objects.update(counted, subresource="status")
+            if problem := budgets.problem_of(status):
+                self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
+        expiries = (ns_of(since) + budgets.DISRUPTED_NS for since in status.disruptedPods.values())
+        return until(min(expiries, default=None), now_ns, cooldown_ns=cooldown_for(len(pods)))
+
+
+def _counted(owner: ApiObject) -> object:
+    return owner.spec.replicas, budgets.scalable_controller(owner)

@@ -1,0 +1,135 @@
+"""The controllers of the cluster's authority: one signs approved requests, one publishes its certificates."""
+
+import contextlib
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.errors import AlreadyExists, BadRequest, NotFound, NotSupported, PreconditionFailed
+from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
+from orchestra.control.controllers.writes import OwnWrites, delete_options, unless_gone
+from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, NAMESPACE, ApiObject
+from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.strategies import certificate_signing_request as requests
+from orchestra.objects.times import ns_of
+from orchestra.pb import core, meta
+from orchestra.pb.certificates import CertificateSigningRequest
+
+ROOT_CA: Final = "kube-root-ca.crt"
+# A request stays so long after its creation and its last condition.
+_KEPT_NS: Final = 86400 * NS_PER_SECOND
+
+
+class Authority(Protocol):
+    """The cluster's certificate authority."""
+
+    def notify(self, method: Callable[[], None]) -> None:
+        """Calls a bound method whenever the certificates may be others, in place of the one before."""
+        ...
+
+    def certificates(self) -> bytes:
+        """Those that clients trust, as PEM. An open cluster has none."""
+        ...
+
+    async def sign(self, request: CertificateSigningRequest) -> bytes:
+        """A client's certificate. Repeating the call is safe. Raises: ApiError."""
+        ...
+
+
+class SigningReconciler:
+    """Its keys are the names of CertificateSigningRequests."""
+
+    def __init__(self, context: ControllerContext, authority: Authority) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._authority = authority
+        self._clock = context.clock
+        self._writes: OwnWrites[str] = OwnWrites(context.objects)
+        self._requests = context.informers.of(CERTIFICATE_SIGNING_REQUEST)
+        self.informers = (self._requests,)
+        self._requests.subscribe(self._changed)
+
+    def all_keys(self) -> list[str]:
+        """Every request."""
+        return [request.metadata.name for request in self._requests.list()]
+
+    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+        self.queue.add((old if new is None else new).metadata.name)
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Signs an approved request, and deletes an old one."""
+        await self._writes.seen(key, self._requests)
+        request, now_ns = self._requests.get("", key), self._clock.wall_ns()
+        if request is None or request.metadata.HasField("deletionTimestamp"):
+            return DONE
+        times = request.metadata.creationTimestamp, *(c.lastUpdateTime for c in request.status.conditions)
+        ends_ns = max(map(ns_of, times)) + _KEPT_NS
+        if ends_ns <= now_ns:
+            await unless_gone(self._writes.delete(key, request, unchanged=True))
+            return DONE
+        if _awaits_signature(request):
+            await self._writes.write_status(key, request, (await self._answered(request, now_ns)).status)
+        return until(ends_ns, now_ns)
+
+    async def _answered(self, request: CertificateSigningRequest, now_ns: int) -> ApiObject:
+        answered = copy_of(request)
+        try:
+            answered.status.certificate = await self._authority.sign(request)
+        except (AlreadyExists, BadRequest, NotSupported, PreconditionFailed) as error:
+            requests.add_condition(
+                answered, requests.FAILED, "SignerValidationFailure", error.message, now_ns
+            )
+        return answered
+
+
+def _awaits_signature(request: CertificateSigningRequest) -> bool:
+    return (
+        request.spec.signerName == requests.CLIENT_SIGNER
+        and requests.has_condition(request, requests.APPROVED)
+        and not requests.has_condition(request, requests.DENIED, requests.FAILED)
+        and not request.status.certificate
+    )
+
+
+class RootCaReconciler:
+    """Keeps the ConfigMap kube-root-ca.crt in each namespace. Its keys are namespaces."""
+
+    def __init__(self, context: ControllerContext, authority: Authority) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._authority = authority
+        self._objects = context.objects
+        self._namespaces = context.informers.of(NAMESPACE)
+        self._maps = context.informers.of(CONFIG_MAP)
+        self.informers = (self._namespaces, self._maps)
+        for informer in self.informers:
+            informer.subscribe(self._changed)
+        authority.notify(self._authority_changed)
+
+    def all_keys(self) -> list[str]:
+        """Every namespace."""
+        return [namespace.metadata.name for namespace in self._namespaces.list()]
+
+    def _authority_changed(self) -> None:
+        for key in self.all_keys():
+            self.queue.add(key)
+
+    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+        metadata = (old if new is None else new).metadata
+        if not metadata.namespace or metadata.name == ROOT_CA:
+            self.queue.add(metadata.namespace or metadata.name)
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Creates the ConfigMap, or puts its data back."""
+        namespace, pem = self._namespaces.get("", key), self._authority.certificates()
+        if not pem or namespace is None or namespace.metadata.HasField("deletionTimestamp"):
+            return DONE
+        found, data = self._maps.get(key, ROOT_CA), {"ca.crt": pem.decode()}
+        if found is None:
+            metadata = meta.ObjectMeta(name=ROOT_CA, namespace=key)
+            with contextlib.suppress(AlreadyExists, NotFound):
+                await self._objects.create(core.ConfigMap(metadata=metadata, data=data))
+        elif dict(found.data) != data and found.immutable:
+            await self._objects.delete(CONFIG_MAP, key, ROOT_CA, delete_options(found))
+        elif dict(found.data) != data:
+            await self._objects.update(core.ConfigMap(metadata=found.metadata, data=data))
+        return DONE

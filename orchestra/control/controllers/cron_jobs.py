@@ -1,0 +1,96 @@
+"""The CronJob controller."""
+
+from collections.abc import Sequence
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.errors import ApiError
+from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of, until_date
+from orchestra.control.controllers.plans import cron_jobs
+from orchestra.control.controllers.plans.ownership import controller_of
+from orchestra.control.controllers.writes import OwnWrites, is_namespace_terminating, unless_gone
+from orchestra.objects import jobs
+from orchestra.objects.kinds import CRON_JOB, JOB
+from orchestra.pb import batch
+from orchestra.store.informer import BY_CONTROLLER
+
+
+class CronJobsReconciler:
+    """Creates a Job at each time of a schedule, and deletes old ones."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._clock = context.clock
+        self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        self._recorder = context.recorder("cronjob-controller")
+        self._crons, self._jobs = context.informers.of(CRON_JOB), context.informers.of(JOB)
+        self.informers = (self._crons, self._jobs)
+        # The last notice of each CronJob, so that it is one event.
+        self._notices: dict[Key, cron_jobs.Notice] = {}
+        self._crons.subscribe(lambda old, new: self.queue.add(key_of(new or old)))
+        self._jobs.subscribe(self._job_changed)
+
+    def all_keys(self) -> list[Key]:
+        """Every CronJob."""
+        return [key_of(cron) for cron in self._crons.list()]
+
+    def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
+        for job in filter(None, (old, new)):
+            owner = controller_of(job.metadata)
+            if owner is not None and owner.kind == CRON_JOB.kind:
+                self.queue.add((job.metadata.namespace, owner.name))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Brings status and history up to date, and then starts the Job that is due."""
+        await self._writes.seen(key, *self.informers)
+        cron = self._crons.get(*key)
+        if cron is None or cron.metadata.HasField("deletionTimestamp"):
+            self._notices.pop(key, None)
+            return DONE
+        owned = [
+            job
+            for job in self._jobs.by_index(BY_CONTROLLER, cron.metadata.uid)
+            if job.metadata.namespace == key[0]
+        ]
+        await self._write_status(cron, owned)
+        plan = cron_jobs.plan(cron, owned, self._clock.wall_ns() // NS_PER_SECOND)
+        # Before the writes: the next time comes although this one's Job is refused.
+        if (wait_ns := until_date(plan.next_time, self._clock.wall_ns()).requeue_after_ns) is not None:
+            self.queue.add_after(key, wait_ns / NS_PER_SECOND)
+        for job in (*cron_jobs.beyond_history(cron, owned), *plan.replace):
+            if await unless_gone(self._writes.delete(key, job)):
+                self._recorder.record(cron, "Normal", "SuccessfulDelete", f"Deleted job {job.metadata.name}")
+        if plan.notice is not None and plan.notice != self._notices.get(key):
+            self._notices[key] = plan.notice
+            self._recorder.record(cron, *plan.notice)
+        if plan.create is not None:
+            await self._create(cron, plan.create)
+        return DONE
+
+    async def _create(self, cron: batch.CronJob, job: batch.Job) -> None:
+        key, time = key_of(cron), cron_jobs.scheduled_at(job)
+        try:
+            job = await self._writes.create(key, job)
+        except ApiError as error:
+            if not is_namespace_terminating(error):
+                self._recorder.record(cron, "Warning", "FailedCreate", f"Error creating job: {error}")
+            raise
+        self._recorder.record(cron, "Normal", "SuccessfulCreate", f"Created job {job.metadata.name}")
+
+        def note(live: batch.CronJob) -> None:
+            live.status.lastScheduleTime.seconds = time
+            live.status.active.extend(cron_jobs.status_of(live, [job]).active)
+
+        # At once: a user may delete the Job before the next reconcile sees it.
+        await unless_gone(self._writes.mutate(key, cron, note, subresource="status"))
+
+    async def _write_status(self, cron: batch.CronJob, owned: Sequence[batch.Job]) -> None:
+        status = cron_jobs.status_of(cron, owned)
+        if status == cron.status:
+            return
+        await self._writes.write_status(key_of(cron), cron, status)
+        were_active = {reference.uid for reference in cron.status.active}
+        for job in owned:
+            if job.metadata.uid in were_active and (end := jobs.end_of(job)):
+                message = f"Saw completed job: {job.metadata.name}, condition: {end.type}"
+                self._recorder.record(cron, "Normal", "SawCompletedJob", message)

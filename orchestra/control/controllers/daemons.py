@@ -1,0 +1,132 @@
+"""The DaemonSet controller. It plans again only for the nodes on which something has changed."""
+
+from collections.abc import Iterable
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.control.controllers.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    cooldown_for,
+    key_of,
+    until,
+)
+from orchestra.control.controllers.plans import backoff
+from orchestra.control.controllers.plans.daemon_rollouts import DaemonRollout
+from orchestra.control.controllers.plans.daemons import Daemon, node_matters, node_of
+from orchestra.control.controllers.plans.ownership import claim, controller_of
+from orchestra.control.controllers.plans.pods import is_active, pod_matters
+from orchestra.control.controllers.plans.replicas import ReplicaFailure
+from orchestra.control.controllers.workloads.dependents import Dependents
+from orchestra.control.controllers.workloads.history import History
+from orchestra.control.controllers.workloads.pods import PodControl
+from orchestra.control.controllers.writes import OwnWrites, is_namespace_terminating
+from orchestra.objects.controller_revisions import hash_of
+from orchestra.objects.kinds import DAEMON_SET, NODE, POD
+from orchestra.pb import apps, core
+from orchestra.store.informer import BY_CONTROLLER
+
+# The index of DaemonSets' pods by `uid of the owner/node`.
+_BY_PLACE = "daemon-place"
+
+
+def _place(pod: core.Pod) -> Iterable[str]:
+    owner = controller_of(pod.metadata)
+    return (f"{owner.uid}/{node_of(pod)}",) if owner is not None and owner.kind == DAEMON_SET.kind else ()
+
+
+class DaemonSetReconciler:
+    """Keeps one pod of every DaemonSet on each of its nodes."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._clock = context.clock
+        self._recorder = context.recorder("daemonset-controller")
+        self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        self._dependents = Dependents(context, DAEMON_SET, POD, self.queue, self._writes, pod_matters)
+        self._history = History(context, DAEMON_SET, self.queue, self._writes)
+        self._control = PodControl(context, self._dependents, self._writes, None, self._recorder)
+        self._owners, self._pods = self._dependents.owners, self._dependents.cache
+        self._nodes = context.informers.of(NODE)
+        self._rollouts: dict[Key, DaemonRollout] = {}
+        self._pods.add_index(_BY_PLACE, _place)
+        self._pods.subscribe(self._pod_changed)
+        self._nodes.subscribe(self._node_changed)
+        self.informers = (self._owners, self._pods, self._nodes, self._history.cache)
+
+    def all_keys(self) -> list[Key]:
+        """Every DaemonSet."""
+        return [key_of(owner) for owner in self._owners.list()]
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        node = new if new is not None else old
+        if node is not None and self._rollouts and node_matters(old, new):
+            for key, rollout in self._rollouts.items():
+                rollout.changed(node.metadata.name)
+                self.queue.add(key)
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        for pod in (old, new) if self._rollouts else ():
+            if pod is None or (owner := self._dependents.owner_of(pod)) is None:
+                continue
+            if (rollout := self._rollouts.get(key_of(owner))) is not None:
+                rollout.changed(node_of(pod))
+                if is_active(pod) and (new is None or not is_active(new)):
+                    self._ended(rollout, new if new is not None else pod)
+
+    def _ended(self, rollout: DaemonRollout, pod: core.Pod) -> None:
+        """Counts a pod for its node's back-off, unless it was outdated or had to leave."""
+        daemon, node = rollout.daemon, self._nodes.get("", node_of(pod))
+        if node is None or not daemon.is_current(pod) or not daemon.may_start_on(node):
+            return
+        if backoff.ended_early(pod, node, self._clock.wall_ns()):
+            cause = backoff.cause_of(pod, node)
+            if rollout.ended_early(node.metadata.name, cause, self._clock.monotonic_ns()):
+                self._recorder.record(daemon.owner, "Warning", backoff.REASON, backoff.message_of(cause))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Creates, replaces and deletes pods, and counts the nodes in the status."""
+        await self._writes.seen(key, *self.informers)
+        owner = self._owners.get(*key)
+        if owner is None or owner.metadata.HasField("deletionTimestamp"):
+            self._rollouts.pop(key, None)
+            return DONE
+        orphans = claim(owner, self._dependents.orphans_for(owner), is_active)
+        if orphans.adopt:
+            await self._dependents.claim(owner, orphans)
+            return Outcome(0)
+        history = await self._history.ensure(owner)
+        rollout = self._rollout(owner, hash_of(history[-1]))
+        now_ns, wall_ns = self._clock.monotonic_ns(), self._clock.wall_ns()
+        for name in rollout.stale(now_ns):
+            pods = self._pods.by_index(_BY_PLACE, f"{owner.metadata.uid}/{name}")
+            rollout.plan(name, self._nodes.get("", name), pods, now_ns, wall_ns)
+        await self._carry_out(owner, rollout)
+        await self._history.truncate(owner, history, rollout.revisions)
+        return until(rollout.next_ns(), self._clock.monotonic_ns(), cooldown_ns=cooldown_for(len(rollout)))
+
+    def _rollout(self, owner: apps.DaemonSet, revision: str) -> DaemonRollout:
+        """The rollout of the owner's present spec. In a new one every node is stale."""
+        key, metadata = key_of(owner), owner.metadata
+        known = self._rollouts.get(key)
+        if known is not None and known.daemon.revision == revision:
+            before = known.daemon.owner.metadata
+            if (before.uid, before.generation) == (metadata.uid, metadata.generation):
+                return known
+        names = [node.metadata.name for node in self._nodes.list()]
+        names += map(node_of, self._pods.by_index(BY_CONTROLLER, metadata.uid))
+        self._rollouts[key] = DaemonRollout(Daemon(owner, revision), names)
+        return self._rollouts[key]
+
+    async def _carry_out(self, owner: apps.DaemonSet, rollout: DaemonRollout) -> None:
+        actions = rollout.actions()
+        error = (await self._control.apply(owner, actions)).error
+        failure = None
+        if error is not None and not is_namespace_terminating(error):
+            failure = ReplicaFailure("FailedCreate" if actions.create else "FailedDelete", str(error))
+        status = rollout.status(owner.status, failure, self._clock.wall_ns())
+        if status != owner.status:
+            await self._writes.write_status(key_of(owner), owner, status)
+        if error is not None:
+            raise error

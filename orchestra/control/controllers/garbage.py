@@ -1,0 +1,174 @@
+"""The garbage collector: deletes the dependents of deleted owners, or orphans them."""
+
+from functools import partial
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import NotFound
+from orchestra.base.log import get_logger
+from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.plans import garbage
+from orchestra.control.controllers.plans.garbage import DependentObserved, OwnerState, awaits_dependents
+from orchestra.control.controllers.plans.ownership import remove_owner
+from orchestra.control.controllers.writes import all_of, delete_options, unless_gone
+from orchestra.objects.kinds import BY_PLURAL, EVENT, KINDS, ApiObject, kind_for, kind_of
+from orchestra.pb import meta
+from orchestra.store.informer import BY_OWNER, Informer
+
+log = get_logger("controllers.garbage")
+
+# Plural of the kind, namespace, name.
+ObjectKey = tuple[str, str, str]
+
+
+def _key(obj: ApiObject) -> ObjectKey:
+    return kind_of(obj).plural, obj.metadata.namespace, obj.metadata.name
+
+
+class GarbageCollector:
+    """Follows the owner references of all objects but Events."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[ObjectKey] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._caches = {kind: context.informers.of(kind) for kind in KINDS if kind is not EVENT}
+        for cache in self._caches.values():
+            cache.subscribe(self._changed)
+
+    @property
+    def informers(self) -> tuple[Informer, ...]:
+        """The caches of all kinds but Event."""
+        return tuple(self._caches.values())
+
+    def all_keys(self) -> list[ObjectKey]:
+        """Every object that has owners, or whose deletion waits for its dependents."""
+        return [
+            _key(obj)
+            for cache in self._caches.values()
+            for obj in cache.list()
+            if obj.metadata.ownerReferences or awaits_dependents(obj.metadata)
+        ]
+
+    def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if new is None:
+            if old is not None:
+                self._removed(old)
+            return
+        if awaits_dependents(new.metadata) or any(
+            self._cached_state(new, reference) is not OwnerState.PRESENT
+            for reference in new.metadata.ownerReferences
+        ):
+            self.queue.add(_key(new))
+        if old is not None and old.metadata.ownerReferences != new.metadata.ownerReferences:
+            self._queue_waiting_owners(old)
+
+    def _removed(self, obj: ApiObject) -> None:
+        for dependent in self._dependents(obj.metadata.uid):
+            self.queue.add(_key(dependent))
+        self._queue_waiting_owners(obj)
+
+    def _queue_waiting_owners(self, dependent: ApiObject) -> None:
+        """Queues the owners whose deletion waits for their dependents: this may have been the last."""
+        for reference in dependent.metadata.ownerReferences:
+            owner = self._cached_owner(dependent, reference)
+            if owner is not None and awaits_dependents(owner.metadata):
+                self.queue.add(_key(owner))
+
+    def _dependents(self, uid: str) -> list[ApiObject]:
+        return [obj for cache in self._caches.values() for obj in cache.by_index(BY_OWNER, uid)]
+
+    def _cached_owner(self, obj: ApiObject, reference: meta.OwnerReference) -> ApiObject | None:
+        kind = kind_for(reference.apiVersion, reference.kind)
+        if kind is None or kind not in self._caches:
+            return None
+        owner = self._caches[kind].get(obj.metadata.namespace if kind.namespaced else "", reference.name)
+        return owner if owner is not None and owner.metadata.uid == reference.uid else None
+
+    def _cached_state(self, obj: ApiObject, reference: meta.OwnerReference) -> OwnerState:
+        """The owner's state by the caches. They may lag behind: only the store can confirm ABSENT."""
+        owner = self._cached_owner(obj, reference)
+        return OwnerState.ABSENT if owner is None else garbage.state_of(owner)
+
+    async def _state(self, obj: ApiObject, reference: meta.OwnerReference) -> OwnerState:
+        state = self._cached_state(obj, reference)
+        if state is not OwnerState.ABSENT:
+            return state
+        kind = kind_for(reference.apiVersion, reference.kind)
+        if kind is None:
+            # Another system's kind. That system deletes the dependents.
+            return OwnerState.PRESENT
+        try:
+            live = await self._objects.get(
+                kind, obj.metadata.namespace if kind.namespaced else "", reference.name
+            )
+        except NotFound:
+            return OwnerState.ABSENT
+        return garbage.state_of(live) if live.metadata.uid == reference.uid else OwnerState.ABSENT
+
+    async def reconcile(self, key: ObjectKey) -> Outcome:
+        """Treats an object as an owner if its deletion waits for its dependents, else as a dependent."""
+        plural, namespace, name = key
+        obj = self._caches[BY_PLURAL[plural]].get(namespace, name)
+        if obj is None:
+            return DONE
+        if awaits_dependents(obj.metadata):
+            await self._reconcile_owner(obj)
+            return DONE
+        owners = {
+            reference.uid: await self._state(obj, reference) for reference in obj.metadata.ownerReferences
+        }
+        has_dependents = bool(self._dependents(obj.metadata.uid))
+        plan = garbage.plan_dependent(DependentObserved(obj, owners, has_dependents))
+        if plan.remove_owners:
+            await all_of([partial(self._remove_owner, obj, uid) for uid in plan.remove_owners])
+        elif plan.delete:
+            await self._delete(obj, plan.delete)
+        return DONE
+
+    async def _reconcile_owner(self, obj: ApiObject) -> None:
+        plan = self._plan_owner(obj)
+        if plan.finish:
+            # The caches may not show the newest dependents yet. They would be deleted later instead of
+            # orphaned.
+            revision = int(obj.metadata.resourceVersion)
+            caches = self._caches.values()
+            await all_of([partial(cache.wait_revision, revision) for cache in caches], len(caches))
+            plan = self._plan_owner(obj)
+        await all_of([partial(self._remove_owner, dependent, obj.metadata.uid) for dependent in plan.orphan])
+        for dependent in plan.queue:
+            self.queue.add(_key(dependent))
+        if plan.finish:
+            await self._remove_finalizer(obj, plan.finish)
+
+    def _plan_owner(self, obj: ApiObject) -> garbage.OwnerPlan:
+        return garbage.plan_owner(obj, self._dependents(obj.metadata.uid), self._dependents)
+
+    async def _remove_owner(self, obj: ApiObject, owner_uid: str) -> None:
+        await unless_gone(
+            self._objects.mutate(
+                kind_of(obj),
+                obj.metadata.namespace,
+                obj.metadata.name,
+                lambda live: remove_owner(live.metadata, owner_uid),
+                uid=obj.metadata.uid,
+            )
+        )
+
+    async def _remove_finalizer(self, obj: ApiObject, finalizer: str) -> None:
+        def change(live: ApiObject) -> bool:
+            if finalizer not in live.metadata.finalizers:
+                return False
+            live.metadata.finalizers.remove(finalizer)
+            return True
+
+        await unless_gone(
+            self._objects.mutate(
+                kind_of(obj), obj.metadata.namespace, obj.metadata.name, change, uid=obj.metadata.uid
+            )
+        )
+
+    async def _delete(self, obj: ApiObject, policy: str) -> None:
+        """Deletes an object unless it has changed: it may have got another owner."""
+        options = delete_options(obj, unchanged=True)
+        options.propagationPolicy = policy
+        log.info("collecting", kind=kind_of(obj).kind, object=obj.metadata.name, policy=policy)
+        await self._objects.delete(kind_of(obj), obj.metadata.namespace, obj.metadata.name, options)

@@ -1,0 +1,111 @@
+"""The controllers of a leading master. A new controller is registered here, with one line."""
+
+from collections.abc import Callable
+from functools import partial
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.clock import Clock
+from orchestra.control.controllers import volume_copies
+from orchestra.control.controllers.api_service import ApiEndpoints, ApiServiceReconciler
+from orchestra.control.controllers.budgets import BudgetsReconciler
+from orchestra.control.controllers.certificates import Authority, RootCaReconciler, SigningReconciler
+from orchestra.control.controllers.cluster_ips import ClusterIpsReconciler
+from orchestra.control.controllers.contract import ControllerContext
+from orchestra.control.controllers.cron_jobs import CronJobsReconciler
+from orchestra.control.controllers.daemons import DaemonSetReconciler
+from orchestra.control.controllers.deployments import DeploymentReconciler
+from orchestra.control.controllers.endpoints import EndpointsReconciler
+from orchestra.control.controllers.ephemeral_volumes import EphemeralVolumesReconciler
+from orchestra.control.controllers.garbage import GarbageCollector
+from orchestra.control.controllers.job_cleanup import ExpiredJobsReconciler, StrayPodsReconciler
+from orchestra.control.controllers.jobs import JobsReconciler
+from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.load_balancers import LoadBalancersReconciler
+from orchestra.control.controllers.mirroring import MirroringReconciler
+from orchestra.control.controllers.namespaces import NamespacesReconciler
+from orchestra.control.controllers.nodes import NodesReconciler
+from orchestra.control.controllers.pod_garbage import PodGarbageCollector
+from orchestra.control.controllers.quotas import QuotasReconciler
+from orchestra.control.controllers.replicas import ReplicasReconciler
+from orchestra.control.controllers.roles import RolesReconciler
+from orchestra.control.controllers.runner import Controller, Runnable
+from orchestra.control.controllers.service_accounts import ServiceAccountsReconciler
+from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.stateful_sets import StatefulSetReconciler
+from orchestra.control.controllers.storage_classes import StorageClassesReconciler
+from orchestra.control.controllers.volumes import VolumesReconciler
+from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER
+from orchestra.store.events import Recorder
+from orchestra.store.informer import Informers
+from orchestra.store.objects import ObjectStore
+
+
+class ControllerGroup:
+    """Every controller, each its own supervised actor: a crash of one does not stop the others.
+
+    recorder: makes the event recorder of a component, by its name (`deployment-controller`). The caller runs
+    the informers and the recorders. api_endpoints, authority, run_commands: None where no API is served.
+    """
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        informers: Informers,
+        liveness: Liveness,
+        recorder: Callable[[str], Recorder],
+        clock: Clock,
+        settings: ControllerSettings | None = None,
+        api_endpoints: ApiEndpoints | None = None,
+        authority: Authority | None = None,
+        run_commands: volume_copies.RunCommands | None = None,
+    ) -> None:
+        settings = settings or ControllerSettings()
+        self.context = context = ControllerContext(objects, informers, liveness, recorder, clock, settings)
+        workers = settings.workers
+        self.nodes = NodesReconciler(context)
+        self.controllers: tuple[Runnable, ...] = (
+            # One worker: each reconcile of a node counts the lost nodes of the whole cluster.
+            Controller("node-lifecycle", self.nodes, 1),
+            Controller("endpointslice", EndpointsReconciler(context), workers),
+            Controller("endpoints", MirroringReconciler(context), workers),
+            Controller("cluster-ip", ClusterIpsReconciler(context), workers),
+            Controller("load-balancer", LoadBalancersReconciler(context), 1),
+            Controller("daemonset", DaemonSetReconciler(context), workers),
+            Controller("replicaset", ReplicasReconciler(context, REPLICA_SET), workers),
+            Controller("replicationcontroller", ReplicasReconciler(context, REPLICATION_CONTROLLER), workers),
+            Controller("statefulset", StatefulSetReconciler(context), workers),
+            Controller("deployment", DeploymentReconciler(context), workers),
+            Controller("job", JobsReconciler(context), workers),
+            Controller("job-stray-pods", StrayPodsReconciler(context), workers),
+            Controller("ttl-after-finished", ExpiredJobsReconciler(context), 2),
+            Controller("cronjob", CronJobsReconciler(context), workers),
+            Controller("garbage-collector", GarbageCollector(context), workers),
+            Controller("pod-garbage-collector", PodGarbageCollector(context), workers),
+            Controller("persistentvolume", VolumesReconciler(context), workers),
+            Controller("ephemeral-volume", EphemeralVolumesReconciler(context), 2),
+            Controller("disruption", BudgetsReconciler(context), 2),
+            Controller("resourcequota", QuotasReconciler(context), 2),
+            Controller("namespace", NamespacesReconciler(context), 2),
+        )
+        if settings.default_objects:
+            self.controllers += (
+                Controller("storageclass", StorageClassesReconciler(context), 1),
+                Controller("clusterrole", RolesReconciler(context), 1),
+                Controller("serviceaccount", ServiceAccountsReconciler(context), 2),
+            )
+        if authority is not None:
+            self.controllers += (
+                Controller("certificate-signer", SigningReconciler(context, authority), 1),
+                Controller("root-ca-publisher", RootCaReconciler(context, authority), 2),
+            )
+        if api_endpoints is not None:
+            self.controllers += (Controller("api-service", ApiServiceReconciler(context, api_endpoints), 1),)
+        if run_commands is not None:
+            copies = volume_copies.VolumeCopiesReconciler(context, run_commands)
+            self.controllers += (Controller("volume-copies", copies, volume_copies.WORKERS),)
+
+    def start(self, supervisor: Supervisor) -> None:
+        """Starts every controller under the supervisor, which restarts those that crash."""
+        for controller in self.controllers:
+            queue_length = partial(len, controller.queue)
+            supervisor.start(f"controller/{controller.name}", controller.run, queue_length=queue_length)

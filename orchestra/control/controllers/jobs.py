@@ -1,0 +1,181 @@
+"""The Job controller."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.errors import NotFound
+from orchestra.control.controllers.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    cooldown_for,
+    key_of,
+    until_date,
+)
+from orchestra.control.controllers.plans import job_pods
+from orchestra.control.controllers.plans.job_pods import Streak, is_over, is_tracked
+from orchestra.control.controllers.plans.jobs import JobPlan, plan
+from orchestra.control.controllers.plans.ownership import Claim, claim, controller_of
+from orchestra.control.controllers.plans.pods import PodActions, is_active, pod_matters
+from orchestra.control.controllers.workloads.dependents import Dependents
+from orchestra.control.controllers.workloads.pods import PodControl
+from orchestra.control.controllers.writes import OwnWrites, all_of, unless_gone
+from orchestra.objects import jobs, lifecycle
+from orchestra.objects.kinds import JOB, POD
+from orchestra.pb import batch, core
+from orchestra.store.informer import BY_CONTROLLER
+
+# The index of pods that run or are not counted yet, by their Job's uid: counted ones cost a step nothing.
+_UNSETTLED = "unsettled"
+
+
+def _unsettled(pod: core.Pod) -> Iterable[str]:
+    owner = controller_of(pod.metadata)
+    if owner is None or owner.kind != JOB.kind or (is_over(pod) and not is_tracked(pod)):
+        return ()
+    return (owner.uid,)
+
+
+def _matters(old: core.Pod | None, new: core.Pod | None) -> bool:
+    if old is None or new is None or pod_matters(old, new):
+        return True
+    return any(fact(old) != fact(new) for fact in (is_tracked, is_over, job_pods.failures_in_place))
+
+
+@dataclass(slots=True)
+class _Memory:
+    """What this leader knows of a running Job.
+
+    names: of pods whose create was tried and that the cache has not shown, each with its generateName.
+    """
+
+    uid: str
+    streak: Streak
+    names: dict[str, str] = field(default_factory=dict)
+
+
+class JobsReconciler:
+    """Runs the pods of every Job until it has succeeded or failed."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._clock, self._rng = context.clock, context.objects.rng
+        self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        self._dependents = Dependents(
+            context, JOB, POD, self.queue, self._writes, _matters, adopts=jobs.is_open
+        )
+        self._jobs, self._pods = self._dependents.owners, self._dependents.cache
+        self._pods.add_index(_UNSETTLED, _unsettled)
+        self._recorder = context.recorder("job-controller")
+        self._control = PodControl(context, self._dependents, self._writes, None, self._recorder)
+        self._memories: dict[Key, _Memory] = {}
+        self.informers = (self._jobs, self._pods)
+
+    def all_keys(self) -> list[Key]:
+        """Every Job that has not finished."""
+        return [key_of(job) for job in self._jobs.list() if jobs.is_open(job)]
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Counts the pods that have ended, and creates or stops others."""
+        await self._writes.seen(key, *self.informers)
+        job = self._jobs.get(*key)
+        if job is None or not jobs.is_open(job) or not jobs.is_managed_here(job):
+            self._memories.pop(key, None)
+            return DONE
+        own = [
+            pod
+            for pod in self._pods.by_index(_UNSETTLED, job.metadata.uid)
+            if pod.metadata.namespace == key[0]
+        ]
+        # A pod that has ended may have been counted by an earlier owner.
+        pods = claim(job, own + self._dependents.orphans_for(job), may_adopt=is_active)
+        if await self._claim(job, pods):
+            return Outcome(0)
+        memory, now_ns = self._memory(job), self._clock.wall_ns()
+        step = plan(job, pods.owned, memory.streak, now_ns // NS_PER_SECOND)
+        memory.streak = step.streak
+        self._name(key[0], step.create, memory)
+        # Before the writes: a deadline holds although creates are refused.
+        if (wait_ns := until_date(min(step.times, default=None), now_ns).requeue_after_ns) is not None:
+            self.queue.add_after(key, wait_ns / NS_PER_SECOND)
+        await self._carry_out(job, step)
+        return Outcome(cooldown_ns=cooldown_for(len(own)))
+
+    async def _claim(self, job: batch.Job, pods: Claim[core.Pod]) -> bool:
+        """Adopts, releases, and gives every active pod the finalizer. Returns whether there was any to do."""
+        bare = [*pods.adopt] or [pod for pod in pods.owned if is_active(pod) and not is_tracked(pod)]
+        await self._dependents.claim(job, pods)
+        await all_of([partial(self._writes.mutate, key_of(job), pod, job_pods.track) for pod in bare])
+        return bool(bare or pods.release)
+
+    def _memory(self, job: batch.Job) -> _Memory:
+        """A new leader takes the back-off from the pods that are left."""
+        key, uid = key_of(job), job.metadata.uid
+        if key not in self._memories or self._memories[key].uid != uid:
+            endings = (job_pods.ending_of(job, pod) for pod in self._pods.by_index(BY_CONTROLLER, uid))
+            now = self._clock.wall_ns() // NS_PER_SECOND
+            self._memories[key] = _Memory(uid, Streak().after(filter(None, endings), now))
+        return self._memories[key]
+
+    def _name(self, namespace: str, pods: Sequence[core.Pod], memory: _Memory) -> None:
+        """Names new pods. A create without an answer may yet succeed, so its retry has the same name."""
+        spare: defaultdict[str, list[str]] = defaultdict(list)
+        for name, base in list(memory.names.items()):
+            if self._pods.get(namespace, name) is None:
+                spare[base].append(name)
+            else:
+                del memory.names[name]
+        for pod in pods:
+            base = pod.metadata.generateName
+            suffix = "".join(
+                self._rng.choices(lifecycle.SUFFIX_ALPHABET, k=lifecycle.GENERATED_SUFFIX_LENGTH)
+            )
+            pod.metadata.name = spare[base].pop(0) if spare[base] else lifecycle.generate_name(base, suffix)
+            memory.names[pod.metadata.name] = base
+
+    async def _carry_out(self, job: batch.Job, step: JobPlan) -> None:
+        made = await self._control.apply(job, PodActions(create=tuple(step.create)))
+        if made.created:
+            step.status.active += len(made.created)
+        if step.status != job.status:
+            await self._writes.write_status(key_of(job), job, step.status)
+            self._announce(job, step.status)
+        await all_of([partial(self._untrack, job, pod) for pod in step.untrack])
+        await all_of([partial(self._stop, job, pod) for pod in step.stop])
+        aborted = await self._control.apply(job, PodActions(delete=tuple(step.abort)))
+        if error := made.error or aborted.error:
+            raise error
+
+    async def _untrack(self, job: batch.Job, pod: core.Pod) -> None:
+        await unless_gone(self._writes.mutate(key_of(job), pod, job_pods.untrack))
+
+    async def _stop(self, job: batch.Job, pod: core.Pod) -> None:
+        """Deletes a pod without counting it, unless it has just ended by itself.
+
+        Raises: PreconditionFailed when the pod changes meanwhile.
+        """
+        key = key_of(job)
+        try:
+            marked = await self._writes.mutate(key, pod, job_pods.mark_stopped)
+            if not is_active(marked):
+                return
+            await self._writes.delete(key, marked, unchanged=True)
+        except NotFound:
+            return
+        self._recorder.record(job, "Normal", "SuccessfulDelete", f"Deleted pod: {pod.metadata.name}")
+
+    def _announce(self, job: batch.Job, status: batch.JobStatus) -> None:
+        for each in status.conditions:
+            if each in job.status.conditions:
+                continue
+            if each.type == jobs.COMPLETE:
+                self._recorder.record(job, "Normal", "Completed", "Job completed")
+            elif each.type == jobs.FAILED:
+                self._recorder.record(job, "Warning", each.reason, each.message)
+            elif each.type == jobs.SUSPENDED:
+                self._recorder.record(job, "Normal", each.reason.removeprefix("Job"), each.message)

@@ -1,0 +1,128 @@
+"""The load balancer controller: gives Services of type LoadBalancer addresses of the cluster's pool.
+
+An address is taken while a Service has it in its status, so none can leak. The agents announce it.
+"""
+
+from functools import partial
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of
+from orchestra.control.controllers.plans.load_balancers import PoolObserved, ingress_of, is_ours, parsed, plan
+from orchestra.control.controllers.writes import OwnWrites
+from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE, SERVICE_CIDR, ApiObject, name_of
+from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.network.ranges import KUBERNETES, Address, Span, parse_pool, ranges_of
+from orchestra.pb import core
+
+_BY_ADDRESS, _BY_WISH = "outer address", "wished address"
+# Each choice must see the writes for all Services.
+_POOL = "pool"
+_NO_POOL = "The cluster has no addresses for load balancers: start a master with --load-balancer-pool"
+
+
+def _outer(service: core.Service) -> list[str]:
+    return [str(each) for each in (*ingress_of(service), *parsed(service.spec.externalIPs))]
+
+
+def _wished(service: core.Service) -> list[str]:
+    return [str(each) for each in parsed([service.spec.loadBalancerIP]) if is_ours(service)]
+
+
+def _mentioned(service: core.Service | None) -> set[str]:
+    return set() if service is None else {*_outer(service), *_wished(service)}
+
+
+class LoadBalancersReconciler:
+    """Runs with one worker."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._writes: OwnWrites[str] = OwnWrites(context.objects)
+        self._recorder = context.recorder("service-controller")
+        self.informers = tuple(map(context.informers.of, (SERVICE, NODE, IP_ADDRESS, SERVICE_CIDR)))
+        self._services, self._nodes, self._records, cidrs = self.informers
+        self._spans: list[Span] = []
+        self._last: dict[int, Address] = {}
+        # Why each Service lacks an address, as its last event says.
+        self._pending: dict[Key, str] = {}
+        self._services.add_index(_BY_ADDRESS, _outer)
+        self._services.add_index(_BY_WISH, _wished)
+        self._nodes.add_index(_BY_ADDRESS, lambda node: [each.address for each in node.status.addresses])
+        self._services.subscribe(self._service_changed)
+        self._nodes.subscribe(self._user_changed)
+        self._records.subscribe(self._user_changed)
+        cidrs.subscribe(self._pool_changed)
+
+    def all_keys(self) -> list[Key]:
+        """Every Service that is to have an address."""
+        return [key_of(service) for service in self._services.list() if is_ours(service)]
+
+    def _pool_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if new is not None and new.metadata.name == KUBERNETES:
+            self._spans = parse_pool(ranges_of(new).pool)
+            for key in self.all_keys():
+                self.queue.add(key)
+
+    def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
+        if new is not None and is_ours(new):
+            self.queue.add(key_of(new))
+        elif old is not None:
+            self._pending.pop(key_of(old), None)
+        if _mentioned(old) - _mentioned(new):
+            self._retry_pending()
+
+    def _user_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if new is None:
+            self._retry_pending()
+
+    def _retry_pending(self) -> None:
+        for key in self._pending if self._spans else ():
+            self.queue.add(key)
+
+    def _user_of(self, service: core.Service, address: Address) -> str:
+        """Only another status takes an address from the Service that has it. The later writer gives way."""
+        text, has_it = str(address), address in ingress_of(service)
+        for other in self._services.by_index(_BY_ADDRESS, text):
+            is_earlier = int(other.metadata.resourceVersion) < int(service.metadata.resourceVersion)
+            if other is not service and (not has_it or (is_earlier and address in ingress_of(other))):
+                return f"service {name_of(other)}"
+        if has_it:
+            return ""
+        if nodes := self._nodes.by_index(_BY_ADDRESS, text):
+            return f"node {name_of(nodes[0])}"
+        return "an IPAddress object" if self._records.get("", text) is not None else ""
+
+    def _is_wished(self, address: Address) -> bool:
+        return bool(self._services.by_index(_BY_WISH, str(address)))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Writes the Service's addresses to its status, or says why it has none."""
+        await self._writes.seen(_POOL, self._services)
+        service = self._services.get(*key)
+        if service is None or not is_ours(service) or not service.spec.ipFamilies:
+            return DONE
+        if not self._spans:
+            self._explain(service, "" if service.status.loadBalancer.ingress else _NO_POOL)
+            return DONE
+        pool = PoolObserved(self._spans, partial(self._user_of, service), self._is_wished, self._last)
+        addresses, why = plan(service, pool)
+        self._explain(service, why)
+        if addresses != (held := ingress_of(service)):
+            status = copy_of(service.status)
+            status.ClearField("loadBalancer")
+            for address in addresses:
+                status.loadBalancer.ingress.add(ip=str(address), ipMode="VIP")
+            # With its resourceVersion: the Service may have another type by now.
+            await self._writes.update(_POOL, core.Service(metadata=service.metadata, status=status), "status")
+            for address in (each for each in addresses if each not in held):
+                self._last[address.version] = address
+                self._recorder.record(service, "Normal", "IPAllocated", f"Assigned the address {address}")
+        return DONE
+
+    def _explain(self, service: core.Service, why: str) -> None:
+        key = key_of(service)
+        if not why:
+            self._pending.pop(key, None)
+        elif self._pending.get(key) != why:
+            self._pending[key] = why
+            self._recorder.record(service, "Warning", "AllocationFailed", why)

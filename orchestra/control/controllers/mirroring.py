@@ -1,0 +1,88 @@
+"""The Endpoints controller: fills those of Services with a selector, and mirrors the others into slices.
+
+It fills them from the slices and has its own queue, so that agents never wait for it.
+"""
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, cooldown_for, key_of
+from orchestra.control.controllers.endpoints import BY_SERVICE, service_of, write_slices
+from orchestra.control.controllers.plans import mirroring
+from orchestra.control.controllers.plans.endpoints import (
+    MANAGED_BY_LABEL,
+    SERVICE_NAME_LABEL,
+    is_managed,
+    keeps_slices,
+)
+from orchestra.control.controllers.writes import OwnWrites, unless_gone
+from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE, ApiObject
+from orchestra.pb import core, discovery
+
+# Each change rewrites all addresses of an Endpoints, so a large one rests this many times as long as slices
+# do.
+_COOLDOWN_FACTOR = 20
+_COOLDOWN_NS_MIN = 50_000_000
+
+
+def _is_mirror(found: discovery.EndpointSlice) -> bool:
+    return found.metadata.labels.get(MANAGED_BY_LABEL) == mirroring.MIRRORED_BY
+
+
+class MirroringReconciler:
+    """Its keys are those of Services."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        self._recorder = context.recorder("endpoint-controller")
+        self._services = context.informers.of(SERVICE)
+        self._endpoints = context.informers.of(ENDPOINTS)
+        self._slices = context.informers.of(ENDPOINT_SLICE)
+        self._slices.add_index(BY_SERVICE, service_of)
+        self._slices.subscribe(self._slice_changed)
+        for informer in (self._services, self._endpoints):
+            informer.subscribe(lambda old, new: self.queue.add(key_of(old if new is None else new)))
+        self.informers = (self._services, self._endpoints, self._slices)
+
+    def all_keys(self) -> list[Key]:
+        """Every Service and Endpoints. Mirrors without either go to the garbage collector."""
+        return [key_of(obj) for obj in (*self._services.list(), *self._endpoints.list())]
+
+    def _slice_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        for found in (old, new):
+            if found is not None and (is_managed(found) or _is_mirror(found)):
+                self.queue.add((found.metadata.namespace, found.metadata.labels.get(SERVICE_NAME_LABEL, "")))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Writes the form that follows from the other."""
+        await self._writes.seen(key, self._endpoints, self._slices)
+        service, found = self._services.get(*key), self._endpoints.get(*key)
+        slices = self._slices.by_index(BY_SERVICE, "/".join(key))
+        await self._mirror(key, service, found, list(filter(_is_mirror, slices)))
+        if service is None:
+            if (
+                found is not None
+                and found.metadata.labels.get(mirroring.FILLED_BY_LABEL) == mirroring.FILLED_BY
+            ):
+                await unless_gone(self._writes.delete(key, found))
+            return DONE
+        managed = list(filter(is_managed, slices))
+        if not managed or not keeps_slices(service) or service.metadata.HasField("deletionTimestamp"):
+            return DONE
+        wanted = mirroring.filled(service, managed, found)
+        cooldown_ns = _COOLDOWN_FACTOR * cooldown_for(sum(len(each.endpoints) for each in managed))
+        if wanted == found:
+            return Outcome(cooldown_ns=cooldown_ns)
+        await (self._writes.create if found is None else self._writes.update)(key, wanted)
+        return Outcome(cooldown_ns=max(cooldown_ns, _COOLDOWN_NS_MIN))
+
+    async def _mirror(
+        self, key: Key, service: core.Service | None, found: core.Endpoints | None, slices: list[ApiObject]
+    ) -> None:
+        wanted = []
+        if found is not None and mirroring.is_mirrored(service, found):
+            wanted = mirroring.mirrors(found)
+            if mirroring.is_too_large(found):
+                limits = f"{mirroring.SUBSETS_MIRRORED_MAX} subsets of {mirroring.ADDRESSES_MAX} addresses"
+                message = f"Only {limits} get connections: write EndpointSlices for more"
+                self._recorder.record(found, "Warning", "TooManyAddressesToMirror", message)
+        await write_slices(self._writes, key, mirroring.plan(wanted, slices))

@@ -1,0 +1,82 @@
+"""The namespace controller: deletes the content of deleted namespaces, then the namespaces themselves."""
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, cooldown_for
+from orchestra.control.controllers.plans import namespaces
+from orchestra.control.controllers.plans.namespaces import CONTENT, NamespaceObserved
+from orchestra.control.controllers.writes import unless_gone
+from orchestra.objects.kinds import EVENT, NAMESPACE, ApiObject, Kind
+from orchestra.objects.strategies.namespace import FINALIZER
+from orchestra.pb import core
+
+# Objects with finalizers or a grace period stay for a while. The removal of an object queues its namespace.
+# Only the removal of Events goes unseen, as they have no cache.
+RECHECK_NS = 5_000_000_000
+
+
+class NamespacesReconciler:
+    """Deletes the content of namespaces that are being deleted."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._namespaces = context.informers.of(NAMESPACE)
+        self._namespaces.subscribe(self._namespace_changed)
+        # Events change often and block no deletion, so that they need no cache here.
+        caches = tuple(context.informers.of(kind) for kind in CONTENT if kind is not EVENT)
+        for cache in caches:
+            cache.subscribe(self._content_changed)
+        self.informers = (self._namespaces, *caches)
+
+    def all_keys(self) -> list[str]:
+        """Every namespace that is being deleted."""
+        return [n.metadata.name for n in self._namespaces.list() if n.metadata.HasField("deletionTimestamp")]
+
+    def _namespace_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if new is not None and new.metadata.HasField("deletionTimestamp"):
+            self.queue.add(new.metadata.name)
+
+    def _content_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if new is not None or old is None:
+            return
+        namespace = self._namespaces.get("", old.metadata.namespace)
+        if namespace is not None and namespace.metadata.HasField("deletionTimestamp"):
+            self.queue.add(namespace.metadata.name)
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Takes the next step of the deletion. It reads the store: caches may not show the newest objects."""
+        namespace = self._namespaces.get("", key)
+        if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
+            return DONE
+        counts = {}
+        for kind in CONTENT:
+            page = await self._objects.list(kind, key, limit=1)
+            counts[kind] = len(page.items)
+        plan = namespaces.plan(NamespaceObserved(namespace, counts))
+        deleted = 0
+        for kind in plan.delete:
+            deleted += await self._objects.delete_collection(kind, key)
+        if plan.finalize:
+            await self._finalize(namespace)
+        if not plan.delete:
+            return DONE
+        if await self._is_empty(key, plan.delete):
+            return Outcome(0)
+        # Each removed object queues the namespace.
+        return Outcome(RECHECK_NS, cooldown_for(deleted))
+
+    async def _is_empty(self, key: str, kinds: tuple[Kind, ...]) -> bool:
+        for kind in kinds:
+            if (await self._objects.list(kind, key, limit=1)).items:
+                return False
+        return True
+
+    async def _finalize(self, namespace: core.Namespace) -> None:
+        def change(live: core.Namespace) -> bool:
+            kept = [name for name in live.spec.finalizers if name != FINALIZER]
+            del live.spec.finalizers[:]
+            live.spec.finalizers.extend(kept)
+            return True
+
+        name, uid = namespace.metadata.name, namespace.metadata.uid
+        await unless_gone(self._objects.mutate(NAMESPACE, "", name, change, subresource="finalize", uid=uid))

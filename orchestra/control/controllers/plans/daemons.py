@@ -1,0 +1,220 @@
+"""The plan of a DaemonSet for one node. `daemon_rollouts` sums the plans of all nodes.
+
+Source: Kubernetes' pkg/controller/daemon. Unlike there, a node that is not ready gets no pod whatever the
+template tolerates, so that a dead machine does not hold up later updates.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from orchestra.control.controllers.plans import nodes
+from orchestra.control.controllers.plans.ownership import claim
+from orchestra.control.controllers.plans.pods import (
+    is_active,
+    is_available,
+    is_deleting,
+    is_finished,
+    is_ready,
+    pod_from_template,
+)
+from orchestra.control.controllers.plans.replicas import next_available_at, ready_in_future
+from orchestra.objects.controller_revisions import REVISION_LABEL
+from orchestra.objects.pods.placement import pin, pinned_node, selects_node
+from orchestra.objects.pods.readiness import is_doubted
+from orchestra.objects.strategies.daemon_set import GENERATION_LABEL, surges
+from orchestra.objects.times import ns_of
+from orchestra.pb import apps, core
+
+_NO_NETWORK = nodes.PRESSURE_TAINTS["NetworkUnavailable"]
+# No other node can take a daemon's pod, so it stays through the troubles of its own.
+_TOLERATED = (
+    (nodes.NOT_READY_TAINT, nodes.NO_EXECUTE),
+    (nodes.UNREACHABLE_TAINT, nodes.NO_EXECUTE),
+    (nodes.UNSCHEDULABLE_TAINT, nodes.NO_SCHEDULE),
+    *((key, nodes.NO_SCHEDULE) for key in nodes.PRESSURE_TAINTS.values()),
+)
+
+
+class Daemon:
+    """One generation of a DaemonSet. revision: the hash of its template."""
+
+    def __init__(self, owner: apps.DaemonSet, revision: str) -> None:
+        self.owner = owner
+        self.revision = revision
+        self.rolls = owner.spec.updateStrategy.type == "RollingUpdate"
+        self.surges = surges(owner)
+        self._generation = str(owner.metadata.generation)
+        self._pod = pod_from_template(owner)
+        self._pod.metadata.labels.update({REVISION_LABEL: revision, GENERATION_LABEL: self._generation})
+        _add_tolerations(self._pod.spec)
+
+    def pod_for(self, node: str) -> core.Pod:
+        """A new pod. The scheduler binds it, so that the node's resources and ports are respected."""
+        pod = core.Pod()
+        pod.CopyFrom(self._pod)
+        pin(pod.spec, node)
+        return pod
+
+    def is_current(self, pod: core.Pod) -> bool:
+        """Whether a pod has the present template."""
+        return revision_of(pod) == self.revision
+
+    def has_created(self, pod: core.Pod) -> bool:
+        """Whether a pod was created since the spec last changed."""
+        return pod.metadata.labels.get(GENERATION_LABEL) == self._generation
+
+    def may_stay_on(self, node: core.Node) -> bool:
+        """Whether a node keeps the pod that it has."""
+        return selects_node(self._pod.spec, node) and self._tolerates(node, nodes.NO_EXECUTE)
+
+    def may_start_on(self, node: core.Node) -> bool:
+        """Whether a node is to have a pod."""
+        return is_ready(node) and self._tolerates(node, nodes.NO_SCHEDULE) and self.may_stay_on(node)
+
+    def _tolerates(self, node: core.Node, effect: str) -> bool:
+        taints = (taint for taint in node.spec.taints if taint.effect == effect)
+        return all(
+            any(nodes.tolerates(each, taint) for each in self._pod.spec.tolerations) for taint in taints
+        )
+
+
+def _add_tolerations(spec: core.PodSpec) -> None:
+    added = [(key, effect) for key, effect in _TOLERATED if key != _NO_NETWORK or spec.hostNetwork]
+    own = [each for each in spec.tolerations if (each.key, each.effect) not in added]
+    del spec.tolerations[:]
+    spec.tolerations.extend(own)
+    spec.tolerations.extend(
+        core.Toleration(key=key, operator="Exists", effect=effect) for key, effect in added
+    )
+
+
+def node_of(pod: core.Pod) -> str:
+    """The node that a pod is on or waits for, "" if there is none."""
+    return pod.spec.nodeName or pinned_node(pod.spec.affinity.nodeAffinity)
+
+
+def revision_of(pod: core.Pod) -> str:
+    """The hash of the template that a pod was made from."""
+    return pod.metadata.labels.get(REVISION_LABEL, "")
+
+
+def node_matters(old: core.Node | None, new: core.Node | None) -> bool:
+    """Whether a change of a node can change which daemons it runs."""
+    if old is None or new is None:
+        return True
+    return (
+        is_ready(old) != is_ready(new)
+        or old.spec.taints != new.spec.taints
+        or old.metadata.labels != new.metadata.labels
+    )
+
+
+@dataclass(slots=True)
+class DaemonPlan:
+    """The actions on one node that need not wait for other nodes, and the node's part in the whole.
+
+    outdated: the available old pod that a rolling update replaces when it is the node's turn.
+    in_update: the node counts against maxUnavailable or maxSurge.
+    counted: the fields of the status that count the node. revisions: those of its pods.
+    available_at_ns: wall time when a ready pod becomes available.
+    """
+
+    create: bool = False
+    delete: tuple[core.Pod, ...] = ()
+    remove: tuple[core.Pod, ...] = ()
+    release: tuple[core.Pod, ...] = ()
+    reset_ready: tuple[core.Pod, ...] = ()
+    outdated: core.Pod | None = None
+    in_update: bool = False
+    counted: tuple[str, ...] = ()
+    revisions: tuple[str, ...] = ()
+    available_at_ns: int | None = None
+
+    @property
+    def acts(self) -> bool:
+        """Whether there is anything to do."""
+        return bool(self.create or self.delete or self.remove or self.release or self.reset_ready)
+
+
+def plan(
+    daemon: Daemon, node: core.Node | None, pods: Sequence[core.Pod], now_ns: int, *, held: bool = False
+) -> DaemonPlan:
+    """Plans for one node, which is None if it does not exist.
+
+    pods: the DaemonSet's pods there. now_ns: wall time. held: a new pod waits because of the back-off.
+    """
+    claimed, seconds = claim(daemon.owner, pods), daemon.owner.spec.minReadySeconds
+    active = sorted(filter(is_active, claimed.owned), key=_rank)
+    available = [pod for pod in active if is_available(pod, seconds, now_ns)]
+    wanted = node is not None and daemon.may_start_on(node)
+    if wanted and any(map(is_doubted, active)):
+        # The node is back and has yet to report. Its old pod probably works, and has to wait for its turn.
+        made = DaemonPlan(in_update=True)
+    elif wanted:
+        stopping = any(is_deleting(pod) and not is_finished(pod) for pod in claimed.owned)
+        made = (_beside if daemon.surges else _in_place)(daemon, active, available, stopping)
+    elif node is not None and daemon.may_stay_on(node):
+        # The update may be what has cut the node off. Then it must not go on to the next one.
+        made = DaemonPlan(in_update=any(daemon.has_created(pod) and pod not in available for pod in active))
+    else:
+        made = DaemonPlan(delete=tuple(active))
+    if held and wanted:
+        # The failed pod stays for its reason and logs. It keeps the node's turn, so a bad update stops here.
+        made.in_update |= made.outdated is not None
+        made.create, made.outdated = False, None
+    else:
+        made.remove = tuple(pod for pod in claimed.owned if is_finished(pod) and not is_deleting(pod))
+    made.release = claimed.release
+    made.reset_ready = ready_in_future(active, seconds, now_ns)
+    made.counted = _counted(daemon, wanted, active, bool(available))
+    made.revisions = tuple(map(revision_of, claimed.owned))
+    made.available_at_ns = next_available_at(active, seconds, now_ns)
+    return made
+
+
+def _rank(pod: core.Pod) -> tuple[bool, bool, int, str]:
+    """Of several pods on a node the first one stays."""
+    return not is_ready(pod), not pod.spec.nodeName, ns_of(pod.metadata.creationTimestamp), pod.metadata.name
+
+
+def _in_place(
+    daemon: Daemon, active: list[core.Pod], available: list[core.Pod], stopping: bool
+) -> DaemonPlan:
+    """A new pod is created once the old one is gone."""
+    if not active:
+        return DaemonPlan(create=not stopping, in_update=True)
+    kept = (available or active)[0]
+    is_old = daemon.rolls and not daemon.is_current(kept)
+    if is_old and not available:
+        return DaemonPlan(delete=tuple(active), in_update=True)
+    surplus = tuple(pod for pod in active if pod is not kept)
+    return DaemonPlan(delete=surplus, outdated=kept if is_old else None, in_update=not available)
+
+
+def _beside(daemon: Daemon, active: list[core.Pod], available: list[core.Pod], stopping: bool) -> DaemonPlan:
+    """An available old pod is deleted once the new one is available."""
+    new = next((pod for pod in (*available, *active) if daemon.is_current(pod)), None)
+    old = None if new in available else next((pod for pod in available if not daemon.is_current(pod)), None)
+    surplus = tuple(pod for pod in active if pod is not new and pod is not old)
+    crowded = stopping or bool(surplus)
+    waits = new is None and old is not None and not crowded
+    return DaemonPlan(
+        create=new is None and old is None,
+        delete=surplus,
+        outdated=old if waits else None,
+        in_update=crowded or not (waits or new in available),
+    )
+
+
+def _counted(daemon: Daemon, wanted: bool, active: Sequence[core.Pod], available: bool) -> tuple[str, ...]:
+    if not wanted:
+        return ("numberMisscheduled",) if active else ()
+    fields = {
+        "desiredNumberScheduled": True,
+        "currentNumberScheduled": bool(active),
+        "updatedNumberScheduled": bool(active) and all(map(daemon.is_current, active)),
+        "numberReady": any(map(is_ready, active)),
+        "numberAvailable": available,
+        "numberUnavailable": not available,
+    }
+    return tuple(name for name, counts in fields.items() if counts)

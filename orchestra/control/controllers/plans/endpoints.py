@@ -1,0 +1,301 @@
+"""The plan of EndpointSlices: the slices of a Service, with as few writes as possible.
+
+All endpoints of a slice have the same IP family and ports. Pods that share their node's network have ports
+of their own, so most of their slices hold one pod.
+
+Source: Kubernetes' pkg/controller/endpointslice and staging/src/k8s.io/endpointslice.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from orchestra.control.controllers.plans.ownership import controller_reference
+from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
+from orchestra.objects import intstr
+from orchestra.objects.validation.addresses import FAMILIES, family_of
+from orchestra.pb import core, discovery
+
+SERVICE_NAME_LABEL = "kubernetes.io/service-name"
+MANAGED_BY_LABEL = "endpointslice.kubernetes.io/managed-by"
+MANAGED_BY = "endpointslice-controller.k8s.io"
+ENDPOINTS_PER_SLICE_MAX = 100
+
+
+@dataclass(frozen=True, slots=True)
+class EndpointsObserved:
+    """A Service, the pods that its selector matches, and its slices that this controller manages."""
+
+    service: core.Service
+    pods: Sequence[core.Pod]
+    slices: Sequence[discovery.EndpointSlice]
+    # By node name.
+    zones: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class SlicesPlan:
+    """Slices to create, to update, and to delete."""
+
+    create: tuple[discovery.EndpointSlice, ...] = ()
+    update: tuple[discovery.EndpointSlice, ...] = ()
+    delete: tuple[discovery.EndpointSlice, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Port:
+    name: str
+    protocol: str
+    port: int
+    app_protocol: str
+
+    def message(self) -> discovery.EndpointPort:
+        made = discovery.EndpointPort(name=self.name, protocol=self.protocol, port=self.port)
+        if self.app_protocol:
+            made.appProtocol = self.app_protocol
+        return made
+
+
+# The address type and the ports that all endpoints of a slice share.
+_Group = tuple[str, tuple[_Port, ...]]
+
+
+def keeps_slices(service: core.Service) -> bool:
+    """Whether this controller manages the Service's slices: it has a selector and is no ExternalName."""
+    return bool(service.spec.selector) and service.spec.type != "ExternalName"
+
+
+def labels_of(service: core.Service) -> dict[str, str]:
+    """The labels of the Service's slices."""
+    labels = dict(service.metadata.labels)
+    labels[SERVICE_NAME_LABEL] = service.metadata.name
+    labels[MANAGED_BY_LABEL] = MANAGED_BY
+    if service.spec.clusterIP == "None":
+        labels["service.kubernetes.io/headless"] = ""
+    return labels
+
+
+def is_managed(found: discovery.EndpointSlice) -> bool:
+    """Whether this controller manages the slice."""
+    return found.metadata.labels.get(MANAGED_BY_LABEL) == MANAGED_BY
+
+
+def pod_matters(old: core.Pod | None, new: core.Pod | None) -> bool:
+    """Whether a change of a pod can change a slice."""
+    if old is None or new is None:
+        return True
+    if old.metadata.labels != new.metadata.labels or old.spec.nodeName != new.spec.nodeName:
+        return True
+    return _digest(old) != _digest(new)
+
+
+def _digest(pod: core.Pod) -> tuple[object, ...]:
+    return (
+        pod.metadata.uid,
+        is_ready(pod),
+        is_deleting(pod),
+        is_finished(pod),
+        pod.status.podIP,
+        [each.ip for each in pod.status.podIPs],
+        [(s.name, [(p.name, p.containerPort, p.hostPort, p.protocol) for p in s.ports])
+         for s in pod.status.containerStatuses],
+    )  # fmt: skip
+
+
+def plan(observed: EndpointsObserved) -> SlicesPlan:
+    """The writes that make the slices show the pods."""
+    service = observed.service
+    if not keeps_slices(service):
+        return SlicesPlan()
+    groups = _wanted(observed)
+    alive = [found for found in observed.slices if not found.metadata.HasField("deletionTimestamp")]
+    existing = sorted(alive, key=lambda s: s.metadata.name)
+    placed, free = _keep(groups, existing)
+    contents = _place(groups, placed)
+    if not contents:
+        # A Service without endpoints has one empty slice for each family, as in Kubernetes.
+        families = [each for each in FAMILIES if each in service.spec.ipFamilies]
+        contents = [
+            (None, (family, ()), []) for family in families or [free[0].addressType if free else "IPv4"]
+        ]
+    create: list[discovery.EndpointSlice] = []
+    update: list[discovery.EndpointSlice] = []
+    for found, group, endpoints in contents:
+        base = found
+        if base is None:
+            # Reusing an emptied slice is one write, deleting it and creating another is two.
+            base = next((spare for spare in free if spare.addressType == group[0]), None)
+            if base is not None:
+                free.remove(base)
+        written = _slice(service, base, group, endpoints)
+        if base is None:
+            create.append(written)
+        elif written != base:
+            update.append(written)
+    return SlicesPlan(tuple(create), tuple(update), tuple(free))
+
+
+def _wanted(observed: EndpointsObserved) -> dict[_Group, dict[str, discovery.Endpoint]]:
+    """The endpoints of each group, by pod uid."""
+    groups: dict[_Group, dict[str, discovery.Endpoint]] = {}
+    service, families = observed.service, observed.service.spec.ipFamilies[:]
+    for pod in sorted(observed.pods, key=lambda p: p.metadata.name):
+        if is_finished(pod) or not pod.status.podIP:
+            continue
+        ports, zone = _ports(service, pod), observed.zones.get(pod.spec.nodeName, "")
+        own = dict.fromkeys((pod.status.podIP, *(each.ip for each in pod.status.podIPs)))
+        # Node ports also reach a pod whose node has an address of another family only.
+        for address in [each for each in own if family_of(each) in families] or [pod.status.podIP]:
+            listed = groups.setdefault((family_of(address), ports), {})
+            listed.setdefault(pod.metadata.uid, _endpoint(service, pod, address, zone))
+    return groups
+
+
+def _endpoint(service: core.Service, pod: core.Pod, address: str, zone: str) -> discovery.Endpoint:
+    serving = is_ready(pod)
+    terminating = is_deleting(pod)
+    made = discovery.Endpoint(
+        addresses=[address],
+        conditions=discovery.EndpointConditions(
+            ready=service.spec.publishNotReadyAddresses or (serving and not terminating),
+            serving=serving,
+            terminating=terminating,
+        ),
+        targetRef=core.ObjectReference(
+            kind="Pod",
+            namespace=pod.metadata.namespace,
+            name=pod.metadata.name,
+            uid=pod.metadata.uid,
+        ),
+    )
+    if pod.spec.nodeName:
+        made.nodeName = pod.spec.nodeName
+    if pod.spec.hostname and pod.spec.subdomain == service.metadata.name:
+        made.hostname = pod.spec.hostname
+    if zone:
+        made.zone = zone
+    if (distribution := service.spec.trafficDistribution) and made.conditions.ready:
+        # PreferSameNode falls back on the zone.
+        if zone:
+            made.hints.forZones.add(name=zone)
+        if distribution == "PreferSameNode" and made.nodeName:
+            made.hints.forNodes.add(name=made.nodeName)
+    return made
+
+
+def _ports(service: core.Service, pod: core.Pod) -> tuple[_Port, ...]:
+    found = []
+    for port in service.spec.ports:
+        protocol = port.protocol or "TCP"
+        number = resolve_port(pod, port)
+        if number:
+            found.append(_Port(port.name, protocol, number, port.appProtocol))
+    return tuple(found)
+
+
+def resolve_port(pod: core.Pod, port: core.ServicePort) -> int | None:
+    """The pod's port for a Service's port: the host port that the container was given, else the declared one.
+
+    None for a target port name that no container declares.
+    """
+    protocol = port.protocol or "TCP"
+    target = intstr.value_of(port.targetPort) if port.HasField("targetPort") else 0
+    target = target or port.port
+    host_ports = _host_ports(pod)
+    for container in pod.spec.containers:
+        for declared in container.ports:
+            if (declared.protocol or "TCP") != protocol:
+                continue
+            if target not in (declared.name, declared.containerPort):
+                continue
+            host_port = host_ports.get((container.name, declared.containerPort, protocol))
+            return host_port or declared.hostPort or declared.containerPort
+    return target if isinstance(target, int) else None
+
+
+def _host_ports(pod: core.Pod) -> Mapping[tuple[str, int, str], int]:
+    return {
+        (status.name, port.containerPort, port.protocol or "TCP"): port.hostPort
+        for status in pod.status.containerStatuses
+        for port in status.ports
+        if port.hostPort
+    }
+
+
+def _group_of(found: discovery.EndpointSlice) -> _Group:
+    return (
+        found.addressType,
+        tuple(_Port(p.name, p.protocol or "TCP", p.port, p.appProtocol) for p in found.ports),
+    )
+
+
+_Content = tuple[discovery.EndpointSlice | None, _Group, list[discovery.Endpoint]]
+
+
+def _keep(
+    groups: dict[_Group, dict[str, discovery.Endpoint]], existing: Sequence[discovery.EndpointSlice]
+) -> tuple[list[_Content], list[discovery.EndpointSlice]]:
+    """Keeps endpoints in the slices that hold them, and removes them from `groups`.
+
+    Returns the slices with the endpoints that they keep, and the slices that keep none.
+    """
+    placed: list[_Content] = []
+    free: list[discovery.EndpointSlice] = []
+    for found in existing:
+        group = _group_of(found)
+        wanted = groups.get(group, {})
+        kept: list[discovery.Endpoint] = []
+        for endpoint in found.endpoints:
+            if len(kept) < ENDPOINTS_PER_SLICE_MAX and endpoint.targetRef.uid in wanted:
+                kept.append(wanted.pop(endpoint.targetRef.uid))
+        if kept:
+            placed.append((found, group, kept))
+        else:
+            free.append(found)
+    return placed, free
+
+
+def _place(groups: dict[_Group, dict[str, discovery.Endpoint]], placed: Sequence[_Content]) -> list[_Content]:
+    """Puts the remaining endpoints into slices of their group that have room, then into new ones."""
+    contents = list(placed)
+    by_group: dict[_Group, list[list[discovery.Endpoint]]] = {}
+    for _, group, kept in placed:
+        by_group.setdefault(group, []).append(kept)
+    for group, endpoints in groups.items():
+        rest = list(endpoints.values())
+        for kept in by_group.get(group, ()):
+            room = ENDPOINTS_PER_SLICE_MAX - len(kept)
+            kept.extend(rest[:room])
+            rest = rest[room:]
+        for start in range(0, len(rest), ENDPOINTS_PER_SLICE_MAX):
+            contents.append((None, group, rest[start : start + ENDPOINTS_PER_SLICE_MAX]))
+    return contents
+
+
+def _slice(
+    service: core.Service,
+    base: discovery.EndpointSlice | None,
+    group: _Group,
+    endpoints: Sequence[discovery.Endpoint],
+) -> discovery.EndpointSlice:
+    """A slice with this content. base: the slice to update, None for a new one."""
+    made = discovery.EndpointSlice()
+    if base is not None:
+        made.CopyFrom(base)
+    else:
+        made.metadata.namespace = service.metadata.namespace
+        made.metadata.generateName = f"{service.metadata.name}-"
+    reference = controller_reference(service)
+    if list(made.metadata.ownerReferences) != [reference]:
+        del made.metadata.ownerReferences[:]
+        made.metadata.ownerReferences.append(reference)
+    labels = labels_of(service)
+    if dict(made.metadata.labels) != labels:
+        made.metadata.labels.clear()
+        for key, value in labels.items():
+            made.metadata.labels[key] = value
+    made.addressType = group[0]
+    del made.ports[:]
+    made.ports.extend(port.message() for port in group[1])
+    del made.endpoints[:]
+    made.endpoints.extend(endpoints)
+    return made

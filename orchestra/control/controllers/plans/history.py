@@ -1,0 +1,56 @@
+"""Which ControllerRevision holds a workload's template, and which ones it keeps."""
+
+from collections.abc import Callable, Container, Sequence
+from itertools import count
+
+from orchestra.control.controllers.plans.ownership import controller_reference
+from orchestra.control.controllers.plans.revisions import CHANGE_CAUSE, template_hash
+from orchestra.objects.controller_revisions import REVISION_LABEL, data_of, hash_of, template_in
+from orchestra.objects.kinds import ApiObject
+from orchestra.pb import apps
+
+_PREFIX_LENGTH_MAX = 223
+
+
+def present(
+    owner: ApiObject, history: Sequence[apps.ControllerRevision], is_taken: Callable[[str], bool]
+) -> apps.ControllerRevision:
+    """The revision of the owner's template as it should be: with the highest number, and the change's cause.
+
+    It has no uid if it is yet to be created. history: oldest first. is_taken: whether a name is in use.
+    """
+    data = data_of(owner.spec.template)
+    found = next((r for r in reversed(history) if r.data == data or _holds(r, data.raw)), None)
+    revision = apps.ControllerRevision()
+    revision.CopyFrom(found if found is not None else _new(owner, is_taken))
+    others = max((r.revision for r in history if r is not found), default=0)
+    revision.revision = max(revision.revision, others + 1)
+    if CHANGE_CAUSE in owner.metadata.annotations:
+        revision.metadata.annotations[CHANGE_CAUSE] = owner.metadata.annotations[CHANGE_CAUSE]
+    return revision
+
+
+def _holds(revision: apps.ControllerRevision, raw: bytes) -> bool:
+    """A client that writes a revision back may format its JSON in another way."""
+    template = template_in(revision)
+    return template is not None and data_of(template).raw == raw
+
+
+def _new(owner: ApiObject, is_taken: Callable[[str], bool]) -> apps.ControllerRevision:
+    template, prefix = owner.spec.template, owner.metadata.name[:_PREFIX_LENGTH_MAX].rstrip(".")
+    hashes = (template_hash(template, collisions) for collisions in count())
+    free = next(each for each in hashes if not is_taken(f"{prefix}-{each}"))
+    revision = apps.ControllerRevision(data=data_of(template))
+    metadata = revision.metadata
+    metadata.namespace, metadata.name = owner.metadata.namespace, f"{prefix}-{free}"
+    metadata.labels.update({**template.metadata.labels, REVISION_LABEL: free})
+    metadata.ownerReferences.append(controller_reference(owner))
+    return revision
+
+
+def surplus(
+    history: Sequence[apps.ControllerRevision], in_use: Container[str], limit: int
+) -> list[apps.ControllerRevision]:
+    """The old revisions beyond the limit. in_use: names or hashes of those that stay and do not count."""
+    unused = [r for r in history[:-1] if r.metadata.name not in in_use and hash_of(r) not in in_use]
+    return unused[: max(0, len(unused) - limit)]

@@ -1,0 +1,217 @@
+"""One pod of a Job: how it is made, what its end means, and how long its replacement waits."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import Enum
+
+from orchestra.control.controllers.plans.pods import is_active, is_deleting, is_finished, pod_from_template
+from orchestra.objects import jobs
+from orchestra.objects.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUFFIX_LENGTH
+from orchestra.objects.pods.fencing import is_fenced
+from orchestra.pb import batch, core
+
+# On a pod that its own Job deletes without blame: how it ends says nothing about the work.
+STOPPED = "orchestra.dev/stopped-by-job"
+
+_INDEX_VARIABLE = "JOB_COMPLETION_INDEX"
+_RETRY_SECONDS = 10
+# A deleted pod has not failed by itself, so its work may well succeed at once.
+_RETRY_DELETED_SECONDS = 1
+_RETRY_SECONDS_MAX = 360
+_CLOCK_ERROR_SECONDS = 5
+
+
+class Verdict(Enum):
+    """What the end of a pod means. Those of failures are the actions of a pod failure policy."""
+
+    SUCCESS = "Success"
+    STOPPED = "Stopped"
+    IGNORE = "Ignore"
+    COUNT = "Count"
+    FAIL_INDEX = "FailIndex"
+    FAIL_JOB = "FailJob"
+
+
+@dataclass(frozen=True, slots=True)
+class Ending:
+    """A pod that is over for its Job. why: the rule of the policy that matches it."""
+
+    pod: core.Pod
+    verdict: Verdict
+    why: str = ""
+
+    @property
+    def counts_as_failed(self) -> bool:
+        """Whether it uses up a retry."""
+        return self.verdict in (Verdict.COUNT, Verdict.FAIL_INDEX, Verdict.FAIL_JOB)
+
+    @property
+    def failures(self) -> tuple[int, int]:
+        """The counted and the ignored failures of its index, with this one."""
+        counted, ignored = earlier_failures(self.pod)
+        return counted + self.counts_as_failed, ignored + (self.verdict is Verdict.IGNORE)
+
+
+def is_tracked(pod: core.Pod) -> bool:
+    """Whether the pod has the finalizer that keeps it until it is counted."""
+    return jobs.TRACKING in pod.metadata.finalizers
+
+
+def track(pod: core.Pod) -> bool:
+    """Adds the finalizer, in place; False if it is there or comes too late."""
+    if is_tracked(pod) or is_deleting(pod):
+        return False
+    pod.metadata.finalizers.append(jobs.TRACKING)
+    return True
+
+
+def untrack(pod: core.Pod) -> bool:
+    """Removes the finalizer, in place; False if it is not there."""
+    if not is_tracked(pod):
+        return False
+    pod.metadata.finalizers[:] = [each for each in pod.metadata.finalizers if each != jobs.TRACKING]
+    return True
+
+
+def mark_stopped(pod: core.Pod) -> bool:
+    """Marks a pod that its Job is about to delete, in place; False if it has ended first."""
+    if is_active(pod):
+        pod.metadata.annotations[STOPPED] = "true"
+    return is_active(pod)
+
+
+def is_over(pod: core.Pod) -> bool:
+    """Whether the pod has finished, or only finalizers keep it: then no agent may ever report its end."""
+    return is_finished(pod) or (is_deleting(pod) and not pod.metadata.deletionGracePeriodSeconds)
+
+
+def keeps_its_place(job: batch.Job, pod: core.Pod) -> bool:
+    """Whether a deleted pod is replaced only once it is over."""
+    return job.spec.podReplacementPolicy == "Failed" or is_fenced(pod)
+
+
+def ending_of(job: batch.Job, pod: core.Pod) -> Ending | None:
+    """None while the pod may still do its work."""
+    if not is_over(pod) and (not is_deleting(pod) or keeps_its_place(job, pod)):
+        return None
+    if is_deleting(pod) and STOPPED in pod.metadata.annotations:
+        return Ending(pod, Verdict.STOPPED)
+    if pod.status.phase == "Succeeded":
+        return Ending(pod, Verdict.SUCCESS)
+    for number, rule in enumerate(job.spec.podFailurePolicy.rules):
+        if what := _match(rule, pod):
+            return Ending(pod, Verdict(rule.action), f"{what} matching {rule.action} rule at index {number}")
+    return Ending(pod, Verdict.COUNT)
+
+
+def _statuses(pod: core.Pod) -> tuple[core.ContainerStatus, ...]:
+    return (*pod.status.containerStatuses, *pod.status.initContainerStatuses)
+
+
+def _match(rule: batch.PodFailurePolicyRule, pod: core.Pod) -> str:
+    name, codes = f"{pod.metadata.namespace}/{pod.metadata.name}", rule.onExitCodes
+    for status in _statuses(pod) if rule.HasField("onExitCodes") else ():
+        code = status.state.terminated.exitCode
+        if (
+            code
+            and codes.containerName in ("", status.name)
+            and (code in codes.values) == (codes.operator == "In")
+        ):
+            return f"Container {status.name} for pod {name} failed with exit code {code}"
+    for pattern in rule.onPodConditions:
+        if any((each.type, each.status) == (pattern.type, pattern.status) for each in pod.status.conditions):
+            return f"Pod {name} has condition {pattern.type}"
+    return ""
+
+
+def failures_in_place(pod: core.Pod) -> int:
+    """How often containers of a pod with restartPolicy OnFailure have failed. Sidecars do not count."""
+    if pod.spec.restartPolicy != "OnFailure":
+        return 0
+    sidecars = {each.name for each in pod.spec.initContainers if each.restartPolicy == "Always"}
+    return sum(
+        status.restartCount + (status.state.waiting.reason == "CrashLoopBackOff")
+        for status in _statuses(pod)
+        if status.name not in sidecars
+    )
+
+
+def _number(pod: core.Pod, annotation: str) -> int | None:
+    text = pod.metadata.annotations.get(annotation, "")
+    return int(text) if text.isdecimal() and len(text) <= 10 else None
+
+
+def index_of(job: batch.Job, pod: core.Pod) -> int | None:
+    """The pod's completion index, None unless it is one of the Job's."""
+    index = _number(pod, jobs.INDEX)
+    return index if index is not None and index < job.spec.completions else None
+
+
+def earlier_failures(pod: core.Pod) -> tuple[int, int]:
+    """The counted and the ignored failures of the pod's index before it."""
+    return _number(pod, jobs.INDEX_FAILURES) or 0, _number(pod, jobs.INDEX_IGNORED_FAILURES) or 0
+
+
+def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] = (0, 0)) -> core.Pod:
+    """A pod of the Job. failures: as earlier_failures() is to return them."""
+    pod = pod_from_template(job)
+    metadata = pod.metadata
+    track(pod)
+    if index is None:
+        return pod
+    room = GENERATED_NAME_LENGTH_MAX - GENERATED_SUFFIX_LENGTH - len(f"-{index}-")
+    metadata.generateName = f"{job.metadata.name[:room]}-{index}-"
+    metadata.labels[jobs.INDEX] = metadata.annotations[jobs.INDEX] = str(index)
+    pod.spec.hostname = f"{job.metadata.name}-{index}"
+    variable = core.EnvVar(name=_INDEX_VARIABLE)
+    variable.valueFrom.fieldRef.fieldPath = f"metadata.labels['{jobs.INDEX}']"
+    for container in (*pod.spec.containers, *pod.spec.initContainers):
+        if all(each.name != _INDEX_VARIABLE for each in container.env):
+            # First, so that other variables can refer to it.
+            container.env.insert(0, variable)
+    if job.spec.HasField("backoffLimitPerIndex"):
+        metadata.annotations[jobs.INDEX_FAILURES] = str(failures[0])
+        if failures[1]:
+            metadata.annotations[jobs.INDEX_IGNORED_FAILURES] = str(failures[1])
+    return pod
+
+
+def _ended_at(pod: core.Pod, now: int) -> int:
+    metadata = pod.metadata
+    deleted = metadata.deletionTimestamp.seconds - metadata.deletionGracePeriodSeconds
+    exits = (status.state.terminated.finishedAt.seconds for status in _statuses(pod))
+    # A node whose clock has just been set may report any time.
+    past = (time for time in exits if time <= now + _CLOCK_ERROR_SECONDS)
+    return max(metadata.creationTimestamp.seconds, deleted, *past)
+
+
+def retry_at(pod: core.Pod, failures: int, now: int) -> int:
+    """When to replace a pod that is the last of so many failures in a row. Units: seconds since the epoch."""
+    first = _RETRY_DELETED_SECONDS if is_deleting(pod) else _RETRY_SECONDS
+    return _ended_at(pod, now) + min(first << min(failures - 1, 16), _RETRY_SECONDS_MAX)
+
+
+@dataclass(frozen=True, slots=True)
+class Streak:
+    """The rounds of failures since a Job's last success. Pods that ran side by side fail in one round.
+
+    Units: seconds since the epoch.
+    """
+
+    rounds: int = 0
+    failed_at: int = 0
+    retry_at: int = 0
+
+    def after(self, endings: Iterable[Ending], now: int) -> "Streak":
+        """The streak with further ends. A failure that it has seen before adds nothing."""
+        streak = self
+        for ending in sorted(endings, key=lambda each: _ended_at(each.pod, now)):
+            pod, rounds = ending.pod, streak.rounds + 1
+            if ending.verdict is Verdict.SUCCESS:
+                streak = Streak() if _ended_at(pod, now) > streak.failed_at else streak
+            elif (
+                ending.verdict is not Verdict.STOPPED
+                and pod.metadata.creationTimestamp.seconds > streak.failed_at
+            ):
+                streak = Streak(rounds, _ended_at(pod, now), retry_at(pod, rounds, now))
+        return streak

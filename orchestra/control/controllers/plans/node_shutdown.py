@@ -1,0 +1,40 @@
+"""Which pods a node that is shutting down loses, and when: critical pods last.
+
+They are deleted gracefully, so that each leaves its Services before it stops, and is replaced on another
+node.
+Source: Kubernetes, "Node Shutdowns", and pkg/kubelet/nodeshutdown.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from orchestra.control.controllers.plans.pods import is_deleting, is_finished
+from orchestra.objects.pods.critical import is_critical
+from orchestra.objects.pods.fencing import own_grace_seconds
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.times import NS_PER_SECOND
+from orchestra.pb import core
+
+
+@dataclass(frozen=True, slots=True)
+class ShutdownDeadlines:
+    """critical_at_ns: when critical pods are evicted too. ends_ns: when the machine is down. Monotonic."""
+
+    critical_at_ns: int
+    ends_ns: int
+
+
+def pods_to_evict(
+    pods: Sequence[core.Pod], deadlines: ShutdownDeadlines, now_ns: int
+) -> tuple[tuple[core.Pod, int], ...]:
+    """The pods to delete now, each with its grace period in seconds.
+
+    Critical pods follow once no others are left. Static pods are stopped by their node.
+    """
+    present = [pod for pod in pods if not is_finished(pod) and not mirrored(pod)]
+    ordinary = [pod for pod in present if not is_critical(pod)]
+    due, until_ns = ordinary, deadlines.critical_at_ns
+    if not ordinary or now_ns >= deadlines.critical_at_ns:
+        due, until_ns = present, deadlines.ends_ns
+    left_s = max(1, (until_ns - now_ns) // NS_PER_SECOND)
+    return tuple((pod, min(own_grace_seconds(pod), left_s)) for pod in due if not is_deleting(pod))

@@ -1,0 +1,186 @@
+"""Reboots of nodes, one at a time: whose turn it is, and the next step of the one that is under way."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from orchestra.control.controllers.plans.pods import is_deleting, is_finished
+from orchestra.objects import reboots as stages
+from orchestra.objects.kinds import name_of
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.policies.budgets import is_healthy
+from orchestra.objects.reboot_conditions import failure_of, needs_reboot, why_unable
+from orchestra.objects.reboots import Reboot, reboot_of
+from orchestra.objects.replacements import Workload, is_daemon, owner_of
+from orchestra.pb import core
+
+# A stage that takes longer has failed.
+STAGE_SECONDS: Final = 30 * 60
+# Statuses from before the boot may still say ready, until the agent's first reports are written.
+SETTLE_SECONDS: Final = 3
+# A machine that asks for a reboot after every boot must not reboot in a loop.
+AUTOMATIC_PAUSE_SECONDS: Final = 6 * 3600
+
+
+@dataclass(frozen=True, slots=True)
+class Cluster:
+    """What the plan reads. now: seconds since the epoch. masters: how many run.
+
+    workload, is_daemon_set: by uid. is_automatic: nodes that need a reboot may get one unasked at this time.
+    """
+
+    now: int
+    nodes: Sequence[core.Node]
+    pods_on: Callable[[str], Sequence[core.Pod]]
+    workload: Callable[[str], Workload | None]
+    is_daemon_set: Callable[[str], bool]
+    masters: int
+    masters_away: Sequence[str] = ()
+    is_automatic: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """reboot: what the node's record is to be. orders: its agent is to reboot the machine."""
+
+    node: core.Node
+    reboot: Reboot
+    evict: Sequence[core.Pod] = ()
+    orders: bool = False
+
+
+def plan(cluster: Cluster) -> list[Step]:
+    """No steps if no reboot is wanted."""
+    found = [(node, reboot_of(node)) for node in sorted(cluster.nodes, key=name_of)]
+    for node, reboot in found:
+        if reboot and reboot.stage in stages.UNDER_WAY:
+            return [_advance(cluster, node, reboot)]
+    failed = next((name_of(node) for node, each in found if each and each.stage == stages.FAILED), "")
+    halt = failed and f"the reboot of {failed} has failed: repeat or cancel it"
+    steps = []
+    for node, reboot in found:
+        if reboot and reboot.stage == stages.WAITING:
+            if not (why := halt or _obstacle(cluster, node, reboot)):
+                return [_begin(cluster, node, reboot)]
+            steps.append(Step(node, replace(reboot, message=why)))
+    if cluster.is_automatic and not halt:
+        unasked = Reboot(f"auto-{cluster.now}", automatic=True)
+        for node, last in found:
+            if _is_due(node, last, cluster.now) and not _obstacle(cluster, node, unasked):
+                return [_begin(cluster, node, unasked)]
+    return steps
+
+
+def _is_due(node: core.Node, last: Reboot | None, now: int) -> bool:
+    has_rested = last is None or now - last.since >= AUTOMATIC_PAUSE_SECONDS
+    return has_rested and needs_reboot(node) and not node.spec.unschedulable
+
+
+def _uid(pod: core.Pod) -> str:
+    owner = owner_of(pod)
+    return owner.uid if owner else ""
+
+
+def _movable(cluster: Cluster, node: core.Node) -> list[core.Pod]:
+    pods = cluster.pods_on(name_of(node))
+    return [pod for pod in pods if not (is_finished(pod) or is_daemon(pod) or mirrored(pod))]
+
+
+def _absence(cluster: Cluster, node: core.Node, reboot: Reboot) -> str:
+    if cluster.masters_away:
+        return f"the master at {cluster.masters_away[0]} is away"
+    if cluster.masters < reboot.masters:
+        return f"only {cluster.masters} of {reboot.masters} masters run"
+    return "" if is_ready(node) else "the node is not ready"
+
+
+def _obstacle(cluster: Cluster, node: core.Node, reboot: Reboot) -> str:
+    for pod in () if reboot.force else _movable(cluster, node):
+        if not _uid(pod) and not is_deleting(pod):
+            return f"pod {name_of(pod)} has no controller, and would be lost (use --force to override)"
+    return why_unable(node) or _absence(cluster, node, reboot)
+
+
+def _ready_daemons(cluster: Cluster, node: core.Node) -> set[str]:
+    return {_uid(pod) for pod in cluster.pods_on(name_of(node)) if is_daemon(pod) and is_healthy(pod)}
+
+
+def _begin(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
+    ready = dict.fromkeys(sorted(_ready_daemons(cluster, node)), 1)
+    for pod in _movable(cluster, node):
+        if workload := cluster.workload(_uid(pod)):
+            ready[_uid(pod)] = len(workload.ready)
+    begun = replace(
+        reboot.at(stages.DRAINING, cluster.now),
+        cordoned=not node.spec.unschedulable,
+        boot_id=node.status.nodeInfo.bootID,
+        masters=cluster.masters,
+        ready=ready,
+    )
+    return Step(node, begun)
+
+
+def _advance(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
+    decide = {stages.DRAINING: _drain, stages.REBOOTING: _reboot, stages.RETURNING: _return}[reboot.stage]
+    step = decide(cluster, node, reboot)
+    if step.reboot.stage == reboot.stage and cluster.now - reboot.since > STAGE_SECONDS:
+        why = f"gave up after {STAGE_SECONDS // 60} minutes: {reboot.message or step.reboot.message}"
+        return Step(node, reboot.at(stages.FAILED, cluster.now, why))
+    return step
+
+
+def _lacking(cluster: Cluster, reboot: Reboot) -> list[Workload]:
+    workloads = ((cluster.workload(uid), before) for uid, before in reboot.ready.items())
+    return [workload for workload, before in workloads if workload and workload.lacks(before)]
+
+
+def _drain(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
+    if not node.spec.unschedulable:
+        return Step(node, reboot.at(stages.CANCELLED, cluster.now, "the node was uncordoned"))
+    if reboot.automatic and not cluster.is_automatic:
+        return Step(node, reboot.at(stages.CANCELLED, cluster.now, "the window has closed"))
+    if why := _obstacle(cluster, node, reboot):
+        return Step(node, replace(reboot, message=why))
+    # A younger pod ignores the cordon, and would come back after each eviction.
+    pods = [p for p in _movable(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1]
+    evict, waits = _evictions(cluster, pods)
+    waits += [workload.coming for workload in _lacking(cluster, reboot) if workload.coming]
+    if pods or waits:
+        return Step(node, replace(reboot, message=waits[0] if waits else "its pods are stopping"), evict)
+    return Step(node, reboot.at(stages.REBOOTING, cluster.now))
+
+
+def _evictions(cluster: Cluster, pods: Sequence[core.Pod]) -> tuple[list[core.Pod], list[str]]:
+    """One pod of each workload, so that each eviction follows a new count. Also why others have to stay."""
+    chosen: dict[str, core.Pod] = {}
+    waits = []
+    for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):
+        workload = cluster.workload(_uid(pod))
+        if workload and (why := workload.why_kept(pod)):
+            waits.append(f"pod {name_of(pod)} has to wait: {why}")
+        elif not is_deleting(pod):
+            chosen.setdefault(_uid(pod) if workload and is_healthy(pod) else pod.metadata.uid, pod)
+    return list(chosen.values()), waits
+
+
+def _reboot(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
+    if node.status.nodeInfo.bootID != reboot.boot_id:
+        if is_ready(node):
+            return Step(node, reboot.at(stages.RETURNING, cluster.now))
+    elif why := failure_of(node, reboot.id) or why_unable(node):
+        return Step(node, reboot.at(stages.FAILED, cluster.now, why))
+    waiting = replace(reboot, message="the machine is not back yet")
+    return Step(node, waiting, orders=not _absence(cluster, node, reboot))
+
+
+def _return(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
+    waits = [_absence(cluster, node, reboot)]
+    # Pods that are tied to the node cannot return while a person's cordon stays.
+    waits += [w.coming or ("" if node.spec.unschedulable else w.stuck) for w in _lacking(cluster, reboot)]
+    if any(map(cluster.is_daemon_set, reboot.ready.keys() - _ready_daemons(cluster, node))):
+        waits.append("the pod of a DaemonSet is not ready yet")
+    why = next(filter(None, waits), "")
+    if why or abs(cluster.now - reboot.since) < SETTLE_SECONDS:
+        return Step(node, replace(reboot, message=why))
+    return Step(node, reboot.at(stages.DONE, cluster.now))

@@ -1,0 +1,57 @@
+"""Plans the default roles and bindings, and the rules of aggregated ClusterRoles."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.selectors import selector_from
+from orchestra.pb import rbac
+from orchestra.security.auth.default_roles import AUTO_UPDATE, default_bindings, default_roles
+
+
+def plan(
+    roles: Sequence[rbac.ClusterRole], bindings: Sequence[rbac.ClusterRoleBinding]
+) -> Iterator[ApiObject]:
+    """The objects to write. Those without a resourceVersion are new."""
+    stored = {role.metadata.name: role for role in roles}
+    wanted = _with_defaults(stored, default_roles(), "rules")
+    for name, role in wanted.items():
+        if role.HasField("aggregationRule"):
+            role = copy_of(role)
+            del role.rules[:]
+            role.rules.extend(_aggregated(role, wanted))
+        if role != stored.get(name):
+            yield role
+    bound = {binding.metadata.name: binding for binding in bindings}
+    for name, binding in _with_defaults(bound, default_bindings(), "subjects").items():
+        if binding != bound.get(name):
+            yield binding
+
+
+def _with_defaults(
+    stored: Mapping[str, ApiObject], defaults: Sequence[ApiObject], field: str
+) -> dict[str, ApiObject]:
+    """Adds missing objects, and missing items of their list `field`. What users have added stays."""
+    wanted = dict(stored)
+    for default in defaults:
+        obj = wanted[default.metadata.name] = copy_of(stored.get(default.metadata.name, default))
+        # A binding of the same name to another role is a user's own: the default subjects must not get it.
+        is_same = field == "rules" or obj.roleRef == default.roleRef
+        if is_same and obj.metadata.annotations.get(AUTO_UPDATE) != "false":
+            items = getattr(obj, field)
+            items.extend([item for item in getattr(default, field) if item not in items])
+            obj.metadata.labels.update(default.metadata.labels)
+    return wanted
+
+
+def _aggregated(role: rbac.ClusterRole, roles: Mapping[str, rbac.ClusterRole]) -> list[rbac.PolicyRule]:
+    """Only rules of roles that do not aggregate count, so roles that select each other keep no stale rule."""
+    reached, waiting = {role.metadata.name}, [role]
+    while waiting:
+        for selector in map(selector_from, waiting.pop().aggregationRule.clusterRoleSelectors):
+            for name, other in roles.items():
+                if name not in reached and selector.matches(other.metadata.labels):
+                    reached.add(name)
+                    waiting.append(other)
+    parts = [roles[name] for name in sorted(reached) if not roles[name].HasField("aggregationRule")]
+    return list({rule.SerializeToString(): rule for part in parts for rule in part.rules}.values())

@@ -1,0 +1,42 @@
+"""Finds the Services that select a pod without looking at all Services."""
+
+from orchestra.control.controllers.plans.endpoints import keeps_slices
+from orchestra.pb import core
+
+# Namespace, key and value.
+_Label = tuple[str, str, str]
+
+
+class Selections:
+    """Files each Service under one label of its selector: the one with the fewest Services so far."""
+
+    def __init__(self) -> None:
+        self._selectors: dict[_Label, dict[str, dict[str, str]]] = {}
+        self._filed: dict[tuple[str, str], _Label] = {}
+
+    def service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
+        """A handler for the Services' informer."""
+        if old is not None and keeps_slices(old):
+            label = self._filed.pop((old.metadata.namespace, old.metadata.name))
+            del self._selectors[label][old.metadata.name]
+            if not self._selectors[label]:
+                del self._selectors[label]
+        if new is not None and keeps_slices(new):
+            namespace, name, selector = new.metadata.namespace, new.metadata.name, dict(new.spec.selector)
+            labels = [(namespace, key, value) for key, value in sorted(selector.items())]
+            label = self._filed[namespace, name] = min(
+                labels, key=lambda each: len(self._selectors.get(each, ()))
+            )
+            self._selectors.setdefault(label, {})[name] = selector
+
+    def of(self, pod: core.Pod | None) -> list[tuple[str, str]]:
+        """Namespace and name of each Service whose slices are to list the pod."""
+        if pod is None or not self._filed:
+            return []
+        namespace, labels = pod.metadata.namespace, dict(pod.metadata.labels).items()
+        return sorted(
+            (namespace, name)
+            for key, value in labels
+            for name, selector in self._selectors.get((namespace, key, value), {}).items()
+            if selector.items() <= labels
+        )

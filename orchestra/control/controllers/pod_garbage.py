@@ -1,0 +1,120 @@
+"""The pod garbage collector: removes pods that no agent will finish, and surplus finished pods."""
+
+from functools import partial
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import NotFound
+from orchestra.base.log import get_logger
+from orchestra.control.controllers.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    cooldown_for,
+    key_of,
+    until,
+)
+from orchestra.control.controllers.plans.pod_garbage import FINISHED_PODS_MAX, garbage_reason, surplus_pods
+from orchestra.control.controllers.plans.pods import is_deleting, is_finished
+from orchestra.control.controllers.settings import NS_PER_MS
+from orchestra.control.controllers.writes import all_of, delete_options, note_disruption, unless_gone
+from orchestra.objects.kinds import NODE, POD, ApiObject
+from orchestra.objects.pods.fencing import is_fenced, is_pinned, safe_after_ns
+from orchestra.pb import core
+from orchestra.store.informer import BY_NODE
+
+log = get_logger("controllers.podgc")
+
+# The key that stands for all finished pods together.
+FINISHED: Key = ("", "")
+
+
+class PodGarbageCollector:
+    """Removes pods whose node does not exist, deleted pods without a node, and the oldest finished pods."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._clock = context.clock
+        self._safe_after_ns = safe_after_ns(context.settings.node_lease_ms * NS_PER_MS)
+        # When each leased pod without a Node has certainly stopped, by uid; monotonic.
+        self._safe_at_ns: dict[str, int] = {}
+        self._pods = context.informers.of(POD)
+        self._nodes = context.informers.of(NODE)
+        self._pods.subscribe(self._pod_changed)
+        self._nodes.subscribe(self._node_changed)
+        self.informers = (self._pods, self._nodes)
+
+    def all_keys(self) -> list[Key]:
+        """The finished pods, and every pod that may be garbage."""
+        return [FINISHED, *(key_of(pod) for pod in self._pods.list() if self._is_suspect(pod))]
+
+    def _is_suspect(self, pod: core.Pod) -> bool:
+        if pod.spec.nodeName:
+            return self._nodes.get("", pod.spec.nodeName) is None
+        return is_deleting(pod)
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        if new is None:
+            if old is not None:
+                self._safe_at_ns.pop(old.metadata.uid, None)
+            return
+        if self._is_suspect(new):
+            self.queue.add(key_of(new))
+        if is_finished(new) and (old is None or not is_finished(old)):
+            self.queue.add(FINISHED)
+
+    def _node_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if new is None and old is not None:
+            for pod in self._pods.by_index(BY_NODE, old.metadata.name):
+                # The node may have had a lease since it was last deleted.
+                self._safe_at_ns.pop(pod.metadata.uid, None)
+                self.queue.add(key_of(pod))
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Removes one pod if it is garbage, or the surplus of finished pods."""
+        if key == FINISHED:
+            pods = self._pods.list()
+            surplus = f"more than {FINISHED_PODS_MAX} finished pods"
+            await all_of([partial(self._remove, pod, surplus) for pod in surplus_pods(pods)])
+            return Outcome(cooldown_ns=cooldown_for(len(pods)))
+        pod = self._pods.get(*key)
+        if pod is None:
+            return DONE
+        reason = garbage_reason(pod, await self._node_exists(pod.spec.nodeName))
+        if reason is None:
+            return DONE
+        if is_fenced(pod) and not is_finished(pod):
+            return await self._remove_fenced(pod, reason)
+        await self._remove(pod, reason)
+        return DONE
+
+    async def _remove_fenced(self, pod: core.Pod, reason: str) -> Outcome:
+        """Deleting a Node stops no machine. The pod stays until its agent or its lease has ended it."""
+        if not is_deleting(pod):
+            await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
+        elif not is_pinned(pod) and self._pods.get(*key_of(pod)) is not None:
+            now_ns = self._clock.monotonic_ns()
+            safe_ns = self._safe_at_ns.setdefault(pod.metadata.uid, now_ns + self._safe_after_ns)
+            if now_ns < safe_ns:
+                return until(safe_ns, now_ns)
+            await self._remove(pod, reason)
+        return DONE
+
+    async def _node_exists(self, node: str) -> bool:
+        """Asks the store before it says no: the cache may lag behind."""
+        if not node or self._nodes.get("", node) is not None:
+            return bool(node)
+        try:
+            await self._objects.get(NODE, "", node)
+        except NotFound:
+            return False
+        return True
+
+    async def _remove(self, pod: core.Pod, reason: str) -> None:
+        namespace, name = key_of(pod)
+        options = delete_options(pod)
+        options.gracePeriodSeconds = 0
+        log.info("removing pod", pod=f"{namespace}/{name}", why=reason)
+        await note_disruption(self._objects, pod, "DeletionByPodGC", reason)
+        await unless_gone(self._objects.delete(POD, namespace, name, options))

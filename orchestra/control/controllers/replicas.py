@@ -1,0 +1,105 @@
+"""The ReplicaSet and ReplicationController controllers: one reconciler for both kinds."""
+
+from collections.abc import Mapping
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.control.controllers.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    cooldown_for,
+    key_of,
+    sooner,
+    until,
+)
+from orchestra.control.controllers.plans import backoff, replicas
+from orchestra.control.controllers.plans.ownership import controller_of
+from orchestra.control.controllers.plans.pods import is_active, pod_matters
+from orchestra.control.controllers.plans.replicas import ReplicaFailure, ReplicasObserved, ReplicasPlan
+from orchestra.control.controllers.workloads.backoff import PodBackoff
+from orchestra.control.controllers.workloads.dependents import Dependents
+from orchestra.control.controllers.workloads.pods import PodChanges, PodControl
+from orchestra.control.controllers.writes import OwnWrites, is_namespace_terminating
+from orchestra.objects.kinds import (
+    DEPLOYMENT,
+    NODE,
+    POD,
+    REPLICA_SET,
+    REPLICATION_CONTROLLER,
+    ApiObject,
+    Kind,
+)
+from orchestra.store.informer import BY_CONTROLLER
+
+_COMPONENTS: Mapping[Kind, str] = {
+    REPLICA_SET: "replicaset-controller",
+    REPLICATION_CONTROLLER: "replication-controller",
+}
+
+
+class ReplicasReconciler:
+    """Keeps the wanted number of pods for every object of one kind."""
+
+    def __init__(self, context: ControllerContext, kind: Kind) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._kind = kind
+        self._clock = context.clock
+        self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        self._dependents = Dependents(context, kind, POD, self.queue, self._writes, pod_matters)
+        self._owners, self._pods = self._dependents.owners, self._dependents.cache
+        recorder = context.recorder(_COMPONENTS[kind])
+        self._backoff = PodBackoff(context, self._dependents, replicas.wanted_replicas, recorder)
+        self._control = PodControl(context, self._dependents, self._writes, self._backoff, recorder)
+        self.informers = (self._owners, self._pods, context.informers.of(NODE))
+
+    def all_keys(self) -> list[Key]:
+        """Every object of the kind."""
+        return [key_of(owner) for owner in self._owners.list()]
+
+    async def reconcile(self, key: Key) -> Outcome:
+        """Creates and deletes pods until there are as many as wanted, and reports them in the status."""
+        await self._writes.seen(key, self._owners, self._pods)
+        owner = self._owners.get(*key)
+        if owner is None:
+            return DONE
+        pods = self._dependents.of(owner)
+        # Used only to choose which pods to delete.
+        related = self._related(owner) if len(pods) > replicas.wanted_replicas(owner) else None
+        state = self._backoff.of(owner)
+        plan = replicas.plan(ReplicasObserved(owner, pods, related, state.held), self._clock.wall_ns())
+        self._backoff.hold(owner, plan.held)
+        changes = await self._control.apply(owner, plan.actions)
+        failure = None
+        if changes.error is not None and not is_namespace_terminating(changes.error):
+            reason = "FailedCreate" if plan.actions.create else "FailedDelete"
+            failure = ReplicaFailure(reason, str(changes.error))
+        elif state.round and not plan.complete:
+            failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
+        await self._write_status(owner, plan, changes, failure)
+        if changes.error is not None:
+            raise changes.error
+        if plan.is_burst:
+            return Outcome(0)
+        available = until(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_for(len(pods)))
+        return sooner(available, until(self._backoff.next_ns(owner), self._clock.monotonic_ns()))
+
+    def _related(self, owner: ApiObject) -> dict[str, int] | None:
+        """The active pods of all ReplicaSets of the owner's Deployment, by node; None if it has none."""
+        controller = controller_of(owner.metadata)
+        if self._kind is not REPLICA_SET or controller is None or controller.kind != DEPLOYMENT.kind:
+            return None
+        related: list[ApiObject] = []
+        for sibling in self._owners.by_index(BY_CONTROLLER, controller.uid):
+            related += self._pods.by_index(BY_CONTROLLER, sibling.metadata.uid)
+        return replicas.count_by_node([pod for pod in related if is_active(pod)])
+
+    async def _write_status(
+        self, owner: ApiObject, plan: ReplicasPlan, changes: PodChanges, failure: ReplicaFailure | None
+    ) -> None:
+        """Counts what was just created and deleted too: the next reconcile need not write it again."""
+        active = [pod for pod in plan.active if pod.metadata.uid not in changes.deleted] + changes.created
+        terminating = [*plan.terminating, *changes.terminating]
+        status = replicas.status(owner, active, terminating, failure, self._clock.wall_ns())
+        if status != owner.status:
+            await self._writes.write_status(key_of(owner), owner, status)

@@ -1,0 +1,41 @@
+"""The role controller: keeps the default roles and bindings, and fills aggregated ClusterRoles."""
+
+import contextlib
+from functools import partial
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import AlreadyExists, Conflict, NotFound
+from orchestra.control.controllers.contract import ControllerContext, Outcome, cooldown_for
+from orchestra.control.controllers.plans.roles import plan
+from orchestra.control.controllers.writes import all_of
+from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ApiObject
+
+# The only key: any role may be part of any other.
+_ALL = "all"
+
+
+class RolesReconciler:
+    """Reconciles all ClusterRoles and ClusterRoleBindings together."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self.informers = (context.informers.of(CLUSTER_ROLE), context.informers.of(CLUSTER_ROLE_BINDING))
+        for informer in self.informers:
+            informer.subscribe(lambda old, new: self.queue.add(_ALL))
+
+    def all_keys(self) -> list[str]:
+        """The only key."""
+        return [_ALL]
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Writes what differs from the plan."""
+        roles, bindings = self.informers
+        await all_of([partial(self._write, obj) for obj in plan(roles.list(), bindings.list())])
+        return Outcome(cooldown_ns=cooldown_for(len(roles)))
+
+    async def _write(self, obj: ApiObject) -> None:
+        write = self._objects.update if obj.metadata.resourceVersion else self._objects.create
+        # The cache is behind. The change that it has missed queues the key again.
+        with contextlib.suppress(AlreadyExists, Conflict, NotFound):
+            await write(obj)

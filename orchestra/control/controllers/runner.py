@@ -1,0 +1,109 @@
+"""Runs a controller: workers take keys from its queue, reconcile them, and retry what fails."""
+
+import asyncio
+from collections.abc import Hashable, Sized
+from typing import Generic, Protocol, TypeVar
+
+from orchestra.aio.mailbox import MailboxClosed
+from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.errors import ApiError, Conflict, NotFound, PreconditionFailed
+from orchestra.base.log import get_logger
+from orchestra.control.controllers.contract import Reconciler
+from orchestra.control.controllers.writes import is_namespace_terminating
+
+log = get_logger("controllers")
+
+K = TypeVar("K", bound=Hashable)
+
+# After this many conflicts in a row for one key, a warning is logged.
+CONFLICTS_WARNED = 10
+
+
+class Runnable(Protocol):
+    """A Controller, whatever the type of its keys. errors: how many reconciles have failed."""
+
+    name: str
+    errors: int
+
+    @property
+    def queue(self) -> Sized:
+        """The keys that wait."""
+        ...
+
+    async def run(self) -> None:
+        """Works until cancelled."""
+        ...
+
+
+class Controller(Generic[K]):
+    """Runs `workers` tasks on the queue of a Reconciler.
+
+    The queue outlives a crash of the workers. Each start reconciles every key of all_keys().
+    """
+
+    def __init__(self, name: str, reconciler: Reconciler[K], workers: int) -> None:
+        self.name = name
+        self.queue = reconciler.queue
+        self.errors = 0
+        self._reconciler = reconciler
+        self._workers = workers
+
+    async def run(self) -> None:
+        """Waits until the caches are synced, then works until cancelled."""
+        for informer in self._reconciler.informers:
+            await informer.synced.wait()
+        for key in self._reconciler.all_keys():
+            self.queue.add(key)
+        async with asyncio.TaskGroup() as group:
+            for _ in range(self._workers):
+                group.create_task(self._work())
+
+    async def _work(self) -> None:
+        while True:
+            try:
+                key = await self.queue.get()
+            except MailboxClosed:
+                return
+            cooldown_ns = 0
+            try:
+                cooldown_ns = await self._reconcile(key)
+            finally:
+                if cooldown_ns:
+                    asyncio.get_running_loop().call_later(cooldown_ns / NS_PER_SECOND, self.queue.done, key)
+                else:
+                    self.queue.done(key)
+            # A reconcile that never waits and always requeues must not starve the other tasks.
+            await asyncio.sleep(0)
+
+    async def _reconcile(self, key: K) -> int:
+        """Reconciles a key and requeues it as the outcome demands. Returns the key's cooldown."""
+        try:
+            outcome = await self._reconciler.reconcile(key)
+        except (Conflict, PreconditionFailed, NotFound) as error:
+            # Another writer was first. The cache will soon show its write.
+            wait = self.queue.retry(key)
+            write = log.warning if self.queue.retries(key) == CONFLICTS_WARNED else log.debug
+            write("conflict, retrying", controller=self.name, key=key, why=error, wait=wait)
+            return 0
+        except Exception as error:  # noqa: BLE001 - one key's defect must not stop the work on the others
+            if is_namespace_terminating(error):
+                self.queue.forget(key)
+            else:
+                self._retry(key, error)
+            return 0
+        self.queue.forget(key)
+        if outcome.requeue_after_ns is not None:
+            self.queue.add_after(key, outcome.requeue_after_ns / NS_PER_SECOND)
+        return outcome.cooldown_ns
+
+    def _retry(self, key: K, error: Exception) -> None:
+        """Retries with back-off. Logs the first of consecutive failures, a defect with its traceback."""
+        self.errors += 1
+        first = self.queue.retries(key) == 0
+        wait = self.queue.retry(key)
+        if not first:
+            log.debug("reconcile failed again", controller=self.name, key=key, why=error, wait=wait)
+        elif isinstance(error, ApiError):
+            log.warning("reconcile failed", controller=self.name, key=key, why=error, wait=wait)
+        else:
+            log.error("reconcile failed", error, controller=self.name, key=key, wait=wait)

@@ -1,0 +1,123 @@
+"""The objects that workloads of one kind control: the pods of ReplicaSets, the ReplicaSets of Deployments."""
+
+from collections.abc import Callable, Iterable
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import Conflict
+from orchestra.control.controllers.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.plans.ownership import (
+    Claim,
+    add_controller,
+    controller_of,
+    remove_owner,
+    selector_of,
+)
+from orchestra.control.controllers.writes import OwnWrites, unless_gone
+from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.store.informer import BY_CONTROLLER
+
+# The index of objects without a controller, by namespace.
+_ORPHANS = "orphans"
+# The index of workloads that may adopt, by namespace.
+_ADOPTING = "adopting"
+
+
+def _orphan_namespace(obj: ApiObject) -> Iterable[str]:
+    return () if controller_of(obj.metadata) else (obj.metadata.namespace,)
+
+
+class Dependents:
+    """Finds, adopts and releases dependents, and queues the workloads whose dependents change.
+
+    kind: of the workloads. dependent_kind: of the objects that they control. matters(old, new): whether a
+    change of a dependent concerns its workload. adopts(owner): whether orphans still concern a workload.
+    Attributes: owners is the informer of the workloads, cache that of the dependents.
+    """
+
+    def __init__(
+        self,
+        context: ControllerContext,
+        kind: Kind,
+        dependent_kind: Kind,
+        queue: WorkQueue[Key],
+        writes: OwnWrites[Key],
+        matters: Callable[[ApiObject | None, ApiObject | None], bool] = lambda old, new: True,
+        adopts: Callable[[ApiObject], bool] = lambda owner: True,
+    ) -> None:
+        self.owners = context.informers.of(kind)
+        self.cache = context.informers.of(dependent_kind)
+        self._objects = context.objects
+        self._queue = queue
+        self._writes = writes
+        self._matters = matters
+        self.cache.add_index(_ORPHANS, _orphan_namespace)
+        self.owners.add_index(_ADOPTING, lambda owner: (owner.metadata.namespace,) if adopts(owner) else ())
+        self.owners.subscribe(self._owner_changed)
+        self.cache.subscribe(self._dependent_changed)
+
+    def of(self, owner: ApiObject) -> list[ApiObject]:
+        """The objects that an owner controls, and the orphans that its selector matches."""
+        return self.cache.by_index(BY_CONTROLLER, owner.metadata.uid) + self.orphans_for(owner)
+
+    def orphans_for(self, owner: ApiObject) -> list[ApiObject]:
+        """The objects without a controller that an owner's selector matches."""
+        orphans = self.cache.by_index(_ORPHANS, owner.metadata.namespace)
+        if not orphans:
+            return []
+        selector = selector_of(owner)
+        return [obj for obj in orphans if selector.matches(obj.metadata.labels)]
+
+    def owner_of(self, dependent: ApiObject) -> ApiObject | None:
+        """The owner that controls an object, None if it has none of this kind."""
+        key = self._owner_key(dependent)
+        owner = self.owners.get(*key) if key is not None else None
+        controller = controller_of(dependent.metadata)
+        if owner is None or controller is None or controller.uid != owner.metadata.uid:
+            return None
+        return owner
+
+    def _owner_key(self, dependent: ApiObject) -> Key | None:
+        controller = controller_of(dependent.metadata)
+        if controller is None or controller.kind != self.owners.kind.kind:
+            return None
+        return dependent.metadata.namespace, controller.name
+
+    def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        changed = new if new is not None else old
+        if changed is not None:
+            self._queue.add(key_of(changed))
+
+    def _dependent_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        """Queues the old and the new owner; for an orphan every workload that could adopt it."""
+        keys = [key for obj in (old, new) if obj is not None and (key := self._owner_key(obj)) is not None]
+        orphan = new if new is not None and controller_of(new.metadata) is None else None
+        if not (keys or orphan is not None) or not self._matters(old, new):
+            return
+        for key in keys:
+            self._queue.add(key)
+        if orphan is not None:
+            for owner in self.owners.by_index(_ADOPTING, orphan.metadata.namespace):
+                if selector_of(owner).matches(orphan.metadata.labels):
+                    self._queue.add(key_of(owner))
+
+    async def claim(self, owner: ApiObject, claim: Claim[ApiObject]) -> None:
+        """Adopts and releases.
+
+        Raises: Conflict when the owner is being deleted, or another controller was first.
+        """
+        key = key_of(owner)
+        if claim.adopt:
+            # The cache may not show yet that the owner is being deleted.
+            live = await self._objects.get(self.owners.kind, *key)
+            if live.metadata.uid != owner.metadata.uid or live.metadata.HasField("deletionTimestamp"):
+                raise Conflict(f'{self.owners.kind.resource} "{key[1]}" has changed since it was read')
+        for obj in claim.adopt:
+            written = await self._writes.mutate(key, obj, lambda live: add_controller(live.metadata, owner))
+            controller = controller_of(written.metadata)
+            if controller is None or controller.uid != owner.metadata.uid:
+                resource = self.cache.kind.resource
+                raise Conflict(f'{resource} "{obj.metadata.name}" cannot be adopted any more')
+        for obj in claim.release:
+            await unless_gone(
+                self._writes.mutate(key, obj, lambda live: remove_owner(live.metadata, owner.metadata.uid))
+            )

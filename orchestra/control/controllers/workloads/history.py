@@ -1,0 +1,53 @@
+"""Keeps the ControllerRevisions of StatefulSets and DaemonSets."""
+
+from collections.abc import Container, Sequence
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.control.controllers.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.plans.history import present, surplus
+from orchestra.control.controllers.plans.ownership import claim
+from orchestra.control.controllers.workloads.dependents import Dependents
+from orchestra.control.controllers.writes import OwnWrites, unless_gone
+from orchestra.objects.controller_revisions import in_order
+from orchestra.objects.kinds import CONTROLLER_REVISION, ApiObject, Kind
+from orchestra.pb import apps
+
+
+class History:
+    """The revisions of the workloads of one kind.
+
+    cache: the informer of revisions. The controller lists it among its informers, and passes it to `seen()`.
+    """
+
+    def __init__(
+        self, context: ControllerContext, kind: Kind, queue: WorkQueue[Key], writes: OwnWrites[Key]
+    ) -> None:
+        self._writes = writes
+        self._dependents = Dependents(context, kind, CONTROLLER_REVISION, queue, writes)
+        self.cache = self._dependents.cache
+
+    async def ensure(self, owner: ApiObject) -> list[apps.ControllerRevision]:
+        """The owner's revisions, oldest first. The last holds its template: found, renumbered or created.
+
+        Nothing is written for an owner that is being deleted.
+        Raises: Conflict or AlreadyExists when the cache is behind.
+        """
+        key = key_of(owner)
+        claimed = claim(owner, self._dependents.of(owner))
+        await self._dependents.claim(owner, claimed)
+        history = in_order(claimed.owned)
+        newest = present(owner, history, lambda name: self.cache.get(key[0], name) is not None)
+        if newest not in history[-1:] and not owner.metadata.HasField("deletionTimestamp"):
+            write = self._writes.update if newest.metadata.uid else self._writes.create
+            newest = await write(key, newest)
+        return [*(r for r in history if r.metadata.name != newest.metadata.name), newest]
+
+    async def truncate(
+        self, owner: ApiObject, history: Sequence[apps.ControllerRevision], in_use: Container[str]
+    ) -> None:
+        """Deletes old revisions beyond spec.revisionHistoryLimit.
+
+        history: from `ensure`. in_use: names or hashes of the revisions that pods have or may get.
+        """
+        for revision in surplus(history, in_use, owner.spec.revisionHistoryLimit):
+            await unless_gone(self._writes.delete(key_of(owner), revision, unchanged=True))

@@ -1,0 +1,125 @@
+"""Creates, deletes and adopts the pods of a workload, as its plan says."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass, field
+from functools import partial
+
+from orchestra.base.errors import ApiError
+from orchestra.control.controllers.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.plans.pods import PodActions, condition
+from orchestra.control.controllers.workloads.backoff import PodBackoff
+from orchestra.control.controllers.workloads.dependents import Dependents
+from orchestra.control.controllers.writes import OwnWrites, all_of, is_namespace_terminating, unless_gone
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.times import ns_of, time_from_ns
+from orchestra.pb import core
+from orchestra.store.events import Recorder
+
+
+@dataclass(slots=True)
+class PodChanges:
+    """The pods that were created and deleted. terminating: deleted ones that still run.
+
+    error: of the first create or delete that failed. No further ones were made.
+    """
+
+    created: list[core.Pod] = field(default_factory=list)
+    deleted: set[str] = field(default_factory=set)
+    terminating: list[core.Pod] = field(default_factory=list)
+    error: ApiError | None = None
+
+
+class PodControl:
+    """Claims, creates and deletes pods of workloads of one kind, and records an event for each.
+
+    backoff: None for workloads that count failed pods themselves, as Jobs do.
+    Source: Kubernetes' pkg/controller/controller_utils.go (RealPodControl).
+    """
+
+    def __init__(
+        self,
+        context: ControllerContext,
+        dependents: Dependents,
+        writes: OwnWrites[Key],
+        backoff: PodBackoff | None,
+        recorder: Recorder,
+    ) -> None:
+        self._clock = context.clock
+        self._dependents = dependents
+        self._writes = writes
+        self._backoff = backoff
+        self._recorder = recorder
+
+    async def apply(self, owner: ApiObject, actions: PodActions) -> PodChanges:
+        """Carries out the actions. The caller writes the status first, then raises the error of the result.
+
+        Raises: Conflict when a pod cannot be adopted.
+        """
+        await self._dependents.claim(owner, actions.claim)
+        await all_of([partial(self._reset_ready, owner, pod) for pod in actions.reset_ready])
+        changes = PodChanges()
+        try:
+            await all_of([partial(self._delete, owner, pod, changes) for pod in actions.delete])
+            await self._create(owner, actions.create, changes)
+            await all_of([partial(self._remove, owner, pod) for pod in actions.remove])
+        except ApiError as error:
+            changes.error = error
+        return changes
+
+    async def _create(self, owner: ApiObject, pods: Sequence[core.Pod], changes: PodChanges) -> None:
+        """Creates in batches of 1, 2, 4, …: an error that all pods would meet costs one request."""
+        start, size = 0, 1
+        while start < len(pods):
+            results = await asyncio.gather(
+                *(self._writes.create(key_of(owner), pod) for pod in pods[start : start + size]),
+                return_exceptions=True,
+            )
+            failed: BaseException | None = None
+            for result in results:
+                if isinstance(result, BaseException):
+                    failed = failed or result
+                    continue
+                changes.created.append(result)
+                message = f"Created pod: {result.metadata.name}"
+                self._recorder.record(owner, "Normal", "SuccessfulCreate", message)
+            if failed is not None:
+                if not is_namespace_terminating(failed):
+                    self._recorder.record(owner, "Warning", "FailedCreate", f"Error creating: {failed}")
+                raise failed
+            start, size = start + size, size * 2
+
+    async def _delete(self, owner: ApiObject, pod: core.Pod, changes: PodChanges) -> None:
+        try:
+            deleted = await unless_gone(self._delete_own(owner, pod))
+        except ApiError as error:
+            self._recorder.record(owner, "Warning", "FailedDelete", f"Error deleting: {error}")
+            raise
+        if deleted is None:
+            return
+        last, removed = deleted
+        changes.deleted.add(pod.metadata.uid)
+        if not removed:
+            changes.terminating.append(last)
+        self._recorder.record(owner, "Normal", "SuccessfulDelete", f"Deleted pod: {pod.metadata.name}")
+
+    async def _delete_own(self, owner: ApiObject, pod: core.Pod) -> tuple[core.Pod, bool]:
+        with self._backoff.deletion(pod) if self._backoff is not None else nullcontext():
+            return await self._writes.delete(key_of(owner), pod)
+
+    async def _remove(self, owner: ApiObject, pod: core.Pod) -> None:
+        """Removes a finished pod. It needs no grace period."""
+        await unless_gone(self._writes.delete(key_of(owner), pod, grace_seconds=0))
+
+    async def _reset_ready(self, owner: ApiObject, pod: core.Pod) -> None:
+        now_ns = self._clock.wall_ns()
+
+        def change(live: core.Pod) -> bool:
+            ready = condition(live, "Ready")
+            if ready is None or ns_of(ready.lastTransitionTime) <= now_ns:
+                return False
+            ready.lastTransitionTime.CopyFrom(time_from_ns(now_ns))
+            return True
+
+        await unless_gone(self._writes.mutate(key_of(owner), pod, change, subresource="status"))

@@ -1,0 +1,114 @@
+"""Creates the claims of StatefulSets' pods, and gives them the owners that the retention policy asks for."""
+
+from collections.abc import Iterable
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import AlreadyExists, ApiError
+from orchestra.control.controllers.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.plans.pods import PodActions, is_deleting
+from orchestra.control.controllers.plans.set_claims import (
+    VolumeClaim,
+    is_going,
+    new_claim,
+    owners_of,
+    ties_to_node,
+)
+from orchestra.control.controllers.writes import OwnWrites, is_namespace_terminating, unless_gone
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STATEFUL_SET, STORAGE_CLASS
+from orchestra.objects.stateful_sets import claim_name, split_ordinal
+from orchestra.pb import apps, core, meta
+from orchestra.store.events import Recorder
+
+# The index of claims and of sets, by the namespace and the claims' name without its ordinal.
+_STEM = "claim-stem"
+
+
+def _stem_of_claim(claim: VolumeClaim) -> str:
+    return f"{claim.metadata.namespace}/{split_ordinal(claim.metadata.name)[0]}"
+
+
+def _stems_of_set(owner: apps.StatefulSet) -> Iterable[str]:
+    namespace, name = key_of(owner)
+    return [f"{namespace}/{claim_name(template, name)}" for template in owner.spec.volumeClaimTemplates]
+
+
+class SetClaims:
+    """The claims of all StatefulSets. It queues a set when one of its claims changes."""
+
+    def __init__(
+        self, context: ControllerContext, queue: WorkQueue[Key], writes: OwnWrites[Key], recorder: Recorder
+    ) -> None:
+        self._queue = queue
+        self._writes = writes
+        self._recorder = recorder
+        self._sets = context.informers.of(STATEFUL_SET)
+        self._claims = context.informers.of(PERSISTENT_VOLUME_CLAIM)
+        self._volumes = context.informers.of(PERSISTENT_VOLUME)
+        self._classes = context.informers.of(STORAGE_CLASS)
+        self.informers = (self._claims, self._volumes, self._classes)
+        self._sets.add_index(_STEM, _stems_of_set)
+        self._claims.add_index(_STEM, lambda claim: (_stem_of_claim(claim),))
+        self._claims.subscribe(self._claim_changed)
+
+    def _claim_changed(self, old: VolumeClaim | None, new: VolumeClaim | None) -> None:
+        if (claim := new or old) is not None:
+            for owner in self._sets.by_index(_STEM, _stem_of_claim(claim)):
+                self._queue.add(key_of(owner))
+
+    def going(self, owner: apps.StatefulSet, pod_name: str) -> str:
+        """The name of a claim that has to be gone before the pod is created, "" if there is none."""
+        for template in owner.spec.volumeClaimTemplates:
+            claim = self._claims.get(owner.metadata.namespace, claim_name(template, pod_name))
+            if claim is not None and is_going(owner, claim, pod_name):
+                return str(claim.metadata.name)
+        return ""
+
+    def is_tied(self, owner: apps.StatefulSet, pod: core.Pod) -> bool:
+        """Whether a claim ties a new pod to one node. A template stands for a claim that is not there yet."""
+        templates = {claim_name(each, pod.metadata.name): each for each in owner.spec.volumeClaimTemplates}
+        names = [volume.volumeSource.persistentVolumeClaim.claimName for volume in pod.spec.volumes]
+        claims = [self._claims.get(pod.metadata.namespace, name) or templates.get(name) for name in names]
+        return any(
+            ties_to_node(claim, self._volumes.get("", claim.spec.volumeName), self._classes.list())
+            for claim in claims
+            if claim is not None
+        )
+
+    async def create(self, owner: apps.StatefulSet, pod: core.Pod) -> None:
+        """Creates the claims that a pod lacks. Raises: ApiError."""
+        for template in owner.spec.volumeClaimTemplates:
+            name = claim_name(template, pod.metadata.name)
+            if self._claims.get(owner.metadata.namespace, name) is not None:
+                continue
+            try:
+                await self._writes.create(key_of(owner), new_claim(owner, template, pod.metadata.name))
+            except ApiError as error:
+                if not isinstance(error, AlreadyExists) and not is_namespace_terminating(error):
+                    self._recorder.record(owner, "Warning", "FailedCreate", f"Error creating: {error}")
+                raise
+            self._recorder.record(owner, "Normal", "SuccessfulCreate", f"Created claim: {name}")
+
+    async def retain(self, owner: apps.StatefulSet, actions: PodActions) -> None:
+        """Applies the retention policy. It comes before the actions, which may remove a claim's pod.
+
+        Raises: Conflict when a claim has changed.
+        """
+        pods = {split_ordinal(pod.metadata.name)[1]: pod for pod in actions.claim.owned}
+        deleted = {pod.metadata.uid for pod in (*actions.delete, *actions.remove)}
+        for claim in [each for stem in _stems_of_set(owner) for each in self._claims.by_index(_STEM, stem)]:
+            pod = pods.get(split_ordinal(claim.metadata.name)[1])
+            is_leaving = pod is not None and (is_deleting(pod) or pod.metadata.uid in deleted)
+            owners = owners_of(owner, claim, pod, is_leaving=is_leaving)
+            if owners != list(claim.metadata.ownerReferences):
+                await unless_gone(self._set_owners(owner, claim, owners))
+
+    async def _set_owners(
+        self, owner: apps.StatefulSet, claim: VolumeClaim, owners: list[meta.OwnerReference]
+    ) -> None:
+        changed = VolumeClaim()
+        changed.CopyFrom(claim)
+        del changed.metadata.ownerReferences[:]
+        changed.metadata.ownerReferences.extend(owners)
+        await self._writes.update(key_of(owner), changed)
+        fate = f"will be deleted with {owners[0].kind} {owners[0].name}" if owners else "will be kept"
+        self._recorder.record(owner, "Normal", "ClaimRetention", f"Claim {claim.metadata.name} {fate}")

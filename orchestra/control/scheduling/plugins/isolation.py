@@ -1,0 +1,16 @@
+"""The isolation that a pod's security context needs."""
+
+from orchestra.control.scheduling.view import NodeView, PodShape
+from orchestra.objects.pods.isolation import RUNTIME_LABEL, USER_LABEL, unmet
+
+
+class NodeIsolation:
+    """Refuses a node whose agent cannot isolate the pod, since it has no namespaces or is not root."""
+
+    def refusal(self, shape: PodShape, node: NodeView) -> str | None:
+        """`node(s) couldn't provide readOnlyRootFilesystem`."""
+        if not shape.isolation:
+            return None
+        labels = node.labels
+        missing = unmet(shape.isolation, labels.get(RUNTIME_LABEL, ""), labels.get(USER_LABEL, ""))
+        return f"node(s) couldn't provide {missing}" if missing else None

@@ -1,0 +1,93 @@
+"""Chooses the pods of a lower priority whose end makes room for a pod, at the least harm.
+
+Source: Kubernetes, "Pod Priority and Preemption".
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from itertools import islice
+
+from orchestra.control.scheduling.plugins import FILTERS, FILTERS_OF_ROOM
+from orchestra.control.scheduling.plugins.contract import Filter
+from orchestra.control.scheduling.view import NodeView, PodShape
+from orchestra.objects.times import ns_of
+from orchestra.pb import core, policy
+
+# The search ends after this many nodes where preemption helps.
+CANDIDATES_MAX = 100
+_FILTERS_OF_NODE = tuple(each for each in FILTERS if each not in FILTERS_OF_ROOM)
+
+
+@dataclass(frozen=True, slots=True)
+class Occupant:
+    """A pod that takes room on a node, and may have to give it up.
+
+    is_harmless: it is ending anyway, or has not been bound. budgets: those that its end would count against.
+    """
+
+    pod: core.Pod
+    shape: PodShape
+    is_harmless: bool = False
+    budgets: Sequence[policy.PodDisruptionBudget] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Preemption:
+    """The pods that have to leave a node. beyond_budget: the uids of those that a budget would keep."""
+
+    node: str
+    victims: Sequence[Occupant]
+    beyond_budget: frozenset[str]
+
+
+def choose(
+    shape: PodShape, nodes: Iterable[NodeView], occupants: Callable[[str], Sequence[Occupant]]
+) -> Preemption | None:
+    """The least harmful preemption, None if none helps. occupants: a node's pods of a lower priority."""
+    suited = (node for node in nodes if _passes(_FILTERS_OF_NODE, shape, node))
+    candidates = filter(None, (_on_node(shape, node, occupants(node.name)) for node in suited))
+    return min(islice(candidates, CANDIDATES_MAX), key=_harm, default=None)
+
+
+def _passes(filters: Iterable[Filter], shape: PodShape, node: NodeView) -> bool:
+    return all(each.refusal(shape, node) is None for each in filters)
+
+
+def _harm(preemption: Preemption) -> tuple[int, list[int], int, list[int]]:
+    priorities = sorted((v.pod.spec.priority for v in preemption.victims if not v.is_harmless), reverse=True)
+    return len(preemption.beyond_budget), priorities[:1], len(priorities), priorities
+
+
+def _on_node(shape: PodShape, node: NodeView, occupants: Sequence[Occupant]) -> Preemption | None:
+    """Takes all occupants off the node, then puts back those that fit, the most valuable first."""
+    trial = node.copy()
+    for each in occupants:
+        trial.count_pod(each.shape, -1)
+    if not _passes(FILTERS_OF_ROOM, shape, trial):
+        return None
+    ranked = sorted(occupants, key=_rank)
+    guarded = _beyond_budget(reversed(ranked))
+    victims = []
+    for each in sorted(ranked, key=lambda each: each.pod.metadata.uid not in guarded):
+        trial.count_pod(each.shape, 1)
+        if not _passes(FILTERS_OF_ROOM, shape, trial):
+            trial.count_pod(each.shape, -1)
+            victims.append(each)
+    return Preemption(node.name, victims, _beyond_budget(victims))
+
+
+def _rank(occupant: Occupant) -> tuple[bool, int, int]:
+    pod = occupant.pod
+    return occupant.is_harmless, -pod.spec.priority, ns_of(pod.metadata.creationTimestamp)
+
+
+def _beyond_budget(leaving: Iterable[Occupant]) -> frozenset[str]:
+    """The uids of the pods that find a budget spent, if they leave in this order."""
+    spent: Counter[str] = Counter()
+    beyond = set()
+    for each in leaving:
+        spent.update(budget.metadata.uid for budget in each.budgets)
+        if any(spent[budget.metadata.uid] > budget.status.disruptionsAllowed for budget in each.budgets):
+            beyond.add(each.pod.metadata.uid)
+    return frozenset(beyond)

@@ -1,0 +1,102 @@
+"""Plans preemptions on the scheduler's view and caches, and evicts their victims."""
+
+from collections import Counter, defaultdict
+from collections.abc import Container
+
+from orchestra.base.errors import NotFound, PreconditionFailed
+from orchestra.control.scheduling.preemption import Occupant, Preemption, choose
+from orchestra.control.scheduling.view import ClusterView, PodShape
+from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.policies import budgets
+from orchestra.pb import core, meta
+from orchestra.store.events import Recorder
+from orchestra.store.informer import BY_NODE, Informers
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.evicting import Cause
+
+
+class Preemptor:
+    """Part of the Scheduler. While all pods have the same priority it does nothing."""
+
+    def __init__(self, objects: ObjectStore, informers: Informers, recorder: Recorder) -> None:
+        self.budgets = informers.of(POD_DISRUPTION_BUDGET)
+        self._objects = objects
+        self._recorder = recorder
+        self._pods = informers.of(POD)
+        self._priorities: Counter[int] = Counter()
+        # The last search in vain, which the next pod of the same template need not repeat.
+        self._in_vain: tuple[ClusterView, int, int, PodShape] | None = None
+        self._pods.subscribe(self._pod_changed)
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        """A pod's priority never changes."""
+        if old is None and new is not None:
+            self._priorities[new.spec.priority] += 1
+        elif new is None and old is not None:
+            self._priorities -= Counter([old.spec.priority])
+
+    def plan(
+        self, view: ClusterView, assumed: Container[str], pod: core.Pod, shape: PodShape
+    ) -> Preemption | None:
+        """How to make room for a pod that fits nowhere.
+
+        assumed: the uids of bound pods that the cache does not show so.
+        """
+        priority = pod.spec.priority
+        search = (view, view.version, priority, shape)
+        if (
+            pod.spec.preemptionPolicy == "Never"
+            or priority <= min(self._priorities)
+            or search == self._in_vain
+        ):
+            return None
+        unbound = defaultdict(list)
+        for each in self._pods.by_index(BY_NODE, ""):
+            unbound[view.node_of(each.metadata.uid)].append(each)
+
+        def occupants(node: str) -> list[Occupant]:
+            return [
+                self._occupant(
+                    each, placed, is_bound=bool(each.spec.nodeName) or each.metadata.uid in assumed
+                )
+                for each in (*self._pods.by_index(BY_NODE, node), *unbound[node])
+                if each.spec.priority < priority
+                and not mirrored(each)
+                and (placed := view.placed_shape(each.metadata.uid))
+            ]
+
+        # First, so that the search does not end before the node whose victims are leaving already.
+        nominated = pod.status.nominatedNodeName
+        found = choose(shape, sorted(view.nodes.values(), key=lambda node: node.name != nominated), occupants)
+        self._in_vain = None if found else search
+        return found
+
+    def _occupant(self, pod: core.Pod, shape: PodShape, *, is_bound: bool) -> Occupant:
+        counting = [
+            budget
+            for budget in self.budgets.list(pod.metadata.namespace)
+            if budgets.selected(budget, [pod])
+            and (budgets.is_healthy(pod) or budgets.refusal(budget, budget.status, pod))
+        ]
+        return Occupant(pod, shape, not is_bound or pod.metadata.HasField("deletionTimestamp"), counting)
+
+    async def evict(self, preemption: Preemption, for_pod: core.Pod) -> None:
+        """Evicts the victims, and returns once the caches show that.
+
+        Raises: TooManyRequests if a budget has less room than the plan assumed; ApiError.
+        """
+        # By uid: the victim's readers need not have the right to see the other namespace.
+        message = f"Preempted by pod {for_pod.metadata.uid} on node {preemption.node}"
+        victims = [each.pod for each in preemption.victims if not each.is_harmless]
+        for pod in sorted(victims, key=lambda pod: pod.metadata.uid in preemption.beyond_budget):
+            metadata = pod.metadata
+            cause = Cause("PreemptionByScheduler", message, metadata.uid in preemption.beyond_budget)
+            options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))
+            try:
+                last, _ = await self._objects.evict(metadata.namespace, metadata.name, options, cause)
+            except (NotFound, PreconditionFailed):
+                continue
+            self._recorder.record(pod, "Normal", "Preempted", message)
+            for cache in (self._pods, self.budgets):
+                await cache.wait_revision(int(last.metadata.resourceVersion))

@@ -1,0 +1,116 @@
+"""Moves one pod in each interval, while the scheduler would place one better."""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.errors import ApiError
+from orchestra.base.log import get_logger
+from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
+from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.replacements import Workload
+from orchestra.pb import core, meta
+from orchestra.store.events import Recorder
+from orchestra.store.informer import BY_CONTROLLER, Informers
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.evicting import BY_API
+
+log = get_logger("rebalancer")
+
+_CAUSE: Final = replace(BY_API, message="another node suits the pod better")
+# Planning leaves the event loop to others after this time.
+_SLICE_NS: Final = 2_000_000
+# How long a replacement that is not ready holds all moves up, and a workload rests after a useless move.
+_REST_NS: Final = 3600 * NS_PER_SECOND
+_OFF_SECONDS: Final = 10.0
+
+
+class Rebalancer:
+    """interval_seconds: the present setting; 0 for no moves."""
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        informers: Informers,
+        recorder: Recorder,
+        interval_seconds: Callable[[], float],
+    ) -> None:
+        self._objects = objects
+        self._now_ns = objects.clock.monotonic_ns
+        self._informers = informers
+        self._recorder = recorder
+        self._interval_seconds = interval_seconds
+        self._nodes, self._pods = informers.of(NODE), informers.of(POD)
+        self._last: tuple[Move, int] | None = None
+        self._resting_until_ns: dict[str, int] = {}
+        # The nodes that have been ready without a break since the last round.
+        self._steady: set[str] = set()
+        self._nodes.subscribe(self._node_changed)
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        if old is not None and (new is None or not is_ready(new)):
+            self._steady.discard(old.metadata.name)
+
+    async def run(self) -> None:
+        """Works until cancelled."""
+        await self._informers.wait_synced()
+        while True:
+            self._steady = {name_of(node) for node in self._nodes.list() if is_ready(node)}
+            await asyncio.sleep(self._interval_seconds() or _OFF_SECONDS)
+            if self._interval_seconds() and self._finish_last() and (move := await self._plan()):
+                await self._evict(move)
+
+    def _workload(self, move: Move) -> Workload | None:
+        its = move.owner.metadata
+        owner = self._informers.of(kind_of(move.owner)).get(its.namespace, its.name)
+        return None if owner is None else Workload(owner, self._pods.by_index(BY_CONTROLLER, its.uid))
+
+    def _finish_last(self) -> bool:
+        """Judges the last move. False while its replacement starts: its node may break every pod."""
+        now_ns = self._now_ns()
+        self._resting_until_ns = {uid: ns for uid, ns in self._resting_until_ns.items() if ns > now_ns}
+        if self._last is not None:
+            move, began_ns = self._last
+            workload = self._workload(move)
+            if workload and not workload.is_settled and now_ns - began_ns < _REST_NS:
+                return False
+            if workload and not move.has_helped(workload):
+                self._resting_until_ns[move.owner.metadata.uid] = now_ns + _REST_NS
+            self._last = None
+        return True
+
+    async def _plan(self) -> Move | None:
+        of, resting = self._informers.of, self._resting_until_ns
+        owners = [
+            each for kind in OWNER_KINDS for each in of(kind).list() if each.metadata.uid not in resting
+        ]
+        budgets = of(POD_DISRUPTION_BUDGET).list()
+        paused_ns = self._now_ns()
+        for move in moves(
+            self._nodes.list(), self._pods.list(), owners, budgets, lambda node: node in self._steady
+        ):
+            if move is not None:
+                return move
+            if self._now_ns() - paused_ns > _SLICE_NS:
+                await asyncio.sleep(0)
+                paused_ns = self._now_ns()
+        return None
+
+    async def _evict(self, move: Move) -> None:
+        # The cluster has gone on while the plan was made.
+        workload, its = self._workload(move), move.pod.metadata
+        if workload is None or not workload.can_spare_one or rebooting(self._nodes.list()):
+            return
+        options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=its.uid))
+        self._last = move, self._now_ns()
+        try:
+            last, _ = await self._objects.evict(its.namespace, its.name, options, _CAUSE)
+            self._recorder.record(
+                move.owner, "Normal", "Rebalanced", f"Evicted pod {its.name}: {move.reason}"
+            )
+            await self._pods.wait_revision(int(last.metadata.resourceVersion))
+        except ApiError as error:
+            log.info("a move has failed", pod=name_of(move.pod), why=error)

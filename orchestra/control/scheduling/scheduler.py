@@ -1,0 +1,328 @@
+"""The scheduler: binds pods to nodes, and reports why others cannot be scheduled."""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from dataclasses import replace
+from functools import partial
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.clock import Clock
+from orchestra.base.errors import ApiError, Conflict, NotFound
+from orchestra.base.log import get_logger
+from orchestra.control.scheduling.claims import PodClaims, VolumeNeeds
+from orchestra.control.scheduling.cycle import Cycle
+from orchestra.control.scheduling.preemption import Preemption
+from orchestra.control.scheduling.preemptor import Preemptor
+from orchestra.control.scheduling.queue import SchedulingQueue
+from orchestra.control.scheduling.view import SCHEDULER_NAME, ClusterView, shape_of
+from orchestra.objects.kinds import NODE, POD, ApiObject, Kind, name_of
+from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.times import ns_of, time_from_ns
+from orchestra.objects.volume_matching import UNBOUND, claim_key, reservation_key
+from orchestra.objects.volumes import SELECTED_NODE
+from orchestra.pb import core, storage
+from orchestra.store.events import Recorder
+from orchestra.store.informer import Informers
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.evicting import BY_API
+from orchestra.store.volume_caches import VolumeCaches
+
+log = get_logger("scheduler")
+
+# At most this many pods are scheduled in one round. Their bindings share commits.
+BATCH = 256
+NS_PER_SECOND = 1_000_000_000
+# A failed pod counts against its node until it would be this old.
+FAILURE_COUNTS_NS = 300 * NS_PER_SECOND
+
+
+class Scheduler:
+    """One actor. It builds its view and its queue from the caches whenever it starts."""
+
+    def __init__(self, objects: ObjectStore, informers: Informers, recorder: Recorder, clock: Clock) -> None:
+        self._objects = objects
+        self._pods = informers.of(POD)
+        self._nodes = informers.of(NODE)
+        self._recorder = recorder
+        self._clock = clock
+        self._dirty: dict[tuple[int, str, str], None] = {}
+        self._wake = asyncio.Event()
+        self._volumes = VolumeCaches(informers)
+        self._preemptor = Preemptor(objects, informers, recorder)
+        self._reset()
+        self._volumes.claims.subscribe(partial(self._storage_changed, claim_key))
+        self._volumes.volumes.subscribe(partial(self._storage_changed, reservation_key))
+        self._volumes.classes.subscribe(lambda old, new: self._retry_users(UNBOUND))
+        self._pods.subscribe(self._pod_changed)
+        self._nodes.subscribe(lambda old, new: self._mark_dirty(NODE, new if new is not None else old))
+
+    def _reset(self) -> None:
+        self._view = ClusterView()
+        self._cycle = Cycle(self._view, seed=self._clock.monotonic_ns() & 0xFFFFFFFF)
+        self._claims = PodClaims(self._volumes, self._view)
+        self._queue = SchedulingQueue()
+        self._uids: dict[str, str] = {}
+        # The uids of pods whose binding is being written, or is not in the cache yet.
+        self._assumed: set[str] = set()
+
+    def start(self, supervisor: Supervisor) -> None:
+        """Starts the scheduler under a supervisor."""
+        supervisor.start("scheduler", self.run, queue_length=lambda: len(self._queue))
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        """Ignores status updates of running pods: only their end, their owner and their spec matter here."""
+        if (
+            old is None
+            or new is None
+            or not old.spec.nodeName
+            or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
+            or old.metadata.uid != new.metadata.uid
+            or old.metadata.ownerReferences != new.metadata.ownerReferences
+            or old.spec != new.spec
+        ):
+            self._mark_dirty(POD, new if new is not None else old)
+
+    def _storage_changed(self, key_of: Callable[[ApiObject], str], old: ApiObject, new: ApiObject) -> None:
+        self._retry_users(key_of(old if new is None else new))
+
+    def _retry_users(self, key: str) -> None:
+        """Tries the pods of a claim again; for UNBOUND, those of all claims without a volume."""
+        for claim in map(claim_key, self._volumes.claims_for(key)) if key == UNBOUND else [key]:
+            for pod in self._volumes.pods_with(claim):
+                self._queue.retry(f"{pod.metadata.namespace}/{pod.metadata.name}")
+                self._wake.set()
+
+    def _mark_dirty(self, kind: Kind, obj: core.Pod | core.Node | None) -> None:
+        if obj is not None:
+            self._dirty[(kind.number, obj.metadata.namespace, obj.metadata.name)] = None
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Schedules pods until cancelled."""
+        for informer in (self._nodes, self._preemptor.budgets, *self._volumes.informers):
+            await informer.synced.wait()
+        self._reset()
+        self._dirty.clear()
+        for node in self._nodes.list():
+            self._update_node(node.metadata.name)
+        for pod in self._pods.list():
+            self._update_pod(pod.metadata.namespace, pod.metadata.name)
+        while True:
+            self._wake.clear()
+            self._update()
+            if not await self._schedule():
+                await self._idle()
+
+    async def _idle(self) -> None:
+        due = self._queue.next_ns()
+        seconds = None if due is None else max(0.0, (due - self._clock.monotonic_ns()) / NS_PER_SECOND)
+        try:
+            async with asyncio.timeout(seconds):
+                await self._wake.wait()
+        except TimeoutError:
+            return
+
+    def _update(self) -> None:
+        dirty, self._dirty = self._dirty, {}
+        for number, namespace, name in dirty:
+            if number == NODE.number:
+                self._update_node(name)
+            else:
+                self._update_pod(namespace, name)
+
+    def _update_node(self, name: str) -> None:
+        node = self._nodes.get("", name)
+        if node is None:
+            self._view.remove_node(name)
+        elif self._view.set_node(node):
+            self._queue.retry_parked(self._clock.monotonic_ns())
+
+    def _update_pod(self, namespace: str, name: str) -> None:
+        key = f"{namespace}/{name}"
+        pod: core.Pod | None = self._pods.get(namespace, name)
+        known = self._uids.get(key)
+        if known is not None and (pod is None or pod.metadata.uid != known):
+            self._forget(key, known)
+        if pod is None:
+            return
+        uid = pod.metadata.uid
+        self._uids[key] = uid
+        if pod.status.phase in FINISHED:
+            self._queue.remove(key)
+            self._release(uid)
+            self._count_failure(pod)
+        elif pod.spec.nodeName:
+            self._queue.remove(key)
+            is_expected = uid in self._assumed and self._view.node_of(uid) == pod.spec.nodeName
+            if not is_expected and self._view.place(uid, pod.spec.nodeName, shape_of(pod)):
+                self._queue.retry_parked(self._clock.monotonic_ns())
+            self._assumed.discard(uid)
+        elif pod.metadata.HasField("deletionTimestamp") or not _is_schedulable(pod):
+            self._queue.remove(key)
+            self._release(uid)
+        elif uid not in self._assumed:
+            self._queue.add(key, pod.spec.priority)
+
+    def _count_failure(self, pod: core.Pod) -> None:
+        if any(each.reason == BY_API.reason for each in pod.status.conditions):
+            # A drain has ended it. That must not keep pods off the node when it is back.
+            return
+        controller = next((o.uid for o in pod.metadata.ownerReferences if o.controller), None)
+        age_ns = max(0, self._clock.wall_ns() - ns_of(pod.metadata.creationTimestamp))
+        if controller and pod.spec.nodeName and pod.status.phase == "Failed" and age_ns < FAILURE_COUNTS_NS:
+            until_ns = self._clock.monotonic_ns() + FAILURE_COUNTS_NS - age_ns
+            self._view.failed(pod.spec.nodeName, controller, until_ns)
+
+    def _forget(self, key: str, uid: str) -> None:
+        del self._uids[key]
+        self._assumed.discard(uid)
+        self._queue.remove(key)
+        self._release(uid)
+
+    def _release(self, uid: str) -> None:
+        if self._view.release(uid):
+            self._queue.retry_parked(self._clock.monotonic_ns())
+
+    async def _schedule(self) -> bool:
+        """Schedules up to BATCH pods. Returns False if none was due."""
+        now_ns = self._clock.monotonic_ns()
+        self._view.expire_failures(now_ns)
+        writes: list[Callable[[], Coroutine[None, None, None]]] = []
+        while len(writes) < BATCH and (key := self._queue.pop(now_ns)) is not None:
+            pod = self._pods.get(*key.split("/", 1))
+            if pod is None:
+                self._queue.remove(key)
+                continue
+            node, needs, preemption = self._place(pod)
+            if preemption is not None:
+                self._queue.failed(key, now_ns, parked=True)
+                writes.append(partial(self._preempt, pod, preemption, needs.obstacle))
+                # The next plan has to know of these victims.
+                break
+            if node is None:
+                self._queue.failed(key, now_ns, parked=True)
+                writes.append(partial(self._report_unschedulable, pod, needs.obstacle))
+            elif needs.unbound:
+                # It keeps its room on the node while the binder works.
+                self._queue.failed(key, now_ns, parked=True)
+                writes += [partial(self._select_node, key, claim, node) for claim in needs.unbound]
+            else:
+                self._assumed.add(pod.metadata.uid)
+                writes.append(partial(self._bind, pod, node))
+        async with asyncio.TaskGroup() as group:
+            for write in writes:
+                group.create_task(write())
+        return bool(writes)
+
+    def _place(self, pod: core.Pod) -> tuple[str | None, VolumeNeeds, Preemption | None]:
+        """Puts a pod on a node of the view. Without a node, the needs' obstacle says why.
+
+        With a preemption the pod does not fit yet, but keeps others from taking the room of its victims.
+        """
+        uid, shape = pod.metadata.uid, shape_of(pod)
+        before = self._view.node_of(uid)
+        self._view.release(uid)
+        needs, node, preemption = self._claims.needs(pod), None, None
+        if not needs.obstacle:
+            limited = replace(shape, volume_nodes=tuple(needs.nodes)) if needs.nodes else shape
+            # The binder may be making volumes on the node of an earlier try.
+            earlier = self._view.nodes.get(before or needs.selected)
+            if earlier is not None and self._cycle.refusal(limited, earlier) is None:
+                node = earlier.name
+            else:
+                decision = self._cycle.choose(limited)
+                node, needs.obstacle = decision.node, "" if decision.node else decision.message
+            if node is None:
+                preemption = self._preemptor.plan(self._view, self._assumed, pod, limited)
+                node = preemption.node if preemption else None
+        if node is not None:
+            self._view.place(uid, node, shape)
+        if before not in (None, node):
+            self._queue.retry_parked(self._clock.monotonic_ns())
+        return node, needs, preemption
+
+    async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
+        for victim in preemption.victims:
+            if victim.is_harmless and not victim.pod.spec.nodeName:
+                self._release(victim.pod.metadata.uid)
+        try:
+            await self._preemptor.evict(preemption, pod)
+        except ApiError as error:
+            log.info("preemption failed, retrying", pod=name_of(pod), error=error)
+            self._queue.failed(name_of(pod), self._clock.monotonic_ns(), parked=False)
+        await self._report_unschedulable(pod, obstacle, preemption.node)
+
+    async def _select_node(self, key: str, claim: storage.PersistentVolumeClaim, node: str) -> None:
+        """Tells the binder where a claim's volume has to be. key: of its pod."""
+        if claim.metadata.annotations.get(SELECTED_NODE) == node:
+            return
+        changed = copy_of(claim)
+        changed.metadata.annotations[SELECTED_NODE] = node
+        try:
+            await self._objects.update(changed)
+        except ApiError as error:
+            log.debug("a claim's node could not be written", claim=claim_key(claim), error=error)
+            self._queue.failed(key, self._clock.monotonic_ns(), parked=False)
+
+    async def _bind(self, pod: core.Pod, node: str) -> None:
+        key = f"{pod.metadata.namespace}/{pod.metadata.name}"
+        try:
+            await self._objects.bind(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid, node)
+        except (NotFound, Conflict) as error:
+            # The pod is gone, or another scheduler has bound it. The cache will show it.
+            log.debug("pod has changed, not bound", pod=key, node=node, error=error)
+            self._unassume(pod, key)
+        except ApiError as error:
+            log.warning("binding failed, retrying", pod=key, node=node, error=error)
+            self._unassume(pod, key)
+        else:
+            # Only now: if the binding crashes, the pod is still in the queue.
+            self._queue.remove(key)
+            message = f"Successfully assigned {key} to {node}"
+            self._recorder.record(pod, "Normal", "Scheduled", message)
+
+    def _unassume(self, pod: core.Pod, key: str) -> None:
+        self._assumed.discard(pod.metadata.uid)
+        self._view.release(pod.metadata.uid)
+        self._queue.failed(key, self._clock.monotonic_ns(), parked=False)
+        self._mark_dirty(POD, pod)
+
+    async def _report_unschedulable(self, pod: core.Pod, message: str, nominated: str = "") -> None:
+        """Sets the condition PodScheduled to False, and the nominated node, unless they are so already."""
+        key = f"{pod.metadata.namespace}/{pod.metadata.name}"
+        now = time_from_ns(self._clock.wall_ns())
+
+        def change(fresh: core.Pod) -> bool:
+            condition = next((c for c in fresh.status.conditions if c.type == "PodScheduled"), None)
+            if condition is None:
+                condition = fresh.status.conditions.add(type="PodScheduled")
+            reported = (condition.status, condition.message, fresh.status.nominatedNodeName)
+            if fresh.spec.nodeName or reported == ("False", message, nominated):
+                return False
+            fresh.status.ClearField("nominatedNodeName")
+            if nominated:
+                fresh.status.nominatedNodeName = nominated
+            if condition.status != "False":
+                condition.lastTransitionTime.CopyFrom(now)
+            condition.status = "False"
+            condition.reason = "Unschedulable"
+            condition.message = message
+            return True
+
+        self._recorder.record(pod, "Warning", "FailedScheduling", message)
+        try:
+            await self._objects.mutate(
+                POD,
+                pod.metadata.namespace,
+                pod.metadata.name,
+                change,
+                subresource="status",
+                uid=pod.metadata.uid,
+            )
+        except ApiError as error:
+            log.debug("the condition PodScheduled could not be written", pod=key, error=error)
+
+
+def _is_schedulable(pod: core.Pod) -> bool:
+    return pod.spec.schedulerName in ("", SCHEDULER_NAME) and not pod.spec.schedulingGates

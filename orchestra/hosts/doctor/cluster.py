@@ -1,0 +1,131 @@
+"""The faults of a running cluster, as pure functions of what its masters say."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from orchestra.hosts.doctor.findings import Finding, some
+from orchestra.hosts.doctor.group import NEW_MACHINE_ID
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb import core
+
+_THERE: Final = "run `orchestra doctor` as root there"
+# By a condition's type and the status that is a fault: what it means, and the remedy.
+_CONDITIONS: Final = {
+    ("MemoryPressure", "True"): ("memory is short", "see `orchestra top pods -A`, and limit the largest"),
+    ("DiskPressure", "True"): ("disk space is short", "make room on the disk of the agent's data directory"),
+    ("PIDPressure", "True"): ("process ids are short", "end the program that starts so many processes"),
+    ("NetworkUnavailable", "True"): ("the node's address is gone", "restore it, or change --address"),
+    ("PodNetwork", "False"): ("the pod network does not work", _THERE),
+    ("LimitsEnforced", "False"): ("limits do not hold", _THERE),
+    ("PodsIsolated", "False"): ("pods are not isolated", "run the agent as root"),
+}
+
+
+def master_findings(members: Sequence[api.ClusterMember]) -> Iterator[Finding]:
+    """members: empty for masters on etcd."""
+    if members and not any(member.leader for member in members):
+        remedy = "start more than half of the masters; if they are lost, see docs/masters.md"
+        yield Finding("no master leads, so nothing can change", remedy, True)
+    for member in members:
+        name = member.name or member.id
+        remedy = f"start it, or run `orchestra member remove {name}` if it is gone for good"
+        if not member.started:
+            yield Finding(f"master {name} has never started", remedy, False)
+        elif member.HasField("active") and not member.active:
+            why = f" ({member.problem})" if member.problem else ""
+            yield Finding(f"master {name} at {member.api_address} does not answer{why}", remedy, False)
+        elif member.problem:
+            yield Finding(f"master {name} has a problem: {member.problem}", _THERE, False)
+    voters = sum(not member.learner for member in members)
+    if voters and voters % 2 == 0:
+        problem = f"{voters} masters bear the loss of no more machines than {voters - 1} would"
+        yield Finding(problem, "add a master, or remove one", False)
+
+
+def actor_findings(status: api.ClusterStatusResponse) -> Iterator[Finding]:
+    for actor in status.actors:
+        if not actor.running and actor.last_error:
+            problem = f"{actor.name} has failed on master {status.master}: {actor.last_error}"
+            yield Finding(problem, "read that master's log, and restart it", False)
+
+
+def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
+    """One finding for each kind of fault, however many nodes have it."""
+    if not nodes:
+        remedy = (
+            "run `orchestra agent --join STRING` on a machine; `orchestra token create` prints the string"
+        )
+        yield Finding("the cluster has no node, so no pod runs", remedy, True)
+    if away := [node.metadata.name for node in nodes if not _is_ready(node)]:
+        remedy = (
+            f"switch the machine on and {_THERE}; if it is gone for good: `orchestra delete node {away[0]}`"
+        )
+        yield Finding(f"{_nodes_are(away)} not ready", remedy, len(away) == len(nodes))
+    if cordoned := [node.metadata.name for node in nodes if node.spec.unschedulable]:
+        remedy = f"when the maintenance is over, run `orchestra uncordon {cordoned[0]}`"
+        yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, False)
+    ready = list(filter(_is_ready, nodes))
+    yield from _conditions(ready)
+    yield from _copies(ready)
+
+
+def _is_ready(node: core.Node) -> bool:
+    return any((each.type, each.status) == ("Ready", "True") for each in node.status.conditions)
+
+
+def _nodes_are(names: Sequence[str]) -> str:
+    return f"nodes {some(names)} are" if len(names) > 1 else f"node {names[0]} is"
+
+
+def _conditions(nodes: Sequence[core.Node]) -> Iterator[Finding]:
+    messages: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
+    for node in nodes:
+        for each in node.status.conditions:
+            # What the owner has asked for is no fault.
+            if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):
+                messages[each.type, each.status][node.metadata.name] = each.message
+    for key, by_name in messages.items():
+        (what, remedy), (first, message) = _CONDITIONS[key], next(iter(by_name.items()))
+        why = f" ({first} says: {message})" if message else ""
+        yield Finding(f"{what} on {some(list(by_name))}{why}", remedy, False)
+
+
+def _copies(nodes: Sequence[core.Node]) -> Iterator[Finding]:
+    # Agents on one machine rightly share its id, and they share its boot too.
+    boots: defaultdict[str, dict[str, str]] = defaultdict(dict)
+    for node in nodes:
+        boots[node.status.nodeInfo.machineID][node.status.nodeInfo.bootID] = node.metadata.name
+    for machine_id, names in boots.items():
+        if machine_id and len(names) > 1:
+            problem = (
+                f"nodes {some(list(names.values()))} have one machine id, so DHCP may give them one address"
+            )
+            yield Finding(problem, NEW_MACHINE_ID, False)
+
+
+def version_findings(own: str, masters: Mapping[str, str], nodes: Sequence[core.Node]) -> Iterator[Finding]:
+    """own: that of this command. masters: their versions by name."""
+    users = defaultdict(list)
+    for name, version in masters.items():
+        users[version].append(f"master {name}")
+    for node in nodes:
+        if version := node.status.nodeInfo.kubeletVersion.removeprefix("v"):
+            users[version].append(f"node {node.metadata.name}")
+    if len(users) > 1:
+        listed = "; ".join(f"{version} on {some(names)}" for version, names in sorted(users.items()))
+        yield Finding(f"versions differ: {listed}", "finish the upgrade: `orchestra fleet upgrade`", False)
+    elif users and own not in users:
+        problem = f"this command has version {own}, and the cluster has {next(iter(users))}"
+        yield Finding(problem, "upgrade the older one", False)
+
+
+def pod_findings(waiting: Sequence[core.Pod]) -> Iterator[Finding]:
+    """waiting: pods without a node."""
+    stuck = [
+        pod.metadata for pod in waiting if any(c.reason == "Unschedulable" for c in pod.status.conditions)
+    ]
+    if stuck:
+        names = some([f"{each.namespace}/{each.name}" for each in stuck])
+        remedy = f"see what it lacks: `orchestra describe pod -n {stuck[0].namespace} {stuck[0].name}`"
+        yield Finding(f"no node can take {names}", remedy, False)

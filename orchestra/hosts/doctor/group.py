@@ -1,0 +1,103 @@
+"""The faults that show only between machines, and the paths to try for them. Pure."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from ipaddress import IPv4Address
+from typing import NamedTuple
+
+from orchestra.hosts.doctor.clocks import apart, common_time
+from orchestra.hosts.doctor.facts import Facts
+from orchestra.hosts.doctor.findings import Finding, some
+from orchestra.hosts.doctor.firewalls import opening
+from orchestra.hosts.doctor.purpose import TUNNEL, Port, Purpose
+from orchestra.hosts.services.layout import AGENT, MASTER
+
+NEW_MACHINE_ID = (
+    "on each copy, run `rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup` and "
+    "reboot, which may change its address"
+)
+
+
+class Peer(NamedTuple):
+    """A machine among others."""
+
+    name: str
+    address: str
+    facts: Facts
+    purpose: Purpose
+
+
+class Path(NamedTuple):
+    """From one peer to a port of another, by their positions."""
+
+    source: int
+    target: int
+    port: Port
+
+
+def group_findings(peers: Sequence[Peer]) -> Iterator[tuple[int, Finding]]:
+    """Duplicates and clocks, each with the position of its peer."""
+    for at, first in _repeated(peers, (peer.name for peer in peers)):
+        problem = f'the name "{first.name}" is also that of the host at {first.address}'
+        remedy = "give it a `name` in the inventory, or rename it: `hostnamectl set-hostname NAME`"
+        yield at, Finding(problem, remedy, True)
+    for at, first in _repeated(peers, (peer.address for peer in peers)):
+        problem = f"the address {first.address} is also that of {first.name}"
+        yield at, Finding(problem, "list each machine once, or give it an `address` in the inventory", True)
+    for at, first in _repeated(peers, (peer.facts.machine_id for peer in peers)):
+        problem = f"the machine id is a copy of {first.name}'s, so DHCP may give both one address"
+        yield at, Finding(problem, NEW_MACHINE_ID, False)
+    common = common_time([peer.facts.clock for peer in peers])
+    whose = "those of the other hosts" if len(peers) > 1 else "that of the machine that you type on"
+    for at, peer in enumerate(peers):
+        for finding in apart(peer.facts, common, whose, MASTER in peer.purpose.roles):
+            yield at, finding
+        if not peer.address:
+            problem = "the address that other hosts reach it at is unknown"
+            yield at, Finding(problem, "give it an `address` in the inventory", True)
+
+
+def _repeated(peers: Sequence[Peer], values: Iterable[str]) -> Iterator[tuple[int, Peer]]:
+    """Each position whose value an earlier peer has, and that peer."""
+    first: dict[str, int] = {}
+    for at, value in enumerate(values):
+        if value and first.setdefault(value, at) != at:
+            yield at, peers[first[value]]
+
+
+def paths_to_try(peers: Sequence[Peer]) -> list[Path]:
+    """From each host to the few masters, and from each node to the next one: linear in hosts."""
+    known = [at for at, peer in enumerate(peers) if peer.address]
+    masters = [at for at in known if MASTER in peers[at].purpose.roles]
+    nodes = [at for at in known if peers[at].purpose.has_pod_network]
+    paths = [
+        *(Path(at, to, peers[to].purpose.api) for to in masters for at in known),
+        *(Path(at, to, peers[to].purpose.peer) for to in masters for at in masters),
+        *(Path(nodes[place - 1], to, TUNNEL) for place, to in enumerate(nodes)),
+    ]
+    return [path for path in paths if path.source != path.target]
+
+
+def blocked_findings(peers: Sequence[Peer], blocked: Iterable[Path]) -> Iterator[tuple[int, Finding]]:
+    """One finding for each port, at the host that has it."""
+    sources = defaultdict(list)
+    for path in blocked:
+        sources[path.target, path.port].append(peers[path.source])
+    for (at, port), callers in sources.items():
+        peer, names = peers[at], some([each.name for each in callers])
+        problem = f"{names} cannot reach {port} at {peer.address}, which {port.use} needs"
+        is_fatal = port != TUNNEL or any(_needs_tunnel(peer, each) for each in callers)
+        if not is_fatal:
+            problem += " once nodes are on different networks"
+        yield at, Finding(problem, opening(peer.facts.firewalls, port), is_fatal)
+
+
+def _needs_tunnel(peer: Peer, other: Peer) -> bool:
+    """False also where the addresses do not tell."""
+    if any(each.purpose.flag(AGENT, "network") == "vxlan" for each in (peer, other)):
+        return True
+    try:
+        address = IPv4Address(other.address)
+    except ValueError:
+        return False
+    return not any(address in network for network in peer.facts.networks)

@@ -1,0 +1,97 @@
+"""Examines and mends the machine that this process runs on."""
+
+import re
+import subprocess
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+import yaml
+
+from orchestra.base.errors import OrchestraError
+from orchestra.hosts.doctor.facts import Facts, parse_facts
+from orchestra.hosts.doctor.findings import Finding
+from orchestra.hosts.doctor.purpose import Purpose
+from orchestra.hosts.doctor.script import SCRIPT
+from orchestra.hosts.services.layout import AGENT, ROLES, Layout
+
+# `orchestra ROLE`, also as a script or a module of Python.
+_ROLE: Final = re.compile(r"(?:^|[/\0])orchestra(?:\.[\w.]+)?\0(master|agent)\0")
+_FLAG: Final = re.compile(r"\0--(data-dir|network)[=\0]([^\0]*)")
+
+
+def _sh(script: str, *args: str, seconds: int) -> str:
+    """Raises: OrchestraError."""
+    try:
+        done = subprocess.run(
+            ["/bin/sh", "-c", script, "sh", *args],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            errors="replace",
+            timeout=seconds,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise OrchestraError(f"a command hangs for {seconds}s: look for disk errors in `dmesg`") from None
+    if done.returncode:
+        raise OrchestraError(done.stderr.strip().rpartition("\n")[2] or f"exit code {done.returncode}")
+    return done.stdout
+
+
+def own_facts(purpose: Purpose) -> Facts:
+    """Raises: OrchestraError."""
+    asked = time.time()
+    return parse_facts(_sh(SCRIPT, "", *purpose.folders, seconds=120), asked, time.time())
+
+
+def apply_fix(finding: Finding) -> None:
+    """Raises: OrchestraError."""
+    _sh(finding.fix, seconds=600)
+
+
+def _running() -> dict[str, dict[str, str]]:
+    """The roles that have a process, with the flags that matter here."""
+    found = {}
+    for process in Path("/proc").glob("[0-9]*"):
+        try:
+            line = (process / "cmdline").read_text(errors="replace")
+        except OSError:
+            # It has ended, or is hidden from this user.
+            continue
+        if (role := _ROLE.search(line)) and not _is_in_container(process):
+            found[role[1]] = dict(_FLAG.findall(line))
+    return found
+
+
+def _is_in_container(process: Path) -> bool:
+    try:
+        return not (process / "ns/net").samefile("/proc/self/ns/net")
+    except OSError:
+        # Only root and its owner can tell.
+        return False
+
+
+def own_purpose() -> tuple[Purpose, list[Finding]]:
+    """The roles that run or are configured here, and the faults of that set-up."""
+    running, found = _running(), []
+    flags: dict[str, Mapping[str, object]] = dict(running)
+    for role in ROLES:
+        path = Layout(role).config
+        try:
+            settings = yaml.safe_load(path.read_bytes()) or {}
+        except (FileNotFoundError, PermissionError):
+            continue
+        except (OSError, ValueError, yaml.YAMLError):
+            # The parser's message would quote the file, which may hold a join string.
+            settings = None
+        if not isinstance(settings, dict):
+            found.append(Finding(f"{path} is no YAML mapping", "write it as lines of `FLAG: VALUE`", True))
+            settings = {}
+        flags[role] = settings | running.get(role, {})
+        if role not in running:
+            remedy = f"see why with `orchestra service logs {role}`, then `orchestra service start {role}`"
+            found.append(Finding(f"the {role} is set up here but does not run", remedy, True))
+    # The tunnel outlives its agent.
+    installed = running.keys() | (flags.keys() & {AGENT})
+    return Purpose(frozenset(flags), frozenset(installed), flags), found

@@ -1,0 +1,94 @@
+"""Makes what a host needs to run Orchestra without a network, pip or venv."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from orchestra.base.errors import OrchestraError
+from orchestra.hosts.doctor.facts import Facts
+from orchestra.hosts.fleet.bundles import pythons, wheels
+from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, Part, pack
+from orchestra.hosts.fleet.bundles.platform import Platform, dotted
+from orchestra.hosts.fleet.bundles.releases import Bundle
+from orchestra.hosts.fleet.bundles.source import Source, read_source
+from orchestra.images.workplace import Workplace, workplace
+
+__all__ = ["Bundle", "Bundles"]
+
+
+class Bundles:
+    """One release, for each platform. Methods raise OrchestraError.
+
+    source: a wheel, a checkout, or empty for the Orchestra that runs. say: tells the user of downloads.
+    """
+
+    def __init__(
+        self, source: str = "", cache: Path | None = None, say: Callable[[str], None] = lambda _: None
+    ) -> None:
+        self._named, self._cache, self._say = source, cache, say
+        self._source: Source | None = None
+        self._reading = asyncio.Lock()
+        self._building: dict[Platform, asyncio.Lock] = {}
+        # Failures too: each host would wait for the same one in turn.
+        self._built: dict[tuple[Platform, bool], Bundle | OrchestraError] = {}
+
+    async def release(self) -> str:
+        """The version and a hash of the content. It is the same on all platforms."""
+        return (await self._read()).release
+
+    async def for_host(self, facts: Facts) -> Bundle:
+        has_python = bool(facts.python) and facts.python_version >= pythons.OLDEST
+        platform = _platform_of(facts, has_python)
+        key = platform, has_python
+        async with self._building.setdefault(platform, asyncio.Lock()):
+            if key not in self._built:
+                try:
+                    self._built[key] = await self._build(platform, has_python)
+                except OrchestraError as error:
+                    self._built[key] = error
+        built = self._built[key]
+        if isinstance(built, OrchestraError):
+            raise built
+        return replace(built, python=facts.python) if has_python else built
+
+    async def _read(self) -> Source:
+        async with self._reading:
+            if self._source is None:
+                with self._place() as place:
+                    self._source = await read_source(self._named, place)
+            return self._source
+
+    async def _build(self, platform: Platform, has_python: bool) -> Bundle:
+        source = await self._read()
+        with self._place() as place:
+            python = "" if has_python else await pythons.python_for(platform, source.version, place)
+            libraries = await wheels.libraries(source, platform, place)
+            code = place.cached("releases", (source.release, platform.runs_own_bytecode and platform.python))
+            if not code.exists():
+                made = place.new_path()
+                await asyncio.to_thread(pack, made, source.files, platform.runs_own_bytecode)
+                place.keep(made, code, KEPT_MAX)
+        return Bundle(platform, Part(source.release, code), libraries, python)
+
+    @contextlib.contextmanager
+    def _place(self) -> Iterator[Workplace]:
+        try:
+            with workplace(self._say, self._cache) as place:
+                yield place
+        except OSError as error:
+            where = f"{error.filename}: " if error.filename else ""
+            raise OrchestraError(f"cannot make a bundle: {where}{error.strerror or error}") from error
+
+
+def _platform_of(facts: Facts, has_python: bool) -> Platform:
+    if facts.libc not in ("glibc", "musl") or len(facts.libc_version) < 2:
+        raise OrchestraError("the host's C library is unknown: Orchestra needs glibc or musl")
+    if not has_python and not pythons.can_bring(facts.user_arch, facts.libc, facts.libc_version):
+        raise OrchestraError(
+            f"the host needs Python {dotted(pythons.OLDEST)} or newer, and conda-forge has none for "
+            f"{facts.user_arch} with {facts.libc} {dotted(facts.libc_version)}: install one on the host"
+        )
+    python = facts.python_version[:2] if has_python else pythons.BROUGHT
+    return Platform(facts.user_arch, facts.libc, facts.libc_version[:2], python)

@@ -1,0 +1,92 @@
+"""A Python from conda-forge, for hosts whose own is missing or too old."""
+
+import asyncio
+import importlib.util
+import os
+import re
+import sys
+import tarfile
+from pathlib import Path
+from typing import Final
+
+from orchestra.aio.python_programs import pip, python
+from orchestra.base.errors import OrchestraError
+from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, Part, short_hash
+from orchestra.hosts.fleet.bundles.platform import Platform, dotted
+from orchestra.hosts.fleet.bundles.releases import PARTS
+from orchestra.images.workplace import Workplace
+
+OLDEST: Final = (3, 11)
+BROUGHT: Final = (3, 13)
+_CHANNEL: Final = "https://conda.anaconda.org/conda-forge"
+_SUBDIRS: Final = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
+_RATTLER: Final = "py-rattler>=0.30,<0.31"
+_FETCH_S: Final = 900
+_KEPT: Final = re.compile(r"(bin|share)$|bin/python[\d.]*$|(lib|ssl|share/licenses)(/|$)")
+# The program has libpython linked in. ICU serves sqlite alone.
+_LEFT_OUT: Final = re.compile(
+    r"\.a$|^lib/(terminfo|pkgconfig|cmake|(lib)?(i?tcl|tk|tdbc|sqlite)|libpython|libicu)"
+    r"|/(idlelib|tkinter|ensurepip|__pycache__)$"
+)
+
+
+def can_bring(arch: str, libc: str, libc_version: tuple[int, ...]) -> bool:
+    # This Python lacks memfd_create, so that Orchestra calls that of glibc.
+    return arch in _SUBDIRS and libc == "glibc" and libc_version >= (2, 27)
+
+
+async def python_for(platform: Platform, version: str, place: Workplace) -> Part:
+    """version: Orchestra's, so that a new one gets Python's latest fixes. Raises: OrchestraError, OSError."""
+    channel = os.environ.get("ORCHESTRA_CONDA_CHANNEL") or _CHANNEL
+    name = f"python-{short_hash((platform, version, channel))}"
+    archive = place.cached("pythons", name)
+    if not archive.exists():
+        place.say(f"downloading {platform}")
+        folder, made = place.new_path(), place.new_path()
+        await _fetch(channel, platform, folder, f"{PARTS}/{name}", place)
+        await asyncio.to_thread(_pack, folder / "python", made)
+        place.keep(made, archive, KEPT_MAX)
+    return Part(name, archive)
+
+
+async def _fetch(channel: str, platform: Platform, folder: Path, prefix: str, place: Workplace) -> None:
+    words = [channel, _SUBDIRS[platform.arch], dotted(platform.libc_version), dotted(platform.python)]
+    words += [str(folder), prefix, *await _rattler(place)]
+    try:
+        async with asyncio.timeout(_FETCH_S):
+            failure = await python("-m", "orchestra.hosts.fleet.bundles.conda", *words)
+    except TimeoutError:
+        failure = f"it takes more than {_FETCH_S // 60} minutes"
+    if failure:
+        raise OrchestraError(
+            f"cannot download {platform}: install Python {dotted(OLDEST)} or newer on the host, or name a "
+            f"mirror of conda-forge in ORCHESTRA_CONDA_CHANNEL\n{failure}"
+        )
+
+
+async def _rattler(place: Workplace) -> list[str]:
+    """Further folders to import from. py-rattler is larger than all other libraries, and few need it."""
+    if importlib.util.find_spec("rattler"):
+        return []
+    folder = place.cached("rattler", (_RATTLER, sys.version, os.uname().machine))
+    if not folder.exists():
+        made = place.new_path()
+        words = "--only-binary=:all:", f"--target={made}", _RATTLER
+        if failure := await pip("install", *words, needed_by="a Python for hosts"):
+            raise OrchestraError(f"pip cannot install py-rattler, which downloads a Python:\n{failure}")
+        place.keep(made, folder, 2)
+    return [str(folder)]
+
+
+def _pack(folder: Path, archive: Path) -> None:
+    with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
+        for path in sorted(folder.iterdir()):
+            tar.add(path, path.name, filter=_for_hosts)
+
+
+def _for_hosts(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    if not _KEPT.match(entry.name) or _LEFT_OUT.search(entry.name):
+        return None
+    entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
+    entry.mode = 0o755 if entry.mode & 0o100 else 0o644
+    return entry

@@ -1,0 +1,204 @@
+"""Reads the inventories of Ansible: INI and YAML, with group_vars and host_vars beside them."""
+
+import graphlib
+import re
+import shlex
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from orchestra.hosts.fleet.inventory.hosts import (
+    HOSTS_MAX,
+    Host,
+    Inventory,
+    InventoryError,
+    add_host,
+    hosts_of,
+)
+from orchestra.hosts.fleet.inventory.values import (
+    errors_of,
+    members,
+    read_text,
+    read_tree,
+    split_words,
+    text_of,
+    with_setting,
+)
+from orchestra.objects.syntax.tree import Node
+
+_ROLE_OF_GROUP = {
+    **dict.fromkeys(("master", "masters", "server"), "master"),
+    **dict.fromkeys(("agent", "agents", "worker", "workers", "node"), "agent"),
+}
+# The key of Orchestra's own form for each variable that matters. "ansible_ssh_" reads as "ansible_".
+_KEYS = {
+    "ansible_host": "target",
+    "ansible_user": "user",
+    "ansible_port": "port",
+    "ansible_private_key_file": "ssh-options",
+    "ansible_extra_args": "ssh-options",
+    "ansible_common_args": "ssh-options",
+    **{f"orchestra_{key}": key for key in ("name", "address", "roles", "master", "agent", "labels")},
+}
+_SECTION = re.compile(r"\[([^\s:\]]+)(?::(\w+))?\]\s*([#;].*)?")
+_SUFFIXES = ("", ".yml", ".yaml", ".json")
+
+# Each with the file that sets it.
+_Variables = dict[str, tuple[Path, Node]]
+
+
+@dataclass
+class _Member:
+    """A host or a group. line: where it is first named. parents: the groups that name it."""
+
+    line: int = 0
+    parents: set[str] = field(default_factory=set)
+    variables: _Variables = field(default_factory=dict)
+
+
+class AnsibleInventory:
+    """Reads one file, once."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._hosts: dict[str, _Member] = {}
+        self._groups: dict[str, _Member] = defaultdict(_Member, all=_Member())
+
+    def read_yaml(self, root: Node) -> Inventory:
+        for name, node in root.members.items():
+            self._read_group(name, node, "all")
+        return self._inventory()
+
+    def _read_group(self, name: str, node: Node, parent: str) -> None:
+        self._add_group(name, parent, node.line)
+        for part, entries in members(node, f'the group "{name}"', ("hosts", "children", "vars")).items():
+            for key, value in members(entries, part).items():
+                if part == "hosts":
+                    self._add_hosts(key, name, members(value, f'the host "{key}"'), entries.line_at((key,)))
+                elif part == "children":
+                    self._read_group(key, value, name)
+                else:
+                    self._groups[name].variables |= _relevant(self._path, {key: value})
+
+    def read_ini(self, text: str) -> Inventory:
+        group, part, defined = "ungrouped", "hosts", {"all", "ungrouped"}
+        self._add_group(group, "all", 0)
+        for number, line in enumerate(map(str.strip, text.split("\n")), 1):
+            if section := _SECTION.fullmatch(line):
+                group, part = section[1], section[2] or "hosts"
+                if part not in ("hosts", "children", "vars"):
+                    raise InventoryError(number, f'unknown section ":{part}": write ":children" or ":vars"')
+                self._add_group(group, "all", number)
+                if part != "vars":
+                    defined.add(group)
+            elif line and line[0] not in "#;":
+                self._read_line(line, number, group, part)
+        for name, each in self._groups.items():
+            if name not in defined:
+                raise InventoryError(each.line, f'the group "{name}" has no section [{name}]')
+        return self._inventory()
+
+    def _read_line(self, line: str, number: int, group: str, part: str) -> None:
+        if part == "vars":
+            self._groups[group].variables |= _relevant(self._path, dict([_assignment(line, number)]))
+            return
+        name, *rest = split_words(line, number, comments=True)
+        if part == "hosts":
+            self._add_hosts(name, group, dict(_assignment(word, number) for word in rest), number)
+        elif rest:
+            raise InventoryError(number, f"[{group}:children] takes one group on each line")
+        else:
+            self._add_group(name, group, number)
+
+    def _add_group(self, name: str, parent: str, line: int) -> None:
+        group = self._groups[name]
+        group.line = group.line or line
+        if name != "all":
+            group.parents.add(parent)
+
+    def _add_hosts(self, word: str, group: str, variables: Mapping[str, Node], line: int) -> None:
+        for host in hosts_of(word, line):
+            member = self._hosts.setdefault(host.target, _Member(line))
+            member.parents.add(group)
+            in_word = {"ansible_user": host.user, "ansible_port": host.port}
+            given = {key: Node(line, value) for key, value in in_word.items() if value}
+            member.variables |= _relevant(self._path, {**given, **variables})
+        if len(self._hosts) > HOSTS_MAX:
+            raise InventoryError(line, f"a fleet has at most {HOSTS_MAX} hosts")
+
+    def _inventory(self) -> Inventory:
+        depths = self._depths()
+        beside = {name: self._variables_beside("group_vars", name) for name in self._groups}
+        found = []
+        for name, member in self._hosts.items():
+            groups = sorted(self._ancestors(member), key=lambda group: (depths[group], group))
+            layers = [*(self._groups[each].variables for each in groups), *(beside[each] for each in groups)]
+            layers += [member.variables, self._variables_beside("host_vars", name)]
+            variables = {key: value for layer in layers for key, value in layer.items()}
+            roles = frozenset(_ROLE_OF_GROUP[each] for each in groups if each in _ROLE_OF_GROUP)
+            found.append((Host(name, roles=roles), variables, member.line))
+        # An inventory often lists other machines too, and nothing may be installed on those.
+        has_roles = any(host.roles for host, _, _ in found)
+        hosts: dict[tuple[object, ...], Host] = {}
+        for host, variables, line in found:
+            if host.roles or "orchestra_roles" in variables or not has_roles:
+                add_host(hosts, _with_variables(host, variables), line)
+        return Inventory("", tuple(hosts.values()))
+
+    def _depths(self) -> dict[str, int]:
+        parents = {name: sorted(group.parents) for name, group in self._groups.items()}
+        depths: dict[str, int] = {}
+        try:
+            for name in graphlib.TopologicalSorter(parents).static_order():
+                depths[name] = 1 + max((depths[each] for each in parents[name]), default=0)
+        except graphlib.CycleError as error:
+            circle = error.args[1]
+            message = f"a group contains itself: {' > '.join(circle)}"
+            raise InventoryError(self._groups[circle[0]].line, message) from None
+        return depths
+
+    def _ancestors(self, member: _Member) -> set[str]:
+        found: set[str] = set()
+        level = member.parents
+        while level:
+            found |= level
+            level = {parent for name in level for parent in self._groups[name].parents} - found
+        return found
+
+    def _variables_beside(self, folder: str, name: str) -> _Variables:
+        base = self._path.parent / folder / name
+        paths = sorted(each for each in base.glob("[!.]*") if each.suffix in _SUFFIXES)
+        variables: _Variables = {}
+        for path in filter(Path.is_file, [*paths, *(Path(f"{base}{suffix}") for suffix in _SUFFIXES)]):
+            with errors_of(path):
+                text = read_text(path)
+                if not text.startswith("$ANSIBLE_VAULT"):
+                    variables |= _relevant(path, members(read_tree(text), "a file of variables"))
+        return variables
+
+
+def _assignment(text: str, line: int) -> tuple[str, Node]:
+    key, equals, value = map(str.strip, text.partition("="))
+    if not equals:
+        # The text is not shown: it may be part of a password.
+        raise InventoryError(line, "a variable is written key=value, with quotes if the value has spaces")
+    quoted = re.fullmatch(r"""(['"])(.*)\1(\s+#.*)?""", value)
+    return key, Node(line, quoted[2] if quoted else value.partition(" #")[0].rstrip())
+
+
+def _relevant(path: Path, variables: Mapping[str, Node]) -> _Variables:
+    renamed = {name.replace("ansible_ssh_", "ansible_"): node for name, node in variables.items()}
+    return {name: (path, node) for name, node in renamed.items() if name in _KEYS and node.value is not None}
+
+
+def _with_variables(host: Host, variables: _Variables) -> Host:
+    for name in filter(variables.__contains__, _KEYS):
+        path, node = variables[name]
+        with errors_of(path):
+            if re.search(r"\{[{%]|\$ANSIBLE_VAULT", str(node.value)):
+                raise InventoryError(node.line, "only Ansible reads templates and vaults: write the value")
+            if name == "ansible_private_key_file":
+                node = replace(node, value=shlex.join(["-i", text_of(node, name)]), text="")
+            host = with_setting(host, _KEYS[name], node)
+    return host

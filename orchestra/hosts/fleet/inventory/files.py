@@ -1,0 +1,118 @@
+"""The hosts of a fleet: from words, from Orchestra's own YAML, or from an inventory of Ansible."""
+
+import re
+from collections.abc import Iterable
+from dataclasses import replace
+from pathlib import Path
+
+from orchestra.base.errors import UsageError
+from orchestra.hosts.fleet.inventory.ansible import AnsibleInventory
+from orchestra.hosts.fleet.inventory.hosts import Host, Inventory, InventoryError, add_host, hosts_of
+from orchestra.hosts.fleet.inventory.values import (
+    errors_of,
+    members,
+    name_of,
+    read_text,
+    read_tree,
+    text_of,
+    with_setting,
+)
+from orchestra.hosts.services.layout import ROLES
+from orchestra.objects.syntax.tree import Node
+from orchestra.objects.syntax.yaml_writer import yaml_text
+
+__all__ = ["Host", "Inventory", "inventory_text", "load_inventory", "parse_hosts"]
+
+_SHARED_KEYS = ("user", "port", "ssh-options", "master", "agent", "labels")
+_HOST_KEYS = ("name", "address", "roles", *_SHARED_KEYS)
+_YAML_START = re.compile(r"---|\{|- |[^\s=]*[^\s=:]:(\s|$)")
+
+
+def parse_hosts(words: Iterable[str]) -> tuple[Host, ...]:
+    """The hosts of words like [user@]host[:port]. Raises: UsageError."""
+    hosts: dict[tuple[object, ...], Host] = {}
+    try:
+        for word in words:
+            for host in hosts_of(word, 0):
+                add_host(hosts, host, 0)
+    except InventoryError as error:
+        raise UsageError(str(error)) from None
+    return tuple(hosts.values())
+
+
+def load_inventory(path: Path) -> Inventory:
+    """Reads a file in any of the forms. Raises: OrchestraError, with the file and the line."""
+    with errors_of(path):
+        text = read_text(path)
+        if text.startswith(("#!", "$ANSIBLE_VAULT")):
+            raise InventoryError(0, "only Ansible reads this: use what `ansible-inventory --list -y` prints")
+        if not _is_yaml(path, text):
+            inventory = AnsibleInventory(path).read_ini(text)
+        elif _is_ansible(root := read_tree(text)):
+            inventory = AnsibleInventory(path).read_yaml(root)
+        else:
+            inventory = _read_own(root)
+        if not inventory.hosts:
+            raise InventoryError(0, 'no host is named: write a line like "hosts: [pi@pi1, pi@pi2]"')
+    return inventory
+
+
+def inventory_text(inventory: Inventory) -> str:
+    """YAML that `load_inventory` reads as the same inventory."""
+    name = {"name": inventory.name} if inventory.name else {}
+    return yaml_text({**name, "hosts": [_entry(host) for host in inventory.hosts]})
+
+
+def _entry(host: Host) -> object:
+    settings = {
+        "name": host.name,
+        "address": host.address,
+        "roles": [role for role in ROLES if role in host.roles],
+        "ssh-options": list(host.ssh_options),
+        "master": dict(host.master),
+        "agent": dict(host.agent),
+    }
+    given = {key: value for key, value in settings.items() if value}
+    return {"host": str(host), **given} if given else str(host)
+
+
+def _is_yaml(path: Path, text: str) -> bool:
+    first = next((line for line in map(str.strip, text.splitlines()) if line and line[0] not in "#;"), "")
+    return path.suffix in (".yaml", ".yml", ".json") or bool(_YAML_START.match(first))
+
+
+def _is_ansible(root: Node) -> bool:
+    groups = root.members
+    has_group = any({"hosts", "children", "vars"} & each.members.keys() for each in groups.values())
+    return "hosts" not in groups and (has_group or "all" in groups)
+
+
+def _read_own(root: Node) -> Inventory:
+    given = members(root, "the inventory", ("name", "hosts", *_SHARED_KEYS))
+    shared = _with_settings(Host(""), root, _SHARED_KEYS)
+    entries = given.get("hosts", Node(0, None))
+    if not isinstance(entries.value, list | None):
+        raise InventoryError(root.line_at(("hosts",)), "hosts must be a list, like [pi@pi1, pi@pi2]")
+    hosts: dict[tuple[object, ...], Host] = {}
+    for entry in entries.items:
+        for host in _read_entry(entry, shared):
+            add_host(hosts, host, entry.line)
+    return Inventory(name_of(given["name"]) if "name" in given else "", tuple(hosts.values()))
+
+
+def _read_entry(entry: Node, shared: Host) -> Iterable[Host]:
+    word = members(entry, "a host", ("host", *_HOST_KEYS)).get("host") if entry.members else entry
+    if word is None:
+        raise InventoryError(entry.line, 'this entry needs "host:", the name or address for ssh')
+    for each in hosts_of(text_of(word, "host"), word.line):
+        host = replace(
+            shared, target=each.target, user=each.user or shared.user, port=each.port or shared.port
+        )
+        yield _with_settings(host, entry, _HOST_KEYS)
+
+
+def _with_settings(host: Host, node: Node, keys: Iterable[str]) -> Host:
+    for key in keys:
+        if key in node.members:
+            host = with_setting(host, key, node.members[key])
+    return host

@@ -1,0 +1,208 @@
+"""Makes hosts what the inventory says: checks them, installs Orchestra, and lets them join."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from orchestra.base.errors import OrchestraError
+from orchestra.hosts.doctor.findings import Finding
+from orchestra.hosts.fleet import checks, plans
+from orchestra.hosts.fleet.bundles import releases
+from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.changes import Changes, bring
+from orchestra.hosts.fleet.operation import Operation
+from orchestra.hosts.fleet.plans import Settings
+from orchestra.hosts.fleet.remote import Remote
+from orchestra.hosts.fleet.ssh.shell import CommandFailed
+from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
+from orchestra.objects.pods.readiness import is_ready
+
+
+@dataclass
+class Launch:
+    """Each step reads the hosts first, so a second run finishes what the first has left."""
+
+    fleet: Operation
+    bundles: Bundles
+    changes: Changes
+    _said: set[str] = field(default_factory=set)
+
+    async def check(self, masters: int, *, fix: bool) -> None:
+        """Gives each host its roles. Raises: OrchestraError unless the launch can begin."""
+        fleet = self.fleet
+        for each in fleet.remotes:
+            each.step("checking")
+        await fleet.survey()
+        roles = plans.assign_roles([each.host.roles for each in fleet.remotes], masters)
+        for each, own in zip(fleet.remotes, roles, strict=True):
+            each.host = replace(each.host, roles=own)
+        found = await self._examine()
+        if fix and any(finding.fix for own in found.values() for finding in own):
+            await self._fix(found)
+            found = await self._examine()
+        await fleet.each(found, lambda each: _report(each, found[each]))
+        if fleet.control.masters():
+            return
+        # A host that does not answer may be the master of a cluster that exists.
+        if len(fleet.working) < len(fleet.remotes):
+            raise OrchestraError("nothing is installed until every host of a new cluster passes its checks")
+        if joined := [each.label for each in fleet.remotes if each.installed.roles]:
+            raise OrchestraError(
+                f"the masters of {', '.join(joined)} are not among these hosts: name them too, or begin "
+                "anew with `orchestra fleet reset`"
+            )
+
+    async def _examine(self) -> dict[Remote, list[Finding]]:
+        remotes = self.fleet.working
+        candidates = [
+            checks.Candidate(
+                each.shell,
+                each.facts,
+                each.name,
+                each.address,
+                each.host.roles,
+                frozenset(each.installed.roles),
+            )
+            for each in remotes
+        ]
+        return dict(zip(remotes, await checks.examine(candidates), strict=True))
+
+    async def _fix(self, found: dict[Remote, list[Finding]]) -> None:
+        serving = []
+
+        async def mend(remote: Remote) -> None:
+            fixed = [finding for finding in found[remote] if finding.fix and await _fix(remote, finding)]
+            if any(finding.needs_reboot for finding in fixed):
+                if remote.installed.roles:
+                    serving.append(remote)
+                else:
+                    await remote.reboot()
+
+        await self.fleet.each(found, mend)
+        await self.changes.reboot(serving)
+        await self.fleet.survey()
+
+    async def describe(self) -> None:
+        """Says what `install` would do."""
+        release = await self.bundles.release()
+
+        async def say(remote: Remote) -> None:
+            steps = [] if remote.installed.release else [f"install {release}"]
+            steps += [f"make it the {role} {remote.name}" for role in _missing(remote)]
+            steps += [f"restart its {role} with new settings" for role in _outdated(remote)]
+            steps += [f"start its {role}" for role in await _stopped(remote)]
+            remote.step(f"would {', '.join(steps)}" if steps else "unchanged")
+
+        await self.fleet.each(self.fleet.remotes, say)
+
+    async def install(self) -> None:
+        """Masters join one at a time, as Raft needs it; agents all at once. Raises: OrchestraError."""
+        fleet = self.fleet
+        is_new = not fleet.control.masters()
+        await fleet.each(fleet.remotes, self._prepare)
+        masters = [each for each in fleet.remotes if MASTER in _missing(each)]
+        if is_new and not await fleet.one(masters.pop(0), self._found):
+            raise OrchestraError("no master runs: mend what is named above, and run this again")
+        for master in masters:
+            await fleet.one(master, partial(self._join, MASTER))
+        await fleet.each(
+            [each for each in fleet.working if AGENT in _missing(each)], partial(self._join, AGENT)
+        )
+        for remote in await fleet.in_turn(each for each in fleet.working if _outdated(each)):
+            if not await fleet.one(remote, partial(self.changes.apply, settings=_outdated(remote))):
+                return
+        await fleet.each(fleet.remotes, self._finish)
+
+    async def _prepare(self, remote: Remote) -> None:
+        if not remote.installed.release or not any(map(remote.installed.has_joined, ROLES)):
+            release = await bring(self.bundles, remote)
+            await releases.switch(remote.shell, release)
+            remote.installed = replace(remote.installed, release=release)
+            remote.step("waits for its turn")
+        for role in await _stopped(remote):
+            await self._start(remote, role, _wanted(remote, role))
+
+    async def _start(self, remote: Remote, role: str, settings: Settings) -> None:
+        remote.step(f"starting its {role}")
+        await remote.configure(role, settings)
+        if (how := await remote.restart(role)) not in self._said:
+            self._said.add(how)
+            remote.note(how)
+
+    async def _found(self, remote: Remote) -> None:
+        await self._start(remote, MASTER, _wanted(remote, MASTER))
+        await self.fleet.control.until_in_cluster(remote.name, MASTER)
+
+    async def _join(self, role: str, remote: Remote) -> None:
+        control, settings = self.fleet.control, _wanted(remote, role)
+        if role not in remote.installed.settings:
+            await self._free_name(remote.name, role)
+        string = await control.ask(
+            "token", "create", f"--role={role}", "--uses=1", "--ttl=1h", f"--description={remote.name}"
+        )
+        await self._start(remote, role, {**settings, "join": string.strip()})
+        await control.until_in_cluster(remote.name, role)
+        await remote.configure(role, settings)
+
+    async def _free_name(self, name: str, role: str) -> None:
+        """A host with a new disk takes the place of its former self."""
+        control = self.fleet.control
+        known = (await control.members()).get(name) if role == MASTER else await control.node(name)
+        if known is None:
+            return
+        if known.is_healthy if isinstance(known, plans.Member) else is_ready(known):
+            raise OrchestraError(
+                f"a running {role} of the cluster is named {name}: give this host another name"
+            )
+        await control.forget(name, role)
+
+    async def _finish(self, remote: Remote) -> None:
+        for role in remote.installed.roles:
+            await self.fleet.control.until_in_cluster(remote.name, role)
+        remote.step(f"ready: {' and '.join(remote.installed.roles)}, {remote.installed.release}")
+
+
+async def _fix(remote: Remote, finding: Finding) -> bool:
+    """Whether it worked. The next check decides whether the host can do without."""
+    remote.note(f"fixing: {finding.problem}")
+    try:
+        await remote.shell.run(finding.fix, seconds=remote.seconds)
+    except CommandFailed as error:
+        remote.note(f"warning: that failed: {error}")
+        return False
+    return True
+
+
+async def _report(remote: Remote, findings: Sequence[Finding]) -> None:
+    faults = []
+    for finding in findings:
+        text = str(finding) + " (--fix does that)" * bool(finding.fix)
+        # A host that serves already is not given up for, say, a disk that has filled since.
+        if finding.is_fatal and _missing(remote):
+            faults.append(text)
+        else:
+            remote.note(f"warning: {text}")
+    if why := plans.why_unchangeable(remote.host, remote.installed):
+        faults.append(f"{why}: take it out with `orchestra fleet remove`, and add it again")
+    if faults:
+        raise OrchestraError("\nerror: ".join(faults))
+
+
+def _wanted(remote: Remote, role: str) -> Settings:
+    return plans.settings_of(role, remote.host, remote.address)
+
+
+def _missing(remote: Remote) -> list[str]:
+    return [role for role in ROLES if role in remote.host.roles and not remote.installed.has_joined(role)]
+
+
+def _outdated(remote: Remote) -> dict[str, Settings]:
+    installed = remote.installed
+    wanted = {role: _wanted(remote, role) for role in ROLES if installed.has_joined(role)}
+    return {
+        role: new for role, new in wanted.items() if installed.fallback or new != installed.settings[role]
+    }
+
+
+async def _stopped(remote: Remote) -> list[str]:
+    return [role for role in ROLES if remote.installed.has_joined(role) and not await remote.pid(role)]

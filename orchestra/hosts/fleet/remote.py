@@ -1,0 +1,161 @@
+"""One host of a fleet: reads what is installed there, and runs its services."""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field, replace
+from posixpath import basename
+from typing import Final
+
+from orchestra.base.addresses import API_PORT
+from orchestra.base.errors import OrchestraError
+from orchestra.hosts.doctor.facts import Facts
+from orchestra.hosts.fleet import checks
+from orchestra.hosts.fleet.bundles.releases import CURRENT, PROGRAM, ROOT
+from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.plans import Installed, Settings
+from orchestra.hosts.fleet.progress import Progress
+from orchestra.hosts.fleet.ssh.shell import Result, Shell, Unreachable
+from orchestra.hosts.services.layout import ROLES, Layout
+from orchestra.objects.syntax.documents import read_value
+from orchestra.objects.syntax.tree import Unreadable
+from orchestra.objects.syntax.yaml_writer import yaml_text
+
+_FALLBACK: Final = f"{ROOT}/fallback"
+_READ: Final = r"""
+for path; do
+    if [ -L "$path" ]; then readlink "$path"; elif [ -e "$path" ]; then cat "$path" || exit; fi
+    printf '\0'
+done"""
+# The size shows a connection that broke half way.
+_WRITE: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
+[ "$(wc -c <"$1.new")" -eq "$2" ]; sync "$1.new"; mv "$1.new" "$1"
+"""
+# A context of root's must not lead to another cluster.
+_ORCHESTRA: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
+_POLL_S: Final = 0.5
+# For a command to report its own timeout.
+_SLACK_S: Final = 60.0
+
+
+def settings_path(role: str) -> str:
+    """A role's configuration file."""
+    return str(Layout(role).config)
+
+
+async def until(why_not: Callable[[], Awaitable[str]], seconds: float) -> None:
+    """Asks until there is no reason left. Raises: OrchestraError with the last one."""
+    now = asyncio.get_running_loop().time
+    end = now() + seconds
+    while why := await why_not():
+        if now() > end:
+            raise OrchestraError(f"{why} after {seconds:g}s")
+        await asyncio.sleep(_POLL_S)
+
+
+@dataclass(eq=False)
+class Remote:
+    """seconds: the limit of each step. failure: why the command has given up on this host.
+
+    All methods raise OrchestraError.
+    """
+
+    host: Host
+    shell: Shell
+    progress: Progress
+    seconds: float
+    facts: Facts = field(init=False)
+    installed: Installed = field(default_factory=Installed)
+    failure: str = ""
+
+    @property
+    def label(self) -> str:
+        """As the user has named it."""
+        return f"{self.host.target}:{self.host.port}" if self.host.port else self.host.target
+
+    @property
+    def name(self) -> str:
+        """Of its node and its master."""
+        return self.host.name or self.label
+
+    @property
+    def address(self) -> str:
+        """Where the other hosts reach it."""
+        return self.host.address or self.installed.address or self.facts.address
+
+    def step(self, text: str) -> None:
+        """Says what happens here."""
+        self.progress.step(self.label, text)
+
+    def note(self, text: str) -> None:
+        """Says something that stays on the screen."""
+        self.progress.note(self.label, text)
+
+    async def survey(self) -> None:
+        """Reads the machine's facts, and what is installed."""
+        self.facts = await checks.gather(self.shell)
+        found = await self.shell.run(_READ, CURRENT, _FALLBACK, *map(settings_path, ROLES))
+        texts = found.out.split("\0")
+        release, fallback = (basename(text.strip()) for text in texts[:2])
+        settings = {role: _settings(role, text) for role, text in zip(ROLES, texts[2:], strict=False) if text}
+        self.installed = Installed(release, fallback, settings)
+        name = self.host.name or self.installed.name or self.facts.hostname.split(".")[0].lower()
+        self.host = replace(self.host, name=name, roles=self.host.roles or frozenset(settings))
+
+    async def orchestra(self, *words: str, stdin: bytes = b"", check: bool = True) -> Result:
+        """Runs the host's own command line. A master lets root call it without credentials."""
+        return await self.shell.run(
+            _ORCHESTRA, PROGRAM, *words, stdin=stdin, check=check, seconds=self.seconds + _SLACK_S
+        )
+
+    async def configure(self, role: str, settings: Settings) -> None:
+        """Writes a role's file. It travels by standard input, since it may hold a join string."""
+        head = "# `orchestra fleet up` writes this file: change the inventory instead.\n"
+        await self._write(settings_path(role), head + yaml_text(dict(settings)))
+        self.installed = replace(self.installed, settings={**self.installed.settings, role: settings})
+
+    async def set_fallback(self, release: str) -> None:
+        """Leaves the release to go back to for the next command, in case this one is interrupted."""
+        await (self._write(_FALLBACK, release) if release else self.shell.run('rm -f "$1"', _FALLBACK))
+        self.installed = replace(self.installed, fallback=release)
+
+    async def _write(self, path: str, text: str) -> None:
+        await self.shell.run(_WRITE, path, str(len(text.encode())), stdin=text.encode())
+
+    async def restart(self, role: str) -> str:
+        """Installs the current release's service, and starts it anew. Returns how it is kept running."""
+        said = await self.orchestra("service", "install", role, "--program", PROGRAM)
+        await self.orchestra("service", "restart", role, f"--timeout={self.seconds:g}s")
+        return said.out.strip()
+
+    async def pid(self, role: str) -> str:
+        """Of the master or the agent, "" if it does not run."""
+        found = await self.orchestra("service", "status", role, "--pid", check=False)
+        return "" if found.code else found.out.strip()
+
+    async def reboot(self) -> None:
+        """Returns when the machine is back."""
+        before = self.facts.boot_id
+        self.step("rebooting")
+        # The connection may end before the answer. The boot id shows whether the command has arrived.
+        with contextlib.suppress(Unreachable):
+            await self.shell.run("reboot")
+
+        async def why_not() -> str:
+            try:
+                await self.survey()
+            except OrchestraError as error:
+                return f"it is not back ({error})"
+            return "it has not rebooted" if self.facts.boot_id == before else ""
+
+        await until(why_not, self.seconds)
+
+
+def _settings(role: str, text: str) -> Settings:
+    try:
+        found = read_value(text.encode())
+    except Unreadable as problem:
+        raise OrchestraError(f"{settings_path(role)}:{problem.line}: is no YAML: mend it") from None
+    if not isinstance(found, dict):
+        raise OrchestraError(f"{settings_path(role)}: must have a line FLAG: VALUE for each setting")
+    return found

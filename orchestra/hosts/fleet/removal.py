@@ -1,0 +1,74 @@
+"""Takes hosts out of a cluster, and Orchestra off them."""
+
+from posixpath import dirname
+from typing import Final
+
+from orchestra.base.errors import OrchestraError
+from orchestra.hosts.fleet.bundles import releases
+from orchestra.hosts.fleet.control import Control
+from orchestra.hosts.fleet.plans import Installed
+from orchestra.hosts.fleet.remote import Remote, settings_path
+from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER
+from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
+
+# Prints the folder if it holds something, and else removes it. A mount point stays.
+_LEFT: Final = (
+    'if [ -n "$(ls -A "$1" 2>/dev/null)" ]; then echo "$1"; else rmdir "$1" 2>/dev/null || true; fi'
+)
+_EMPTY: Final = '[ ! -d "$1" ] || find "$1/" -xdev -mindepth 1 -delete'
+
+
+async def check_removable(control: Control, remote: Remote, *, force: bool) -> None:
+    """Raises: OrchestraError if the cluster would lose its majority, or a pod its data."""
+    if set(await control.members()) == {remote.name}:
+        raise OrchestraError("it is the last master: `orchestra fleet reset` ends the cluster")
+    await control.check_may_stop(remote.name)
+    for volume in await control.objects("persistentvolumes"):
+        if node_of(volume) == remote.name and volume.status.phase == "Bound" and not force:
+            claim = volume.spec.claimRef
+            raise OrchestraError(
+                f"it has the data of a claim: run `orchestra volume move -n {claim.namespace} {claim.name} "
+                "--to NODE` first, or add --force"
+            )
+
+
+async def remove(control: Control, remote: Remote, *, is_away: bool, force: bool, delete_data: bool) -> None:
+    """Raises: OrchestraError."""
+    await check_removable(control, remote, force=force)
+    if not is_away and await control.node(remote.name) is not None:
+        await control.drain(remote, force=force)
+    await control.forget(remote.name, MASTER)
+    if is_away:
+        remote.note("Orchestra stays on its disk.")
+        if MASTER in remote.host.roles:
+            remote.note(f"So do the cluster's keys. To replace them: orchestra revoke master/{remote.name}")
+    else:
+        await uninstall(remote, delete_data=delete_data)
+    await control.forget(remote.name, AGENT)
+    await control.ask("delete", "node", remote.name, "--ignore-not-found")
+    remote.step("removed")
+
+
+async def uninstall(remote: Remote, *, delete_data: bool) -> None:
+    """Ends all that runs, and deletes what Orchestra has made. Raises: OrchestraError."""
+    remote.step("uninstalling")
+    shell, folders = remote.shell, []
+    for role in reversed(remote.installed.roles):
+        folder = str(remote.installed.settings[role].get("data-dir", DATA_DIRS[role]))
+        await remote.orchestra("service", "uninstall", role)
+        if role == AGENT:
+            await remote.orchestra("agent", "--reset", f"--data-dir={folder}")
+            if delete_data:
+                await shell.run(f"{_EMPTY} && {_LEFT}", f"{folder}/{VOLUMES_FOLDER}")
+        elif folder == DATA_DIRS[MASTER]:
+            # A folder that the owner has chosen may hold more than the store.
+            await shell.run(_EMPTY, folder)
+        await shell.run('rm -f "$1" "$1.new"', settings_path(role))
+        folders.append(folder)
+    await remote.set_fallback("")
+    await releases.remove_all(shell)
+    remote.installed = Installed()
+    for folder in (*folders, dirname(settings_path(AGENT))):
+        if (await shell.run(_LEFT, folder)).out:
+            remote.note(f"{folder} is kept: it holds volumes, or files that may be yours")
+    remote.step("uninstalled")

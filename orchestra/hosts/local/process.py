@@ -1,0 +1,100 @@
+"""A process of a local cluster, which may be restarted."""
+
+import asyncio
+import os
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from orchestra.hosts.services.layout import PREFIXES
+
+LOG_TAIL_BYTES = 64 << 10
+
+
+def descendants(root: int) -> list[int]:
+    """Child processes of `root`, and theirs, from /proc. Orphans are not found."""
+    children: dict[int, list[int]] = {}
+    for entry in Path("/proc").iterdir():
+        if not entry.name.isdigit():
+            continue
+        try:
+            fields = (entry / "stat").read_text(errors="replace").rpartition(")")[2].split()
+        except OSError:
+            continue  # It has ended.
+        children.setdefault(int(fields[1]), []).append(int(entry.name))
+    found: list[int] = []
+    waiting = [root]
+    while waiting:
+        waiting += (kids := children.get(waiting.pop(), []))
+        found += kids
+    return found
+
+
+@dataclass(slots=True)
+class LocalProcess:
+    """restart_ms: the first and the longest back-off between restarts; None: it is not restarted."""
+
+    name: str
+    arguments: Sequence[str]
+    log_path: Path
+    restart_ms: tuple[int, int] | None
+    process: asyncio.subprocess.Process | None = None
+    # The write end of its standard input: the process stops when it is closed.
+    stdin: int = -1
+    stopping: bool = False
+    restarts: int = 0
+    watcher: asyncio.Task[None] | None = None
+    started: asyncio.Event = field(default_factory=asyncio.Event)
+
+    @property
+    def pid(self) -> int:
+        """The id of the running process, 0 if there is none."""
+        return self.process.pid if self.process is not None and self.process.returncode is None else 0
+
+    async def spawn(self) -> None:
+        """Starts the process. It stops when this one ends, however that happens: `stdin` is closed then."""
+        # These variables are for the machine's own master and agent, which belong to another cluster.
+        foreign = tuple(PREFIXES.values())
+        environment = {name: text for name, text in os.environ.items() if not name.startswith(foreign)}
+        read_end, write_end = os.pipe()
+        try:
+            with self.log_path.open("ab") as output:
+                self.process = await asyncio.create_subprocess_exec(
+                    sys.executable,
+                    "-X",
+                    "utf8",
+                    "-m",
+                    "orchestra.cli.main",
+                    *self.arguments,
+                    stdin=read_end,
+                    stdout=output,
+                    stderr=output,
+                    env=environment,
+                    start_new_session=True,
+                )
+        except BaseException:
+            os.close(write_end)
+            raise
+        finally:
+            os.close(read_end)
+        self.stdin = write_end
+        self.started.set()
+
+    def close_stdin(self) -> None:
+        """Has the process stop by itself."""
+        if self.stdin >= 0:
+            os.close(self.stdin)
+            self.stdin = -1
+
+    def log_tail(self, lines: int = 5) -> str:
+        """The last lines of the process's log; only the last one if that is an error message."""
+        try:
+            with self.log_path.open("rb") as log_file:
+                # The log may be large.
+                log_file.seek(max(0, log_file.seek(0, os.SEEK_END) - LOG_TAIL_BYTES))
+                text = log_file.read().decode(errors="replace")
+        except OSError:
+            return ""
+        last = text.splitlines()[-lines:]
+        return last[-1] if last and last[-1].startswith("error: ") else "\n".join(last)

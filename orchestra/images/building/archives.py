@@ -1,0 +1,212 @@
+"""Images in files: OCI layouts, as folders or archives, and what `docker save` writes."""
+
+import asyncio
+import gzip
+import hashlib
+import io
+import lzma
+import posixpath
+import shutil
+import tarfile
+import zlib
+from collections.abc import Sequence
+from functools import cache
+from pathlib import Path
+from typing import IO, Any, Final, NamedTuple
+
+from orchestra.images.building.images import Blob, BuildError, Image, collect, encoded, image_of, index_of
+from orchestra.images.building.programs import header_of
+from orchestra.images.oci import media_types
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.documents import load_object, member, members
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.manifests import (
+    DESCRIPTORS_MAX,
+    MANIFEST_BYTES_MAX,
+    Descriptor,
+    Index,
+    parse_manifest,
+)
+from orchestra.images.workplace import Workplace
+
+_ENTRIES_MAX: Final = 20_000
+_HEADER_BYTES_MAX: Final = 1 << 13
+_NAME: Final = "io.containerd.image.name"
+_REF: Final = "org.opencontainers.image.ref.name"
+_LAYER_TYPES: Final = {
+    b"\x1f\x8b\x08": media_types.OCI_LAYER_GZIP,
+    b"\x28\xb5\x2f": media_types.OCI_LAYER_ZSTD,
+}
+
+
+class Named(NamedTuple):
+    """name: "" if the archive gives none."""
+
+    name: str
+    image: Image
+
+
+def is_layout(path: Path) -> bool:
+    """Whether it is a folder that holds images."""
+    return (path / "oci-layout").is_file()
+
+
+async def read_archive(path: Path, place: Workplace) -> list[Named]:
+    """At least one image. The registry that gets a blob checks its digest. Raises: BuildError, OSError."""
+    try:
+        if path.is_dir():
+            inside = (*path.glob("index.json"), *path.glob("blobs/*/*"))
+            files = {str(each.relative_to(path)): each for each in inside if each.is_file()}
+        else:
+            files = await asyncio.to_thread(_unpack, path, place)
+        if "index.json" in files:
+            found = await _of_layout(files)
+        elif "manifest.json" in files:
+            found = await asyncio.to_thread(_of_docker, files)
+        else:
+            raise FormatError("it has no index.json or manifest.json; use `docker save`, not `docker export`")
+        if not found:
+            raise FormatError("it lists none")
+    except FormatError as error:
+        raise BuildError(f"cannot read images from {path}: {error}") from None
+    return found
+
+
+class _Header(tarfile.TarInfo):
+    def _proc_member(self, archive: tarfile.TarFile) -> Any:
+        """tarfile's hook for subclasses. It reads an extended header into memory, whatever its size."""
+        if self.size < 0 or (not self.isreg() and self.size > _HEADER_BYTES_MAX):
+            raise FormatError("it has a header that is too large")
+        return super()._proc_member(archive)  # type: ignore[misc]
+
+
+def _unzipped(file: io.BufferedReader) -> io.BufferedReader | gzip.GzipFile:
+    """tarfile's own streams read only the first member of a gzip file."""
+    return gzip.GzipFile(fileobj=file) if file.peek(2).startswith(b"\x1f\x8b") else file
+
+
+def _unpack(path: Path, place: Workplace) -> dict[str, Path]:
+    """By their names in the archive, which never become paths on this machine."""
+    files, links = {}, {}
+    try:
+        with (
+            path.open("rb") as file,
+            tarfile.open(fileobj=_unzipped(file), mode="r|*", tarinfo=_Header) as archive,
+        ):
+            for count, each in enumerate(archive):
+                if count == _ENTRIES_MAX:
+                    raise FormatError(f"it has more than {_ENTRIES_MAX} entries")
+                name = posixpath.normpath(each.name)
+                if each.issym() or each.islnk():
+                    start = posixpath.dirname(name) if each.issym() else ""
+                    links[name] = posixpath.normpath(posixpath.join(start, each.linkname))
+                elif each.isreg() and (contents := archive.extractfile(each)):
+                    place.check_room(each.size)
+                    files[name] = place.new_path()
+                    with files[name].open("wb") as copy:
+                        shutil.copyfileobj(contents, copy)
+    except (
+        tarfile.TarError,
+        EOFError,
+        ValueError,
+        TypeError,
+        RecursionError,
+        zlib.error,
+        gzip.BadGzipFile,
+        lzma.LZMAError,
+    ) as error:
+        raise FormatError(f"it is not a tar archive, or not a whole one ({error})") from None
+    return files | {name: files[target] for name, target in links.items() if target in files}
+
+
+def _file(files: dict[str, Path], name: str) -> Path:
+    if (found := files.get(posixpath.normpath(name))) is None:
+        raise FormatError(f"it lacks {name!r:.150}")
+    return found
+
+
+def _document(files: dict[str, Path], name: str) -> bytes:
+    if (file := _file(files, name)).stat().st_size > MANIFEST_BYTES_MAX:
+        raise FormatError(f"{name!r:.150} is larger than {MANIFEST_BYTES_MAX} bytes")
+    return file.read_bytes()
+
+
+def _blob_name(blob: Descriptor) -> str:
+    return f"blobs/{blob.digest.replace(':', '/')}"
+
+
+async def _of_layout(files: dict[str, Path]) -> list[Named]:
+    async def manifest(wanted: Descriptor) -> bytes | None:
+        if _blob_name(wanted) not in files:
+            return None
+        if digest_of(data := _document(files, _blob_name(wanted)), wanted.digest) != wanted.digest:
+            raise FormatError(f"a manifest does not match its digest {wanted.digest}")
+        return data
+
+    index = parse_manifest(_document(files, "index.json"))
+    found = []
+    for each in index.manifests if isinstance(index, Index) else ():
+        # Some tools put a whole name there, and others only a tag.
+        ref = each.annotations.get(_REF, "")
+        name = each.annotations.get(_NAME) or (ref if ":" in ref or "/" in ref else "")
+        if (image := await collect(each, manifest, lambda blob: files.get(_blob_name(blob)))) is None:
+            raise FormatError(f"it lacks parts of {name or each.digest!r:.300}")
+        found.append(Named(name, image))
+    return found
+
+
+def _of_docker(files: dict[str, Path]) -> list[Named]:
+    @cache
+    def layer(path: Path) -> Blob:
+        with path.open("rb") as file:
+            digest = f"sha256:{hashlib.file_digest(file, 'sha256').hexdigest()}"
+        media_type = _LAYER_TYPES.get(header_of(path)[:3], media_types.OCI_LAYER)
+        return Blob(Descriptor(media_type, digest, path.stat().st_size), path)
+
+    listed = load_object(
+        b'{"images":%s}' % _document(files, "manifest.json"), "manifest.json", MANIFEST_BYTES_MAX
+    )
+    if len(images := members(listed, "images", dict)) > DESCRIPTORS_MAX:
+        raise FormatError(f"it lists more than {DESCRIPTORS_MAX} images")
+    found = []
+    for each in images:
+        config = _document(files, member(each, "Config", str))
+        layers = [layer(_file(files, name)) for name in members(each, "Layers", str)]
+        rootfs = member(load_object(config, "a config", MANIFEST_BYTES_MAX), "rootfs", dict)
+        plain = {blob.digest for blob, _ in layers if blob.media_type == media_types.OCI_LAYER}
+        if not plain.issubset(members(rootfs, "diff_ids", str)):
+            raise FormatError("a layer does not match its digest")
+        image = image_of(config, layers)
+        found += [Named(name, image) for name in members(each, "RepoTags", str) or [""]]
+    return found
+
+
+async def write_archive(images: Sequence[Named], file: IO[bytes]) -> None:
+    """An OCI layout, with the manifest.json that older Dockers need. Raises: OrchestraError, OSError."""
+    listed, for_docker = [], []
+    for name, image in images:
+        descriptor = image.descriptor._replace(annotations={_NAME: name, _REF: name})
+        listed.append(image._replace(descriptor=descriptor))
+        config, *layers = (_blob_name(each.descriptor) for each in image.all_images()[0].blobs)
+        for_docker.append({"Config": config, "Layers": layers, "RepoTags": [] if "@" in name else [name]})
+    index = index_of(listed)
+    documents = {
+        "oci-layout": encoded({"imageLayoutVersion": "1.0.0"}),
+        "index.json": index.data,
+        "manifest.json": encoded(for_docker),
+        **{_blob_name(each.descriptor): each.data for each in index.all_images()[:-1]},
+    }
+    with tarfile.open(fileobj=file, mode="w|") as archive:
+        for name, data in documents.items():
+            _add(archive, name, data)
+        for blob in index.all_blobs():
+            _add(archive, _blob_name(blob.descriptor), contents := await blob.get())
+            if callable(blob.contents) and isinstance(contents, Path):
+                contents.unlink()
+
+
+def _add(archive: tarfile.TarFile, name: str, contents: bytes | Path) -> None:
+    info = tarfile.TarInfo(name)
+    info.size = len(contents) if isinstance(contents, bytes) else contents.stat().st_size
+    with io.BytesIO(contents) if isinstance(contents, bytes) else contents.open("rb") as file:
+        archive.addfile(info, file)

@@ -1,0 +1,114 @@
+"""Which files of a folder go into an image."""
+
+import os
+import posixpath
+import re
+import stat
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from orchestra.images.building.images import BuildError
+
+FILES_MAX: Final = 200_000
+# History, secrets, and what Python and editors leave beside a file. Vim creates 4913 before it saves.
+UNASKED: Final = re.compile(
+    r"\.(git|hg|svn|env|envrc|DS_Store|(mypy|ruff|pytest)_cache)|\.env\..*|__pycache__"
+    r"|.*~|\..*\.sw[a-px]|\.#.*|#.*#|4913|.*___jb_(tmp|old)___"
+)
+# Whether a path is ignored; None if no pattern matches it.
+_Rules = Callable[[str], bool | None]
+
+
+class Entry(NamedTuple):
+    """name: its path in the image, without the first slash. source: its path on this machine."""
+
+    name: str
+    source: str
+    status: os.stat_result
+
+
+def entries_of(
+    folder: Path, target: str, included: Sequence[str] = (), *, ignores: bool = True
+) -> list[Entry]:
+    """Files, links and folders, sorted. included: paths in the folder that no rule leaves out.
+
+    Raises: BuildError, OSError.
+    """
+    wanted = {posixpath.normpath(each) for each in included}
+    for path in wanted:
+        if path.split("/")[0] in ("", ".", "..") or not os.path.lexists(folder / path):
+            raise BuildError(f"--include: {folder} has no {path}; write the path from that folder on")
+    as_docker = ignores and (folder / ".dockerignore").is_file()
+    patterns = _docker_patterns(folder / ".dockerignore") if as_docker else []
+    # Unlike git, Docker makes exceptions inside of an ignored folder.
+    has_exceptions = any(each.startswith("!") and ("/" in each[2:] or "**" in each) for each in patterns)
+    found = []
+    # forced: whether all below a folder is ignored; None if the rules decide.
+    waiting: list[tuple[str, list[_Rules], bool | None]] = [
+        ("", [_rules(folder / ".dockerignore", patterns, "")] if patterns else [], None)
+    ]
+    while waiting:
+        prefix, rules, forced = waiting.pop()
+        if ignores and not as_docker and (file := folder / prefix / ".gitignore").is_file():
+            rules = [_rules(file, lines_of(file), prefix), *rules]
+        for each in list(os.scandir(folder / prefix)):
+            path, is_folder = prefix + each.name, each.is_dir(follow_symlinks=False)
+            verdict = False if path in wanted else True if ignores and _is_unasked(each) else forced
+            ignored = _is_ignored(rules, path + "/" * is_folder) if verdict is None else verdict
+            if not ignored and (is_folder or each.is_symlink() or each.is_file()):
+                found.append(Entry(f"{target}/{path}", each.path, each.stat(follow_symlinks=False)))
+            if is_folder and (not ignored or (has_exceptions and verdict is None)):
+                waiting.append((f"{path}/", rules, verdict))
+            elif is_folder and any(other.startswith(f"{path}/") for other in wanted):
+                waiting.append((f"{path}/", rules, True))
+        if len(found) > FILES_MAX:
+            raise BuildError(f"{folder} has more than {FILES_MAX} files: leave some out in .dockerignore")
+    return sorted(found)
+
+
+def executable(name: str, source: Path) -> Entry:
+    """A file that is executable in the image, whatever its mode is here."""
+    status = source.stat()
+    times = {"st_mtime_ns": status.st_mtime_ns, "st_ctime_ns": status.st_ctime_ns}
+    return Entry(name, str(source), os.stat_result((status.st_mode | stat.S_IXUSR, *status[1:]), times))
+
+
+def lines_of(file: Path) -> list[str]:
+    """Also as Windows saves them."""
+    return file.read_text("utf-8-sig", "surrogateescape").splitlines()
+
+
+def _is_unasked(entry: os.DirEntry[str]) -> bool:
+    marks = ("pyvenv.cfg", "conda-meta") if entry.is_dir(follow_symlinks=False) else ()
+    return bool(UNASKED.fullmatch(entry.name)) or any(
+        os.path.exists(f"{entry.path}/{each}") for each in marks
+    )
+
+
+def _is_ignored(rules: Sequence[_Rules], path: str) -> bool:
+    return next((verdict for each in rules if (verdict := each(path)) is not None), False)
+
+
+def _docker_patterns(file: Path) -> list[str]:
+    """In git's syntax. Docker's patterns all start at the root."""
+    lines = [line.strip() for line in lines_of(file) if line.strip() and not line.startswith("#")]
+    return [
+        "!" * line.startswith("!") + posixpath.normpath("/" + line.removeprefix("!").strip().lstrip("/"))
+        for line in lines
+    ]
+
+
+def _rules(file: Path, patterns: Sequence[str], prefix: str) -> _Rules:
+    from pathspec import GitIgnoreSpec, PathSpec
+
+    try:
+        spec = (
+            GitIgnoreSpec.from_lines(patterns)
+            if file.name == ".gitignore"
+            # The last pattern that matches the path or one of its folders decides.
+            else PathSpec.from_lines("gitignore", [re.sub(r"/\*$", "/?*", each) for each in patterns])
+        )
+    except (ValueError, re.error) as error:
+        raise BuildError(f"{file}: {error}") from None
+    return lambda path: spec.check_file(path.removeprefix(prefix)).include

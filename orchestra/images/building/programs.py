@@ -1,0 +1,87 @@
+"""What starts a program, and which machines run it."""
+
+import re
+import shlex
+from collections.abc import Collection
+from pathlib import Path
+from typing import Final
+
+from orchestra.images.building.folders import lines_of
+from orchestra.images.building.images import BuildError
+from orchestra.images.oci.platforms import Platform
+
+_SCRIPTS: Final = {
+    "main.py": "python3",
+    "app.py": "python3",
+    "server.py": "python3",
+    "__main__.py": "python3",
+    "server.js": "node",
+    "index.js": "node",
+    "start.sh": "sh",
+}
+# By e_machine, EI_CLASS and EI_DATA. Source: elf.h.
+_ARCHITECTURES: Final = {
+    (3, 1, 1): "386",
+    (21, 2, 1): "ppc64le",
+    (22, 2, 2): "s390x",
+    (40, 1, 1): "arm",
+    (62, 2, 1): "amd64",
+    (183, 2, 1): "arm64",
+    (243, 2, 1): "riscv64",
+    (258, 2, 1): "loong64",
+}
+_HEADER_BYTES: Final = 20
+_FOREIGN: Final = (b"MZ", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
+
+
+def header_of(file: Path) -> bytes:
+    """Its first bytes."""
+    with file.open("rb") as opened:
+        return opened.read(_HEADER_BYTES)
+
+
+def is_program(file: Path) -> bool:
+    """Whether it is a binary of any system, or a script."""
+    return file.suffix == ".py" or header_of(file).startswith((b"\x7fELF", b"#!", *_FOREIGN))
+
+
+def platform_of_program(file: Path) -> Platform | None:
+    """None for a script. Raises: BuildError."""
+    header = header_of(file).ljust(_HEADER_BYTES, b"\0")
+    if header.startswith(_FOREIGN):
+        raise BuildError(f"{file} is a program for Windows or macOS: build it for Linux")
+    if not header.startswith(b"\x7fELF"):
+        return None
+    machine = int.from_bytes(header[18:20], "little" if header[5] == 1 else "big")
+    if not (architecture := _ARCHITECTURES.get((machine, header[4], header[5]))):
+        raise BuildError(f"{file} is damaged, or for an unknown architecture (ELF machine {machine})")
+    # The header does not name ARM's version. Every ARM node accepts the oldest.
+    return Platform("linux", architecture, "v5" if architecture == "arm" else "")
+
+
+def command_of(folder: Path, names: Collection[str]) -> list[str]:
+    """By convention; empty if none applies. names: the folder's files that are in the image."""
+    if "Procfile" in names:
+        return _of_procfile(folder / "Procfile")
+    return next(([runner, name] for name, runner in _SCRIPTS.items() if name in names), [])
+
+
+def no_command(source: Path) -> BuildError:
+    """Says how to give one."""
+    usual = f", or add one of Procfile, {', '.join(_SCRIPTS)}" if source.is_dir() else ""
+    return BuildError(f"cannot tell what starts {source}: end the line with `-- COMMAND`{usual}")
+
+
+def _of_procfile(file: Path) -> list[str]:
+    matches = (re.fullmatch(r"([\w-]+):\s*(\S.*)", line.strip()) for line in lines_of(file))
+    lines = {each[1]: each[2] for each in matches if each}
+    if "web" not in lines and len(lines) != 1:
+        raise BuildError(f"{file} needs a line such as `web: python3 main.py`")
+    line = lines.get("web") or next(iter(lines.values()))
+    if re.search(r"[;&|(]", line):
+        return ["sh", "-c", line]
+    # A shell that stays does not pass the stop signal on.
+    if re.match(r"\w+=", line):
+        return ["sh", "-c", f"exec env {line}"]
+    words = line.removeprefix("exec ")
+    return words.split() if shlex.join(words.split()) == words else ["sh", "-c", f"exec {words}"]

@@ -1,0 +1,96 @@
+"""Sends images to a registry, and finds them in one."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import aclosing
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from orchestra.images.building.images import BuildError, Image, collect
+from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci.digests import Digester
+from orchestra.images.oci.manifests import Descriptor, Index
+from orchestra.images.oci.platforms import Platform
+from orchestra.images.oci.references import Reference
+from orchestra.images.workplace import Workplace
+
+_UPLOADS_MAX: Final = 4
+
+
+class Sent(NamedTuple):
+    """The bytes of the blobs that have travelled, and of all."""
+
+    size: int
+    total: int
+
+
+async def send(image: Image, registry: Registry, name: Reference) -> Sent:
+    """Uploads what the repository lacks. The tag moves last. Raises: OrchestraError, OSError."""
+    blobs = image.all_blobs()
+    waiting, sizes = iter(blobs), []
+
+    async def lacks(digest: str) -> bool:
+        try:
+            return not await registry.has_blob(name.repository, digest)
+        except RegistryError as error:
+            if error.status not in (401, 403):
+                raise
+            # The answer to HEAD has no body. The refusal of the upload says why.
+            return True
+
+    async def upload() -> None:
+        for blob in waiting:
+            if await lacks(blob.descriptor.digest):
+                await registry.put_blob(name.repository, blob.descriptor.digest, await blob.get())
+                sizes.append(blob.descriptor.size)
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            for _ in range(_UPLOADS_MAX):
+                group.create_task(upload())
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+    for each in image.all_images():
+        version = name.tag if each is image and name.tag else each.descriptor.digest
+        await registry.put_manifest(name.repository, version, each.data, each.descriptor.media_type)
+    return Sent(sum(sizes), sum(each.descriptor.size for each in blobs))
+
+
+async def find(
+    registry: Registry, repository: str, version: str, platforms: Sequence[Platform], place: Workplace
+) -> Image:
+    """Its blobs are fetched on demand, while the registry is open. platforms: empty for all.
+
+    Raises: OrchestraError.
+    """
+    root = await registry.manifest(repository, version)
+    unwanted = set()
+    if platforms and isinstance(root.parsed, Index):
+        chosen = {root.parsed.choose(each).digest for each in platforms}
+        unwanted = {each.digest for each in root.parsed.manifests} - chosen
+
+    async def manifest(wanted: Descriptor) -> bytes | None:
+        if wanted.digest == root.digest:
+            return root.data
+        return (
+            None if wanted.digest in unwanted else (await registry.manifest(repository, wanted.digest)).data
+        )
+
+    async def download(blob: Descriptor) -> Path:
+        place.check_room(blob.size)
+        path, digester = place.new_path(), Digester(blob.digest)
+        with path.open("wb") as file:
+            async with aclosing(registry.blob(repository, blob)) as chunks:
+                async for chunk in chunks:
+                    digester.update(chunk)
+                    file.write(chunk)
+        if digester.digest() != blob.digest:
+            raise BuildError(f"a blob of {repository} does not match its digest {blob.digest}")
+        return path
+
+    top = Descriptor(root.parsed.media_type, root.digest, len(root.data))
+    if (image := await collect(top, manifest, lambda blob: partial(download, blob))) is None:
+        raise BuildError(f"the index of {repository} lists no image")
+    return image

@@ -1,0 +1,252 @@
+"""The requests of the OCI distribution specification."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing
+from pathlib import Path
+from typing import Final, NamedTuple, Self, TypeVar
+
+from yarl import URL
+
+from orchestra.images.distribution.endpoints import Endpoint
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.distribution.session import Session, location_of, read_up_to
+from orchestra.images.oci import media_types
+from orchestra.images.oci.digests import digest_of, is_digest
+from orchestra.images.oci.documents import load_object, members
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.manifests import MANIFEST_BYTES_MAX, Descriptor, Index, Manifest, parse_manifest
+from orchestra.images.oci.platforms import Platform
+
+T = TypeVar("T")
+_ACCEPT: Final = {"Accept": ", ".join(media_types.INDEXES + media_types.MANIFESTS)}
+_INDEX_DEPTH_MAX: Final = 4
+# Between attempts at a blob that bring no byte.
+_PAUSES_S: Final = (0.0, 0.1, 0.5)
+_BREAKS_MAX: Final = 100
+_PAGE_NAMES: Final = 1000
+_PAGES_MAX: Final = 1000
+
+
+class Fetched(NamedTuple):
+    """A manifest or an index, and its exact bytes."""
+
+    digest: str
+    data: bytes
+    parsed: Manifest | Index
+
+
+class Registry:
+    """A registry, whose endpoints have the same contents. It stays with one endpoint until that fails.
+
+        async with Registry([master_endpoint(each, tls, metadata) for each in addresses]) as masters:
+            digest, manifest = await masters.resolve("web", "2", platform_of(os.uname().machine))
+
+    A version is a tag or a digest. Methods raise RegistryError, and FormatError for damaged contents.
+    """
+
+    def __init__(self, endpoints: Sequence[Endpoint]) -> None:
+        self._sessions = [Session(each) for each in endpoints]
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes its connections."""
+        for session in self._sessions:
+            await session.close()
+
+    async def manifest(self, repository: str, version: str) -> Fetched:
+        """Checked against the version, if that is a digest."""
+
+        async def get(session: Session) -> tuple[bytes, str]:
+            url = session.url(f"{repository}/manifests/{version}")
+            async with session.request("GET", url, _pull(repository), _ACCEPT) as response:
+                return await read_up_to(response, MANIFEST_BYTES_MAX + 1), response.content_type
+
+        data, content_type = await self._any(get)
+        parsed = parse_manifest(data, content_type)
+        if is_digest(version) and digest_of(data, version) != version:
+            raise FormatError(f"the manifest does not match its digest {version}")
+        return Fetched(version if is_digest(version) else digest_of(data), data, parsed)
+
+    async def manifest_digest(self, repository: str, version: str) -> str:
+        """What the registry says, or "". Docker Hub does not count this request as a pull."""
+
+        async def head(session: Session) -> str:
+            url = session.url(f"{repository}/manifests/{version}")
+            async with session.request("HEAD", url, _pull(repository), _ACCEPT) as response:
+                return response.headers.get("Docker-Content-Digest", "")
+
+        return await self._any(head)
+
+    async def resolve(self, repository: str, version: str, platform: Platform) -> tuple[str, Manifest]:
+        """The digest that the version has, which may be that of an index, and the platform's manifest."""
+        digest, _, found = await self.manifest(repository, version)
+        for _depth in range(_INDEX_DEPTH_MAX):
+            if isinstance(found, Manifest):
+                return digest, found
+            found = (await self.manifest(repository, found.choose(platform).digest)).parsed
+        raise FormatError("the image's indexes are nested too deeply")
+
+    async def blob(self, repository: str, blob: Descriptor, offset: int = 0) -> AsyncGenerator[bytes, None]:
+        """Its bytes from `offset` on, resumed after breaks. The caller checks the digest."""
+        fruitless = breaks = 0
+        while offset < blob.size:
+            session = self._sessions[0]
+            url = session.url(f"{repository}/blobs/{blob.digest}")
+            try:
+                async with aclosing(download(session, url, _pull(repository), blob, offset)) as chunks:
+                    async for chunk in chunks:
+                        offset += len(chunk)
+                        fruitless = 0
+                        yield chunk
+            except RegistryError as error:
+                rounds = fruitless // len(self._sessions)
+                if not error.is_transient or rounds == len(_PAUSES_S) or breaks == _BREAKS_MAX:
+                    raise
+                self._demote(session)
+                fruitless += 1
+                breaks += 1
+                await asyncio.sleep(_PAUSES_S[rounds])
+
+    async def read_blob(
+        self, repository: str, blob: Descriptor, bytes_max: int = MANIFEST_BYTES_MAX
+    ) -> bytes:
+        """A small blob, checked against its digest."""
+        if blob.size > bytes_max:
+            raise FormatError(f"the blob {blob.digest} is larger than {bytes_max} bytes")
+        data = b"".join([chunk async for chunk in self.blob(repository, blob)])
+        if digest_of(data, blob.digest) != blob.digest:
+            raise FormatError(f"a blob does not match its digest {blob.digest}")
+        return data
+
+    async def has_blob(self, repository: str, digest: str) -> bool:
+        """Whether an upload is needless."""
+
+        async def head(session: Session) -> bool:
+            async with session.request(
+                "HEAD", session.url(f"{repository}/blobs/{digest}"), _pull(repository)
+            ):
+                return True
+
+        try:
+            return await self._any(head)
+        except RegistryError as error:
+            if error.status != 404:
+                raise
+            return False
+
+    async def put_blob(self, repository: str, digest: str, contents: bytes | Path) -> None:
+        """Uploads a blob. Raises: also OSError for the file."""
+
+        async def upload(session: Session) -> None:
+            scope = _push(repository)
+            async with session.request(
+                "POST", session.url(f"{repository}/blobs/uploads/"), scope
+            ) as response:
+                place = location_of(response)
+            url = URL(f"{place}{'&' if place.query_string else '?'}digest={digest}", encoded=True)
+            async with session.request(
+                "PUT", url, scope, {"Content-Type": "application/octet-stream"}, contents
+            ):
+                pass
+
+        await self._any(upload)
+
+    async def put_manifest(self, repository: str, version: str, data: bytes, media_type: str) -> str:
+        """Uploads a manifest or an index, after all that it points to. Returns its digest."""
+
+        async def put(session: Session) -> str:
+            url = session.url(f"{repository}/manifests/{version}")
+            async with session.request("PUT", url, _push(repository), {"Content-Type": media_type}, data):
+                return version if is_digest(version) else digest_of(data)
+
+        return await self._any(put)
+
+    async def delete_manifest(self, repository: str, version: str) -> None:
+        """Removes a tag, or by its digest a manifest."""
+
+        async def delete(session: Session) -> None:
+            url = session.url(f"{repository}/manifests/{version}")
+            async with session.request("DELETE", url, f"repository:{repository}:delete"):
+                pass
+
+        await self._any(delete)
+
+    async def repositories(self) -> list[str]:
+        """Their names."""
+        return await self._names("_catalog", "registry:catalog:*", "repositories")
+
+    async def tags(self, repository: str) -> list[str]:
+        """Empty for an unknown repository."""
+        try:
+            return await self._names(f"{repository}/tags/list", _pull(repository), "tags")
+        except RegistryError as error:
+            if error.status != 404:
+                raise
+            return []
+
+    async def _names(self, path: str, scope: str, key: str) -> list[str]:
+        async def read(session: Session) -> list[str]:
+            names: list[str] = []
+            for _page in range(_PAGES_MAX):
+                url = session.url(path).with_query(
+                    {"n": _PAGE_NAMES, **({"last": names[-1]} if names else {})}
+                )
+                async with session.request("GET", url, scope) as response:
+                    body = await read_up_to(response, MANIFEST_BYTES_MAX + 1)
+                    names += members(load_object(body, f"the list of {key}", MANIFEST_BYTES_MAX), key, str)
+                    if "next" not in response.links:
+                        return names
+            raise FormatError(f"the list of {key} has more than {_PAGES_MAX} pages")
+
+        return await self._any(read)
+
+    async def _any(self, attempt: Callable[[Session], Awaitable[T]]) -> T:
+        errors = []
+        for session in self._sessions:
+            try:
+                return await attempt(session)
+            except RegistryError as error:
+                if not error.is_transient:
+                    raise
+                errors.append(error)
+                self._demote(session)
+        raise RegistryError("; ".join(map(str, errors)), max((each.status for each in errors), default=0))
+
+    def _demote(self, session: Session) -> None:
+        self._sessions = [*(each for each in self._sessions if each is not session), session]
+
+
+async def download(
+    session: Session, url: URL, scope: str, blob: Descriptor, offset: int
+) -> AsyncGenerator[bytes, None]:
+    """One attempt at the rest of a blob. Raises: RegistryError, FormatError."""
+    async with session.request(
+        "GET", url, scope, {"Range": f"bytes={offset}-"} if offset else {}
+    ) as response:
+        # A server may ignore Range.
+        at = offset if response.status == 206 else 0
+        async for chunk in response.content.iter_any():
+            skipped = max(0, offset - at)
+            at += len(chunk)
+            if at > blob.size:
+                break
+            if at > offset:
+                yield chunk[skipped:]
+    if at > blob.size:
+        raise FormatError(f"{session.name} sends more than the {blob.size} bytes of {blob.digest}")
+    if at < blob.size:
+        raise RegistryError(f"{session.name} sends only {at} of the {blob.size} bytes of {blob.digest}")
+
+
+def _pull(repository: str) -> str:
+    return f"repository:{repository}:pull"
+
+
+def _push(repository: str) -> str:
+    return f"repository:{repository}:pull,push"

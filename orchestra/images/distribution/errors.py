@@ -1,0 +1,32 @@
+"""What a registry answers when it refuses."""
+
+from orchestra.base.errors import OrchestraError
+from orchestra.images.oci.documents import load_object, member, members
+from orchestra.images.oci.errors import FormatError
+
+
+class RegistryError(OrchestraError):
+    """A request has failed. status: HTTP's; 0 if no whole answer has come. path: of a refused request."""
+
+    def __init__(self, message: str, status: int = 0, path: str = "") -> None:
+        super().__init__(message)
+        self.status = status
+        self.path = path
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether another attempt, or another server of the same registry, may succeed."""
+        return self.status in (0, 408) or self.status >= 500
+
+
+def words_of(body: bytes) -> str:
+    """The messages in the body of an error, as one short line that is safe to print."""
+    try:
+        document = load_object(body, "the answer", len(body))
+        errors = members(document, "errors", dict)
+        text = "; ".join(member(each, "message", str) or member(each, "code", str) for each in errors)
+    except FormatError:
+        text = ""
+    if not text and not body.lstrip().startswith(b"<"):
+        text = body.decode(errors="replace")
+    return "".join(filter(str.isprintable, " ".join(text.split())))[:500]

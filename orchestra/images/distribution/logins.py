@@ -1,0 +1,68 @@
+"""Finds a registry's credentials in Docker's config.json, which is also the format of pull secrets."""
+
+import base64
+import os
+from collections.abc import Mapping
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any, Final
+
+from orchestra.images.distribution.endpoints import Login
+from orchestra.images.oci.documents import load_object, member
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.references import DOCKER_HUB
+
+DOCKER_HUB_SERVER: Final = "registry-1.docker.io"
+_BYTES_MAX: Final = 1 << 20
+_LOGINS_MAX: Final = 5
+
+
+def canonical_host(host: str) -> str:
+    """Docker Hub has three names."""
+    return DOCKER_HUB if host.lower() in ("index.docker.io", DOCKER_HUB_SERVER) else host.lower()
+
+
+def login_of(entry: Mapping[str, Any]) -> Login:
+    """Raises: FormatError, without the secret in it."""
+    username, password = member(entry, "username", str), member(entry, "password", str)
+    if encoded := member(entry, "auth", str):
+        try:
+            username, password = base64.b64decode(encoded + "==").decode().split(":", 1)
+        except ValueError:
+            raise FormatError("'auth' has to be USER:PASSWORD in base64") from None
+    identity = member(entry, "identitytoken", str) or member(entry, "identity_token", str)
+    return Login(username, password, identity, member(entry, "registrytoken", str))
+
+
+def logins_in(config: bytes, host: str, repository: str) -> list[Login]:
+    """The most specific first. config: config.json, or the older .dockercfg. Raises: FormatError."""
+    document = load_object(config, "it", _BYTES_MAX)
+    entries = member(document, "auths", dict) or document
+    keys = [key for key in entries if _matches(key, canonical_host(host), repository)]
+    logins = (login_of(member(entries, key, dict)) for key in sorted(keys, key=_split, reverse=True))
+    return list(filter(any, logins))[:_LOGINS_MAX]
+
+
+def own_logins(host: str, repository: str) -> list[Login]:
+    """What `docker login` has saved for this user. Raises: FormatError."""
+    path = Path(os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker"), "config.json")
+    try:
+        return logins_in(path.read_bytes(), host, repository)
+    except FileNotFoundError:
+        return []
+    except (OSError, FormatError) as error:
+        raise FormatError(f"cannot use {path}: {getattr(error, 'strerror', error)}") from None
+
+
+def _split(key: str) -> tuple[str, str]:
+    """The host, and the path with a slash at its end."""
+    host, _, path = (key.split("://")[-1].rstrip("/") + "/").partition("/")
+    return canonical_host(host), path[3:] if path.startswith(("v1/", "v2/")) else path
+
+
+def _matches(key: str, host: str, repository: str) -> bool:
+    """As in Kubernetes: `*` stays within one label of the host, and a path is a prefix."""
+    pattern, path = _split(key)
+    wanted, labels = (each.replace(":", ".:").split(".") for each in (pattern, host))
+    is_host = pattern == host or (len(wanted) == len(labels) and all(map(fnmatchcase, labels, wanted)))
+    return is_host and f"{repository}/".startswith(path)

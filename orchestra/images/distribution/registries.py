@@ -1,0 +1,172 @@
+"""A node's mirrors, credentials and authorities, in the format of k3s' registries.yaml."""
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+from urllib.parse import urlsplit
+
+import yaml
+
+from orchestra.aio.rpc.contract import Tls
+from orchestra.base.addresses import is_loopback
+from orchestra.images.distribution.endpoints import Endpoint, Login
+from orchestra.images.distribution.logins import DOCKER_HUB_SERVER, canonical_host, login_of
+from orchestra.images.oci.documents import member, members, string_map
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.references import DOCKER_HUB, Reference, is_repository
+
+# A flag in k3s.
+_ONLY_MIRRORS: Final = "disable-default-registry-endpoint"
+_TLS_FILES: Final = ("ca_file", "cert_file", "key_file")
+
+
+class Place(NamedTuple):
+    """A mirror or a registry, and the name that a repository has there."""
+
+    host: str
+    repository: str
+    endpoints: list[Endpoint]
+
+
+class _Mirror(NamedTuple):
+    urls: tuple[str, ...] = ()
+    rewrites: tuple[tuple[re.Pattern[str], str], ...] = ()
+
+
+class _Config(NamedTuple):
+    login: Login | None = None
+    tls_files: tuple[str, ...] = ("", "", "")
+    verifies: bool = True
+
+
+class Registries:
+    """The contents of the file at `path`. Raises: FormatError."""
+
+    def __init__(self, document: object, path: Path) -> None:
+        self._path = path
+        self._mirrors: dict[str, _Mirror] = {}
+        self._configs: dict[str, _Config] = {}
+        with _within(str(path)):
+            top = _section(document, "mirrors", "configs", _ONLY_MIRRORS)
+            self._only_mirrors = member(top, _ONLY_MIRRORS, bool)
+            for host, entry in member(top, "mirrors", dict).items():
+                with _within(f"mirrors: {host}"):
+                    self._mirrors[_host(host)] = _mirror(entry)
+            for host, entry in member(top, "configs", dict).items():
+                with _within(f"configs: {host}"):
+                    self._configs[_host(host)] = _config(entry)
+
+    def places(self, reference: Reference) -> Iterator[Place]:
+        """The mirrors, and then the registry itself. reference: with a host. Raises: FormatError."""
+        host = canonical_host(reference.host)
+        mirror = self._mirrors.get(host, self._mirrors.get("*", _Mirror()))
+        hosts = [canonical_host(urlsplit(url).netloc) for url in mirror.urls]
+        with _within(str(self._path)):
+            for url, other in zip(mirror.urls, hosts, strict=True):
+                endpoint = self._endpoint(url, other, "" if other == host else host)
+                yield Place(other, _rewritten(reference.repository, mirror), [endpoint])
+            if host not in hosts and not (hosts and self._only_mirrors):
+                server = DOCKER_HUB_SERVER if host == DOCKER_HUB else host
+                schemes = ("https", "http") if is_loopback(host) or is_loopback(f"{host}:443") else ("https",)
+                endpoints = [self._endpoint(f"{scheme}://{server}/v2", host, "") for scheme in schemes]
+                yield Place(host, reference.repository, endpoints)
+
+    def _endpoint(self, url: str, host: str, namespace: str) -> Endpoint:
+        config = self._configs.get(host, self._configs.get("*", _Config()))
+        try:
+            authorities, certificate, key = (
+                (self._path.parent / name).read_bytes() if name else b"" for name in config.tls_files
+            )
+        except (OSError, ValueError) as error:
+            raise FormatError(f"configs: {host}: tls: {error}") from None
+        return Endpoint(
+            url, config.login, Tls(authorities, certificate, key), config.verifies, namespace=namespace
+        )
+
+
+def load_registries(path: Path) -> Registries:
+    """A missing file is an empty one. Raises: FormatError."""
+    try:
+        return Registries(yaml.safe_load(path.read_bytes()), path)
+    except FileNotFoundError:
+        return Registries(None, path)
+    except OSError as error:
+        raise FormatError(f"cannot read {path}: {error.strerror}") from None
+    except (yaml.YAMLError, ValueError, RecursionError) as error:
+        # The parser's own message quotes the line, which may have a password, and errors become events.
+        mark = getattr(error, "problem_mark", None)
+        where = f" at line {mark.line + 1}, column {mark.column + 1}" if mark else ""
+        raise FormatError(f"{path}: invalid YAML{where}") from None
+
+
+@contextmanager
+def _within(where: str) -> Iterator[None]:
+    try:
+        yield
+    except FormatError as error:
+        raise FormatError(f"{where}: {error}") from None
+
+
+def _section(value: object, *known: str) -> Mapping[str, Any]:
+    if value is None:
+        return {}
+    if not isinstance(value, dict):
+        raise FormatError(f"expected a map with {', '.join(known)}")
+    for key in value:
+        if key not in known:
+            # `{password:x}` is one key.
+            raise FormatError(f"unknown field {str(key).partition(':')[0]!r}; known are {', '.join(known)}")
+    return value
+
+
+def _host(key: object) -> str:
+    if not isinstance(key, str) or "/" in key:
+        raise FormatError('name a registry as HOST, HOST:PORT or "*"')
+    return canonical_host(key)
+
+
+def _mirror(entry: object) -> _Mirror:
+    section = _section(entry, "endpoint", "rewrite")
+    rewrites = []
+    for pattern, replacement in string_map(section, "rewrite").items():
+        # Go's $1 and ${name}.
+        template = re.sub(r"\$\{?(\w+)\}?", r"\\g<\1>", replacement)
+        try:
+            re.sub(pattern, template, "")
+        except (re.error, IndexError, TypeError, OverflowError, RecursionError) as error:
+            raise FormatError(f"rewrite: {pattern!r}: {error}") from None
+        rewrites.append((re.compile(pattern), template))
+    return _Mirror(tuple(map(_url, members(section, "endpoint", str))), tuple(rewrites))
+
+
+def _url(text: str) -> str:
+    if "@" in text:
+        raise FormatError("endpoint: credentials belong under configs")
+    try:
+        url = urlsplit(text if "://" in text else f"https://{text}")
+        if url.scheme not in ("http", "https") or not url.hostname or url.port == 0:
+            raise ValueError
+    except ValueError:
+        raise FormatError(f"endpoint: {text!r} is not like https://HOST:PORT or http://HOST:PORT") from None
+    server = DOCKER_HUB_SERVER if url.netloc == DOCKER_HUB else url.netloc
+    return f"{url.scheme}://{server}{url.path.rstrip('/') or '/v2'}"
+
+
+def _config(entry: object) -> _Config:
+    section = _section(entry, "auth", "tls")
+    login = login_of(_section(section.get("auth"), "username", "password", "auth", "identity_token"))
+    tls = _section(section.get("tls"), *_TLS_FILES, "insecure_skip_verify")
+    files = tuple(member(tls, name, str) for name in _TLS_FILES)
+    return _Config(login if any(login) else None, files, not member(tls, "insecure_skip_verify", bool))
+
+
+def _rewritten(repository: str, mirror: _Mirror) -> str:
+    for pattern, template in mirror.rewrites:
+        result, count = pattern.subn(template, repository, count=1)
+        if not is_repository(result):
+            raise FormatError(f"rewrite: {repository} becomes {result!r}, which is no repository's name")
+        if count:
+            return result
+    return repository

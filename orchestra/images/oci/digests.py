@@ -1,0 +1,40 @@
+"""Digests, ALGORITHM:HEX. Source: the OCI image specification, descriptor.md."""
+
+import hashlib
+import re
+from typing import Final
+
+from orchestra.images.oci.errors import FormatError
+
+_DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
+
+
+def is_digest(text: str) -> bool:
+    """Whether it is a digest of a known algorithm. Both parts are then safe as file names."""
+    return _DIGEST.fullmatch(text) is not None
+
+
+def check_digest(text: object) -> str:
+    """Returns it. Raises: FormatError."""
+    if not isinstance(text, str) or not is_digest(text):
+        raise FormatError(f"{text!r:.150} is not a digest: write sha256: and 64 lowercase hexadecimal digits")
+    return text
+
+
+class Digester:
+    """Computes a digest piece by piece, with the algorithm of the digest `like`."""
+
+    def __init__(self, like: str = "sha256:") -> None:
+        self._hash = hashlib.new(like.partition(":")[0])
+        self.update = self._hash.update
+
+    def digest(self) -> str:
+        """Of all bytes so far."""
+        return f"{self._hash.name}:{self._hash.hexdigest()}"
+
+
+def digest_of(data: bytes, like: str = "sha256:") -> str:
+    """With the algorithm of the digest `like`."""
+    digester = Digester(like)
+    digester.update(data)
+    return digester.digest()

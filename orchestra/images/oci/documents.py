@@ -1,0 +1,47 @@
+"""Reads the JSON documents of images, which strangers write."""
+
+import json
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+from orchestra.images.oci.errors import FormatError
+
+T = TypeVar("T")
+_KINDS = {str: "a string", int: "an integer", list: "a list", dict: "a map", bool: "true or false"}
+
+
+def load_object(data: bytes, what: str, bytes_max: int) -> dict[str, Any]:
+    """Raises: FormatError."""
+    if len(data) > bytes_max:
+        raise FormatError(f"{what} is larger than {bytes_max} bytes")
+    try:
+        found = json.loads(data)
+    except (ValueError, RecursionError) as error:
+        raise FormatError(f"{what} is not JSON: {error}") from None
+    if not isinstance(found, dict):
+        raise FormatError(f"{what} is not a JSON object")
+    return found
+
+
+def member(document: Mapping[str, Any], key: str, kind: type[T]) -> T:
+    """Empty if it is absent or null, as in Go. Raises: FormatError."""
+    value = document.get(key)
+    if value is None:
+        return kind()
+    if type(value) is not kind:
+        raise FormatError(f"{key!r:.100} has to be {_KINDS[kind]}")
+    return value
+
+
+def members(document: Mapping[str, Any], key: str, kind: type[T]) -> tuple[T, ...]:
+    """A list's items. Raises: FormatError."""
+    values = member(document, key, list)
+    if any(type(value) is not kind for value in values):
+        raise FormatError(f"each item of {key!r} has to be {_KINDS[kind]}")
+    return tuple(values)
+
+
+def string_map(document: Mapping[str, Any], key: str) -> dict[str, str]:
+    """Labels or annotations. Raises: FormatError."""
+    values = member(document, key, dict)
+    return {name: member(values, name, str) for name in values}

@@ -1,0 +1,127 @@
+"""Manifests and indexes, of the OCI image specification and of Docker's schema 2."""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Any, Final, NamedTuple
+
+from orchestra.images.oci import media_types
+from orchestra.images.oci.digests import check_digest
+from orchestra.images.oci.documents import load_object, member, members, string_map
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.platforms import Platform
+
+# Source: the OCI distribution specification, "Pushing Manifests".
+MANIFEST_BYTES_MAX: Final = 4 << 20
+DESCRIPTORS_MAX: Final = 1000
+_NONE: Final[Mapping[str, str]] = MappingProxyType({})
+
+
+class Descriptor(NamedTuple):
+    """Points to a blob or a manifest. urls: other places that have it."""
+
+    media_type: str
+    digest: str
+    size: int
+    platform: Platform | None = None
+    annotations: Mapping[str, str] = _NONE
+    artifact_type: str = ""
+    urls: tuple[str, ...] = ()
+
+    def document(self) -> dict[str, Any]:
+        """For json.dumps."""
+        optional = {
+            "platform": self.platform
+            and {key: part for key, part in self.platform._asdict().items() if part},
+            "annotations": dict(self.annotations),
+            "artifactType": self.artifact_type,
+            "urls": list(self.urls),
+        }
+        required = {"mediaType": self.media_type, "digest": self.digest, "size": self.size}
+        return required | {key: value for key, value in optional.items() if value}
+
+
+class Manifest(NamedTuple):
+    """An image for one platform, or an artifact."""
+
+    media_type: str
+    config: Descriptor
+    layers: tuple[Descriptor, ...]
+    subject: Descriptor | None = None
+    artifact_type: str = ""
+    annotations: Mapping[str, str] = _NONE
+
+
+class Index(NamedTuple):
+    """A list of manifests."""
+
+    media_type: str
+    manifests: tuple[Descriptor, ...]
+    subject: Descriptor | None = None
+    artifact_type: str = ""
+    annotations: Mapping[str, str] = _NONE
+
+    def choose(self, platform: Platform) -> Descriptor:
+        """The best manifest for a machine; one without a platform comes last. Raises: FormatError."""
+        for wanted in (*platform.runs(), None):
+            for each in self.manifests:
+                is_known = each.media_type in media_types.MANIFESTS + media_types.INDEXES
+                if is_known and (each.platform and each.platform.normalized()) == wanted:
+                    return each
+        offered = {str(each.platform) for each in self.manifests if each.platform} - {"unknown/unknown"}
+        raise FormatError(f"the image is not built for {platform}; it has: {', '.join(sorted(offered)):.300}")
+
+
+def parse_manifest(data: bytes, content_type: str = "") -> Manifest | Index:
+    """content_type: counts if the document names no media type. Raises: FormatError."""
+    document = load_object(data, "the manifest", MANIFEST_BYTES_MAX)
+    try:
+        return _parse(document, content_type)
+    except FormatError as error:
+        raise FormatError(f"invalid manifest: {error}") from None
+
+
+def _parse(document: dict[str, Any], content_type: str) -> Manifest | Index:
+    if member(document, "schemaVersion", int) != 2:
+        raise FormatError("its schemaVersion is not 2: push the image again with a current tool")
+    is_index = "manifests" in document
+    # Otherwise one digest could mean two images.
+    if is_index and (document.get("layers") or document.get("config")):
+        raise FormatError("it is both an index and an image")
+    fitting = media_types.INDEXES if is_index else media_types.MANIFESTS
+    media_type = member(document, "mediaType", str) or (
+        content_type if content_type in fitting else fitting[0]
+    )
+    if media_type not in fitting:
+        raise FormatError(f"its mediaType is {media_type!r:.100}, and not {' or '.join(fitting)}")
+    listed = members(document, "manifests" if is_index else "layers", dict)
+    if len(listed) > DESCRIPTORS_MAX:
+        raise FormatError(f"it has more than {DESCRIPTORS_MAX} entries")
+    parts = tuple(map(parse_descriptor, listed))
+    subject = member(document, "subject", dict)
+    rest = (
+        parse_descriptor(subject) if subject else None,
+        member(document, "artifactType", str),
+        string_map(document, "annotations"),
+    )
+    if is_index:
+        return Index(media_type, parts, *rest)
+    if not (config := member(document, "config", dict)):
+        raise FormatError("it has no config")
+    return Manifest(media_type, parse_descriptor(config), parts, *rest)
+
+
+def parse_descriptor(document: Mapping[str, Any]) -> Descriptor:
+    """Raises: FormatError."""
+    size = member(document, "size", int)
+    if not 0 <= size < 1 << 63:
+        raise FormatError("a size is out of range")
+    platform = member(document, "platform", dict)
+    return Descriptor(
+        member(document, "mediaType", str),
+        check_digest(document.get("digest")),
+        size,
+        Platform(*(member(platform, key, str) for key in Platform._fields)) if platform else None,
+        string_map(document, "annotations"),
+        member(document, "artifactType", str),
+        members(document, "urls", str),
+    )

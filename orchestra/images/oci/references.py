@@ -1,0 +1,90 @@
+"""Image references, [HOST/]REPOSITORY[:TAG][@DIGEST], by the grammar of github.com/distribution/reference."""
+
+import re
+from typing import Final, NamedTuple
+
+from orchestra.images.oci.digests import check_digest
+from orchestra.images.oci.errors import FormatError
+
+DOCKER_HUB: Final = "docker.io"
+_NAME_LENGTH_MAX: Final = 255
+_PART: Final = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
+_REPOSITORY: Final = re.compile(rf"{_PART}(?:/{_PART})*")
+_LABEL: Final = r"[a-zA-Z0-9]+(?:-+[a-zA-Z0-9]+)*"
+_HOST: Final = re.compile(rf"(?:{_LABEL}(?:\.{_LABEL})*|\[[0-9a-fA-F:]+\])(?::[0-9]{{1,5}})?")
+_TAG: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
+
+
+class Reference(NamedTuple):
+    """host: "" if it names none: the masters come first, and then `qualified()`. It has a tag or a digest."""
+
+    host: str
+    repository: str
+    tag: str = ""
+    digest: str = ""
+
+    @property
+    def name(self) -> str:
+        """Without tag and digest."""
+        return f"{self.host}/{self.repository}" if self.host else self.repository
+
+    @property
+    def version(self) -> str:
+        """What to ask a registry for: the digest, or else the tag."""
+        return self.digest or self.tag
+
+    def qualified(self) -> "Reference":
+        """As Docker normalizes it: nginx:1 is docker.io/library/nginx:1."""
+        if self.host not in ("", DOCKER_HUB, "index.docker.io"):
+            return self
+        repository = self.repository if "/" in self.repository else f"library/{self.repository}"
+        return self._replace(host=DOCKER_HUB, repository=repository)
+
+    def names_on_nodes(self) -> tuple[str, str]:
+        """What a node lists it as: if it is from the masters, and if it is from a registry."""
+        plain = self._replace(tag="") if self.digest else self
+        return str(plain), str(plain.qualified())
+
+    def __str__(self) -> str:
+        return self.name + (f":{self.tag}" if self.tag else "") + (f"@{self.digest}" if self.digest else "")
+
+
+def is_repository(text: str) -> bool:
+    """Whether it is a repository's name, without a host."""
+    return len(text) <= _NAME_LENGTH_MAX and _REPOSITORY.fullmatch(text) is not None
+
+
+def is_tag(text: str) -> bool:
+    """Whether it is a tag."""
+    return _TAG.fullmatch(text) is not None
+
+
+def parse_reference(text: str) -> Reference:
+    """One with a host is normalized. The default tag is latest. Raises: FormatError."""
+    try:
+        return _parse(text)
+    except FormatError as error:
+        raise FormatError(f"invalid image reference {text!r:.300}: {error}") from None
+
+
+def _parse(text: str) -> Reference:
+    name, at, digest = text.partition("@")
+    if at:
+        check_digest(digest)
+    tag = "" if at else "latest"
+    if name.rfind(":") > name.rfind("/"):
+        name, _, tag = name.rpartition(":")
+        if not is_tag(tag):
+            raise FormatError("a tag is 1 to 128 letters, digits, '_', and after the first also '.' and '-'")
+    host, slash, repository = name.partition("/")
+    if not slash or not ("." in host or ":" in host or host == "localhost" or host != host.lower()):
+        host, repository = "", name
+    if host and (len(host) > _NAME_LENGTH_MAX or not _HOST.fullmatch(host)):
+        raise FormatError("write the registry as HOST or HOST:PORT, without https://")
+    reference = Reference(host, repository, tag, digest)
+    if not is_repository(repository) or not is_repository(reference.qualified().repository):
+        raise FormatError(
+            f"a repository is at most {_NAME_LENGTH_MAX} lowercase letters and digits, "
+            "with '/', '.', '_' or '-' between them"
+        )
+    return reference.qualified() if host else reference

@@ -1,0 +1,90 @@
+"""Removes what nothing refers to: first its record from the store, then its file from each disk.
+
+No push loses a piece to it. A record is marked a day before it goes, and whoever asks for it takes the mark
+away. The collector's write fails if anybody has pushed since it looked. A file without a record stays for
+longer than a push takes to write one.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Container, Iterable, Mapping
+from typing import Final
+
+from orchestra.base.errors import Unavailable
+from orchestra.images.registry.pieces import SPREAD_SECONDS_MAX, Pieces
+from orchestra.images.registry.records import BATCH, Records, parts_of, unwritten_since
+from orchestra.objects.kinds import REGISTRY
+from orchestra.store.image_records import MANIFESTS, PREFIX, REMOVALS, TAGS, Record, key_of, record_of
+from orchestra.store.mvcc.model import DeleteRange, Op, Put
+
+UNUSED_SECONDS: Final = 24 * 3600
+_UNRECORDED_SECONDS: Final = 2 * SPREAD_SECONDS_MAX
+_DIGEST: Final = re.compile(rb"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
+_WORKLOADS: Final = (
+    "pods podtemplates replicationcontrollers replicasets deployments statefulsets daemonsets "
+    "controllerrevisions jobs cronjobs"
+)
+
+
+def plan(records: Iterable[Record], used: Container[bytes], now: int) -> list[Op]:
+    """Manifests go before blobs. now: Unix time."""
+    ops: list[Op] = []
+    for record in sorted(records, key=lambda each: not each.media_type):
+        if record.key in used:
+            if record.unused_since:
+                ops.append(record._replace(unused_since=0).put())
+        elif not record.unused_since:
+            ops.append(record._replace(unused_since=now).put())
+        elif now - record.unused_since >= UNUSED_SECONDS:
+            ops.append(DeleteRange(record.key))
+    return ops
+
+
+async def collect(records: Records, pieces: Pieces, now: int) -> None:
+    """One round. Every master runs it. Raises: ApiError, OSError."""
+    revision = await records.revision()
+    found = {
+        kv.key: record_of(kv)
+        async for kv in records.scan(PREFIX, revision)
+        if not kv.key.startswith(key_of(TAGS))
+    }
+    await pieces.disk.run(
+        pieces.disk.sweep, {each.digest for each in found.values()}, now - _UNRECORDED_SECONDS
+    )
+    if not found:
+        return
+    ops = plan(found.values(), await _used(records, pieces, found, revision), now)
+    for at in range(0, len(ops), BATCH):
+        batch = [*ops[at : at + BATCH], Put(REMOVALS, b"")]
+        done = await records.store.commit([unwritten_since(PREFIX, revision)], batch)
+        if not done.succeeded:
+            return
+        revision = done.revision
+
+
+async def _used(records: Records, pieces: Pieces, found: Mapping[bytes, Record], revision: int) -> set[bytes]:
+    """Even an unused manifest keeps its parts, so that an image is whole for as long as it is there."""
+    used = {
+        key_of(MANIFESTS, record_of(kv).repository, record_of(kv).digest)
+        async for kv in records.scan(key_of(TAGS), revision)
+    }
+    manifests, unreadable = defaultdict(list), set()
+    for record in (each for each in found.values() if each.media_type):
+        manifests[record.digest.encode()].append(record.key)
+        try:
+            parts = dict(parts_of(record.repository, await pieces.manifest(record)))
+        except Unavailable:
+            unreadable.add(record.repository)
+            continue
+        used.update(parts)
+        subject = key_of(MANIFESTS, record.repository, record.subject)
+        if subject in found and subject not in parts:
+            used.add(record.key)
+    used.update(key for key, each in found.items() if each.repository in unreadable)
+    if any(each.media_type and key not in used for key, each in found.items()):
+        # A digest is plain text in an encoded object, in a template as in a status.
+        for plural in _WORKLOADS.split():
+            async for kv in records.scan(f"{REGISTRY}{plural}/".encode()):
+                for digest in _DIGEST.findall(kv.value):
+                    used.update(manifests.get(digest, ()))
+    return used

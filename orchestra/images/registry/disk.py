@@ -1,0 +1,146 @@
+"""The pieces on this master's disk. Every method but `path` blocks: call it through `Disk.run`."""
+
+import asyncio
+import errno
+import hashlib
+import os
+import shutil
+import threading
+import uuid
+from collections.abc import Callable, Container
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from orchestra.images.oci.digests import Digester, check_digest
+from orchestra.images.registry.errors import Refusal
+
+T = TypeVar("T")
+CHUNK_BYTES: Final = 1 << 20
+BLOB_BYTES_MAX: Final = 32 << 30
+# The store's own fsync may have to wait for everything that is not yet written.
+_UNSYNCED_BYTES_MAX: Final = 16 << 20
+
+
+def reserve_of(total_bytes: int) -> int:
+    """The free space that images leave to the store."""
+    return min(max(total_bytes // 10, 512 << 20), 4 << 30)
+
+
+class Draft:
+    """A piece that is being written."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.size = 0
+        self._digester = Digester()
+
+    def append(self, data: bytes | bytearray) -> None:
+        """Raises: Refusal, OSError."""
+        size = self.size + len(data)
+        if size > BLOB_BYTES_MAX:
+            raise Refusal(
+                413, "SIZE_INVALID", f"a blob has at most {BLOB_BYTES_MAX >> 30} GiB: split the layer"
+            )
+        usage = shutil.disk_usage(self.path.parent)
+        if usage.free - len(data) < (reserve := reserve_of(usage.total)):
+            raise OSError(errno.ENOSPC, f"its last {reserve >> 20} MiB are for the store: free some space")
+        with self.path.open("r+b") as file:
+            file.seek(self.size)
+            file.write(data)
+            if size // _UNSYNCED_BYTES_MAX > self.size // _UNSYNCED_BYTES_MAX:
+                os.fdatasync(file.fileno())
+        self._digester.update(data)
+        self.size = size
+
+    def check(self, digest: str) -> None:
+        """Raises: Refusal, OSError."""
+        found, algorithm = self._digester.digest(), digest.partition(":")[0]
+        if not found.startswith(algorithm):
+            with self.path.open("rb") as file:
+                found = f"{algorithm}:{hashlib.file_digest(file, algorithm).hexdigest()}"
+        if found != digest:
+            raise Refusal(400, "DIGEST_INVALID", f"the contents have the digest {found}, and not {digest}")
+
+    def discard(self) -> None:
+        """Does nothing once the piece is kept."""
+        self.path.unlink(missing_ok=True)
+
+
+class Disk:
+    """A file in pieces/ is whole, durable, and named by its digest. Methods raise OSError."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._pieces, self._drafts = folder / "pieces", folder / "uploads"
+        # The store's work must not queue behind uploads in the loop's own pool.
+        self._threads = ThreadPoolExecutor(4, "registry")
+        self._lock = threading.Lock()
+        self._has_folders = False
+
+    async def run(self, work: Callable[..., T], *arguments: Any) -> T:
+        """Runs blocking work."""
+        return await asyncio.get_running_loop().run_in_executor(self._threads, work, *arguments)
+
+    def path(self, digest: str) -> Path:
+        """Where a piece is, if it is there."""
+        return self._pieces / check_digest(digest)
+
+    def drop_old_drafts(self) -> None:
+        """Removes what an earlier process was writing."""
+        with self._lock:
+            if not self._has_folders and self._drafts.exists():
+                shutil.rmtree(self._drafts)
+
+    def draft(self) -> Draft:
+        """An empty one."""
+        self.drop_old_drafts()
+        with self._lock:
+            for folder in (self._folder, self._pieces, self._drafts):
+                if not folder.exists():
+                    folder.mkdir(0o700)
+                    _sync(folder.parent)
+            self._has_folders = True
+        path = self._drafts / str(uuid.uuid4())
+        path.touch(0o600)
+        return Draft(path)
+
+    def keep(self, draft: Draft, digest: str) -> None:
+        """Makes it a piece. Raises: also Refusal."""
+        draft.check(digest)
+        _sync(draft.path)
+        os.utime(draft.path)
+        with self._lock:
+            draft.path.replace(self.path(digest))
+        _sync(self._pieces)
+
+    def write(self, data: bytes, digest: str) -> None:
+        """Keeps a small piece. Raises: also Refusal."""
+        draft = self.draft()
+        try:
+            draft.append(data)
+            self.keep(draft, digest)
+        finally:
+            draft.discard()
+
+    def size(self, digest: str) -> int | None:
+        """None if the piece is not there."""
+        try:
+            return self.path(digest).stat().st_size
+        except FileNotFoundError:
+            return None
+
+    def sweep(self, wanted: Container[str], before_seconds: float) -> None:
+        """Removes the other pieces, if they were last written before that Unix time."""
+        for path in self._pieces.glob("*"):
+            with self._lock:
+                if path.name not in wanted and path.stat().st_mtime < before_seconds:
+                    path.unlink()
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,36 @@
+"""OpenID discovery, by which other services verify the tokens of ServiceAccounts.
+
+It shares the registry's HTTP server. Source: OpenID Connect Discovery 1.0 §3, RFC 7517 §5.
+"""
+
+from aiohttp import web
+
+from orchestra.base.errors import NotSupported
+from orchestra.images.registry.errors import Refusal
+from orchestra.security.access.gate import Gate
+from orchestra.security.auth.model import KEY_SET_PATH, Attributes
+from orchestra.security.pki.web_tokens import issuer_configuration, key_set
+
+
+class IssuerExchange:
+    """One request for one of ISSUER_PATHS. rights: what it needs. Raises: Refusal."""
+
+    def __init__(self, gate: Gate, request: web.BaseRequest) -> None:
+        if request.method not in ("GET", "HEAD"):
+            raise Refusal(405, "UNSUPPORTED", f"this path does not take {request.method}")
+        self._gate = gate
+        self._request = request
+        self.rights = [Attributes("get", path=request.path)]
+
+    async def answer(self) -> web.StreamResponse:
+        """Raises: ApiError."""
+        keys = self._gate.keys
+        try:
+            await self._gate.records.ready()
+        except NotSupported as error:
+            raise Refusal(404, "UNSUPPORTED", error.message) from None
+        if self._request.path == KEY_SET_PATH:
+            valid = {id_: key for id_, key in keys.keyring.token_keys.items() if id_ in keys.unretired}
+            return web.json_response(key_set(valid), content_type="application/jwk-set+json")
+        # No name server knows the issuer's name, so the keys are where the caller has found this document.
+        return web.json_response(issuer_configuration(f"https://{self._request.host}{KEY_SET_PATH}"))

@@ -1,0 +1,95 @@
+"""Copies pieces to and from the other masters, at /v2/_pieces/. No repository can have that name."""
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
+from typing import Final
+
+from orchestra.aio.rpc.contract import Tls
+from orchestra.base.errors import OrchestraError, Unavailable
+from orchestra.images.distribution.client import download
+from orchestra.images.distribution.endpoints import master_endpoint
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.distribution.session import Session
+from orchestra.images.oci.manifests import Descriptor
+from orchestra.images.registry.disk import Disk
+
+# The header with a master's name. Two addresses may lead to one master, which must count once.
+MASTER: Final = "Orchestra-Master"
+# A copy gets this long, and a second more for each MiB.
+_COPY_SECONDS: Final = 20
+
+
+class Peers:
+    """One transfer. addresses: of all masters, also this one."""
+
+    def __init__(
+        self, disk: Disk, name: str, addresses: Sequence[str], tls: Callable[[str], Tls | None]
+    ) -> None:
+        self._disk = disk
+        self._seen = {name}
+        self._sessions = [Session(master_endpoint(each, tls(each))) for each in addresses]
+        self._failures: list[str] = []
+
+    async def _greet(self, session: Session) -> tuple[Session, str]:
+        async with session.request("GET", session.url("_pieces/"), "") as response:
+            return session, response.headers.get(MASTER, "")
+
+    async def _others(self) -> AsyncGenerator[Session, None]:
+        """In the order in which they answer, so that a frozen master delays nothing."""
+        greetings = [asyncio.create_task(self._greet(each)) for each in self._sessions]
+        try:
+            for greeting in asyncio.as_completed(greetings):
+                try:
+                    session, name = await greeting
+                except RegistryError as error:
+                    self._failures.append(str(error))
+                    continue
+                if name not in self._seen:
+                    self._seen.add(name)
+                    yield session
+        finally:
+            for task in greetings:
+                task.cancel()
+            await asyncio.gather(*greetings, return_exceptions=True)
+            for session in self._sessions:
+                await session.close()
+
+    async def send(self, digest: str, size: int, copies: int) -> None:
+        """Returns once so many others have it on disk. Raises: Unavailable, OSError."""
+        async with aclosing(self._others()) as others:
+            async for session in others:
+                url, path = session.url(f"_pieces/{digest}"), self._disk.path(digest)
+                try:
+                    async with (
+                        asyncio.timeout(_COPY_SECONDS + (size >> 20)),
+                        session.request("PUT", url, "", body=path),
+                    ):
+                        copies -= 1
+                except (RegistryError, TimeoutError) as error:
+                    self._failures.append(str(error) or f"{session.name} is too slow")
+                if not copies:
+                    return
+        why = "; ".join(self._failures) or "give each master an --advertise address of its own"
+        raise Unavailable(f"no majority of masters has stored {digest}: {why}")
+
+    async def fetch(self, digest: str, size: int) -> None:
+        """Raises: Unavailable, OSError."""
+        disk = self._disk
+        async with aclosing(self._others()) as others:
+            async for session in others:
+                draft, url = await disk.run(disk.draft), session.url(f"_pieces/{digest}")
+                try:
+                    async with aclosing(
+                        download(session, url, "", Descriptor("", digest, size), 0)
+                    ) as chunks:
+                        async for chunk in chunks:
+                            await disk.run(draft.append, chunk)
+                    await disk.run(disk.keep, draft, digest)
+                    return
+                except OrchestraError as error:
+                    self._failures.append(str(error))
+                finally:
+                    await disk.run(draft.discard)
+        what = f"no running master has {digest}: start the others, or push the image again"
+        raise Unavailable("; ".join((what, *self._failures)))

@@ -1,0 +1,84 @@
+"""Keeps each piece on a majority of masters at first, and on all of them in the end."""
+
+import asyncio
+from typing import TYPE_CHECKING, Final, Protocol
+
+from orchestra.base.errors import Unavailable
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.manifests import Index, Manifest, parse_manifest
+from orchestra.images.registry.disk import Disk
+from orchestra.images.registry.loading import load
+from orchestra.security.access.keys import MasterKeys
+from orchestra.store.image_records import Record
+
+if TYPE_CHECKING:
+    from orchestra.images.registry.peers import Peers
+
+# From the moment that a piece is on this disk until its record is written.
+SPREAD_SECONDS_MAX: Final = 1800
+_FETCHES_MAX: Final = 8
+
+
+class Masters(Protocol):
+    """All masters of the cluster."""
+
+    def addresses(self) -> tuple[str, ...]: ...
+
+    def names(self) -> tuple[str, ...]: ...
+
+
+class Pieces:
+    """Methods raise Unavailable and OSError."""
+
+    def __init__(self, disk: Disk, masters: Masters, keys: MasterKeys) -> None:
+        self.disk = disk
+        self.master = keys.name
+        self._masters = masters
+        self._keys = keys
+        self._fetches: dict[str, asyncio.Task[None]] = {}
+        self._turns = asyncio.Semaphore(_FETCHES_MAX)
+
+    async def _peers(self) -> "Peers":
+        made: type[Peers] = (await load("peers")).Peers
+        return made(self.disk, self.master, self._masters.addresses(), self._keys.dial_tls)
+
+    async def spread(self, record: Record) -> None:
+        """Copies a piece from this disk until a majority has it."""
+        if copies := len(self._masters.names()) // 2:
+            async with asyncio.timeout(SPREAD_SECONDS_MAX):
+                await (await self._peers()).send(record.digest, record.size, copies)
+
+    async def ensure(self, record: Record) -> None:
+        """Brings a piece to this disk. Callers share one fetch, which outlasts them."""
+        digest = record.digest
+        if await self.disk.run(self.disk.size, digest) == record.size:
+            return
+        if digest not in self._fetches:
+            task = self._fetches[digest] = asyncio.create_task(self._fetch(record))
+            task.add_done_callback(lambda _: self._fetches.pop(digest))
+        await asyncio.shield(self._fetches[digest])
+
+    async def _fetch(self, record: Record) -> None:
+        async with self._turns:
+            await (await self._peers()).fetch(record.digest, record.size)
+
+    async def read(self, record: Record) -> bytes:
+        """A manifest. Another master's copy replaces a damaged one."""
+        path = self.disk.path(record.digest)
+        for _ in range(2):
+            await self.ensure(record)
+            data = await self.disk.run(path.read_bytes)
+            if await self.disk.run(digest_of, data, record.digest) == record.digest:
+                return data
+            await self.disk.run(path.unlink, True)
+        raise Unavailable(f"the disk of master {self.master} damages {record.digest}")
+
+    async def manifest(self, record: Record) -> Manifest | Index:
+        """`read`, parsed."""
+        return await self.disk.run(parse_manifest, await self.read(record), record.media_type)
+
+    async def close(self) -> None:
+        """Ends the fetches."""
+        for task in self._fetches.values():
+            task.cancel()
+        await asyncio.gather(*self._fetches.values(), return_exceptions=True)

@@ -1,0 +1,126 @@
+"""What the repositories contain, as the store has it."""
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from typing import Final
+
+from orchestra.base.errors import Unavailable
+from orchestra.images.oci.manifests import Descriptor, Index, Manifest
+from orchestra.images.registry.errors import Refusal
+from orchestra.store.image_records import BLOBS, MANIFESTS, REMOVALS, TAGS, Record, key_of, record_of
+from orchestra.store.kv.contract import Store
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Range, Result, Target
+from orchestra.store.objects.guarded_store import GuardedStore
+
+# Below the limit of operations in a transaction.
+BATCH: Final = 100
+_PAGE: Final = 500
+_TRIES: Final = 64
+_BUSY: Final = "others keep changing this repository: try again"
+
+
+def parts_of(repository: str, manifest: Manifest | Index) -> list[tuple[bytes, Descriptor]]:
+    """What it points to, with the keys of their records."""
+    if isinstance(manifest, Index):
+        kind, parts = MANIFESTS, manifest.manifests
+    else:
+        kind, parts = BLOBS, (manifest.config, *manifest.layers)
+    return [(key_of(kind, repository, each.digest), each) for each in parts]
+
+
+def unwritten_since(prefix: bytes, revision: int) -> Compare:
+    """Holds if no key with the prefix is newer."""
+    return Compare(prefix, Target.MOD, Result.LESS, revision + 1, prefix_end(prefix))
+
+
+class Records:
+    """Reads are linearizable, so every master knows of a push at once. Methods raise ApiError."""
+
+    def __init__(self, store: Store) -> None:
+        self.store = GuardedStore(store)
+
+    async def revision(self) -> int:
+        """The store's."""
+        return (await self.store.range(Range(REMOVALS))).revision
+
+    async def scan(self, prefix: bytes, revision: int = 0, after: bytes = b"") -> AsyncIterator[KeyValue]:
+        """The keys with a prefix, at one revision."""
+        start = after + b"\0" if after else prefix
+        while True:
+            page = await self.store.range(Range(start, prefix_end(prefix), _PAGE, revision))
+            for kv in page.kvs:
+                yield kv
+            if not page.more:
+                return
+            start, revision = page.kvs[-1].key + b"\0", revision or page.revision
+            await asyncio.sleep(0)
+
+    async def find(self, key: bytes) -> Record | None:
+        """Takes the collector's mark away: a client that hears of a piece may build on it."""
+        for _ in range(_TRIES):
+            if (kv := await self.store.get(key)) is None:
+                return None
+            if not (record := record_of(kv)).unused_since:
+                return record
+            unchanged = Compare(key, Target.MOD, Result.EQUAL, kv.mod_revision)
+            await self.store.commit([unchanged], [record._replace(unused_since=0).put()])
+        raise Unavailable(_BUSY)
+
+    async def tagged(self, repository: str, tag: str) -> str:
+        """The digest, or ""."""
+        kv = await self.store.get(key_of(TAGS, repository, tag))
+        return record_of(kv).digest if kv else ""
+
+    async def add(
+        self, record: Record, parts: Sequence[tuple[bytes, Descriptor]] = (), tag: str = ""
+    ) -> None:
+        """Writes it and its tag, provided that all its parts are there at that moment."""
+        for _ in range(_TRIES):
+            compare = [unwritten_since(REMOVALS, await self.revision())] if parts else []
+            total = record.size
+            for key, part in parts:
+                found = await self.find(key)
+                # A foreign layer stays with its owner.
+                if found is None and not part.urls:
+                    raise Refusal(
+                        400,
+                        "MANIFEST_BLOB_UNKNOWN",
+                        f"{record.repository} lacks {part.digest}: push it first",
+                    )
+                if found is not None and found.size != part.size:
+                    raise Refusal(
+                        400, "MANIFEST_INVALID", f"{part.digest} has {found.size} bytes, not {part.size}"
+                    )
+                total += found.total or found.size if found else 0
+            record = record._replace(total=total if record.kind == MANIFESTS else 0)
+            ops = [record.put()]
+            if tag:
+                ops.append(record._replace(kind=TAGS, name=tag).put())
+            if (await self.store.commit(compare, ops)).succeeded:
+                return
+        raise Unavailable(_BUSY)
+
+    async def untag(self, repository: str, tag: str) -> None:
+        """The manifest stays."""
+        await self.store.commit((), [DeleteRange(key_of(TAGS, repository, tag))])
+
+    async def remove(self, record: Record) -> None:
+        """A manifest's tags go first."""
+        prefix, digest = key_of(TAGS, record.repository), record.digest
+        for _ in range(_TRIES):
+            revision = await self.revision()
+            ops: list[Op] = []
+            if record.kind == MANIFESTS:
+                ops = [
+                    DeleteRange(kv.key)
+                    async for kv in self.scan(prefix, revision)
+                    if record_of(kv).digest == digest
+                ]
+            ops.append(DeleteRange(record.key))
+            done = await self.store.commit(
+                [unwritten_since(prefix, revision)], [*ops[:BATCH], Put(REMOVALS, b"")]
+            )
+            if done.succeeded and len(ops) <= BATCH:
+                return
+        raise Unavailable(_BUSY)

@@ -1,0 +1,303 @@
+"""The requests of the OCI distribution specification 1.1, once their caller has been let in."""
+
+import re
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+from aiohttp.web import BaseRequest, Response, StreamResponse, json_response
+
+from orchestra.base.errors import Unavailable
+from orchestra.images.oci.digests import check_digest, digest_of, is_digest
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.manifests import MANIFEST_BYTES_MAX, Descriptor, Manifest, parse_manifest
+from orchestra.images.oci.media_types import OCI_INDEX
+from orchestra.images.oci.references import is_repository, is_tag
+from orchestra.images.registry import bodies
+from orchestra.images.registry.disk import Draft
+from orchestra.images.registry.errors import Refusal
+from orchestra.images.registry.peers import MASTER
+from orchestra.images.registry.records import parts_of
+from orchestra.images.registry.service import RegistryService
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.machines import CONNECT_PEER, image_right
+from orchestra.store.image_records import BLOBS, MANIFESTS, TAGS, Record, key_of, record_of
+
+_DIGEST: Final = "Docker-Content-Digest"
+_PAGE_MAX: Final = 10_000
+_PATH: Final = re.compile(r"/v2/(.+?)/(blobs/uploads|blobs|manifests|tags|referrers)/([^/]*)")
+_CHUNK: Final = re.compile(r"(?:bytes[ =])?([0-9]{1,18})-([0-9]{1,18})")
+
+
+class Exchange:
+    """One request. rights: what it needs. Raises: Refusal for one that the protocol does not have."""
+
+    def __init__(self, service: RegistryService, request: BaseRequest) -> None:
+        self._request = request
+        self._has_disk = service.has_disk
+        self._disk, self._pieces = service.disk, service.pieces
+        self._records, self._uploads = service.records, service.uploads
+        self._name, part, self._item = _split(request.path)
+        route = _ROUTES.get((part, "GET" if request.method == "HEAD" else request.method))
+        if route is None:
+            raise Refusal(405, "UNSUPPORTED", f"this path does not take {request.method}")
+        self._verb, self._handler = route
+        self.rights = [image_right(self._verb, self._name)] if self._verb else []
+        if part == "_pieces":
+            self.rights = [CONNECT_PEER]
+
+    async def answer(self) -> StreamResponse:
+        """Raises: ApiError, OSError, and FormatError for a digest."""
+        if self._verb == "create" and not self._has_disk:
+            raise Refusal(
+                405, "UNSUPPORTED", "masters on an external etcd keep no images: push to another registry"
+            )
+        if self._request.headers.get("Expect", "").lower() == "100-continue" and self._request.transport:
+            self._request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        return await self._handler(self)
+
+    async def _version(self) -> Response:
+        return json_response({})
+
+    async def _blob(self) -> Record:
+        record = await self._records.find(key_of(BLOBS, self._name, check_digest(self._item)))
+        if record is None:
+            raise Refusal(404, "BLOB_UNKNOWN", f"{self._name} has no blob {self._item}")
+        return record
+
+    async def _is_available(self, record: Record) -> bool:
+        """A client that hears no uploads the blob, which brings a lost one back."""
+        try:
+            await self._pieces.ensure(record)
+        except Unavailable:
+            return False
+        return True
+
+    async def _get_blob(self) -> StreamResponse:
+        record = await self._blob()
+        if self._request.method != "HEAD":
+            await self._pieces.ensure(record)
+        elif not await self._is_available(record):
+            return Response(status=404)
+        return await bodies.send(
+            self._request, self._disk, record.digest, record.size, {_DIGEST: record.digest}
+        )
+
+    async def _delete_blob(self) -> Response:
+        await self._records.remove(await self._blob())
+        return Response(status=202)
+
+    async def _begin_upload(self) -> Response:
+        query = self._request.query
+        source, digest = query.get("from", ""), query.get("mount", "")
+        if is_repository(source) and is_digest(digest) and await CALLER.get().may(image_right("get", source)):
+            found = await self._records.find(key_of(BLOBS, source, digest))
+            if found is not None and await self._is_available(found):
+                original = found.key, Descriptor("", digest, found.size)
+                await self._records.add(found._replace(repository=self._name), [original])
+                return self._created("blobs", digest)
+        self._item = await self._uploads.begin(self._name)
+        if "digest" not in query:
+            return self._progress(202, 0)
+        try:
+            return await self._finish_upload()
+        finally:
+            await self._uploads.end(self._item)
+
+    async def _append(self, draft: Draft) -> None:
+        if (given := self._request.headers.get("Content-Range")) is not None:
+            chunk = _CHUNK.fullmatch(given)
+            if chunk is None or int(chunk[1]) != draft.size:
+                raise Refusal(416, "BLOB_UPLOAD_INVALID", f"the next chunk begins at byte {draft.size}")
+        await bodies.receive(self._request, self._disk, draft)
+
+    async def _continue_upload(self) -> Response:
+        async with self._uploads.use(self._name, self._item) as draft:
+            await self._append(draft)
+            return self._progress(202, draft.size)
+
+    async def _finish_upload(self) -> Response:
+        digest = check_digest(self._request.query.get("digest", ""))
+        async with self._uploads.use(self._name, self._item) as draft:
+            await self._append(draft)
+            try:
+                await self._disk.run(self._disk.keep, draft, digest)
+            finally:
+                await self._uploads.end(self._item)
+        record = Record(BLOBS, self._name, digest, digest, draft.size, int(time.time()))
+        await self._pieces.spread(record)
+        await self._records.add(record)
+        return self._created("blobs", digest)
+
+    async def _get_upload(self) -> Response:
+        async with self._uploads.use(self._name, self._item) as draft:
+            return self._progress(204, draft.size)
+
+    async def _cancel_upload(self) -> Response:
+        async with self._uploads.use(self._name, self._item):
+            await self._uploads.end(self._item)
+        return Response(status=204)
+
+    def _progress(self, status: int, size: int) -> Response:
+        place = f"/v2/{self._name}/blobs/uploads/{self._item}"
+        headers = {"Location": place, "Range": f"0-{max(size - 1, 0)}", "Docker-Upload-UUID": self._item}
+        return Response(status=status, headers=headers)
+
+    def _created(self, part: str, digest: str) -> Response:
+        CALLER.get().annotate("annotations", {"digest": digest})
+        return Response(
+            status=201, headers={"Location": f"/v2/{self._name}/{part}/{digest}", _DIGEST: digest}
+        )
+
+    async def _manifest(self) -> Record:
+        name, item = self._name, self._item
+        digest = check_digest(item) if ":" in item else await self._records.tagged(name, item)
+        record = await self._records.find(key_of(MANIFESTS, name, digest)) if digest else None
+        if record is None:
+            raise Refusal(
+                404,
+                "MANIFEST_UNKNOWN",
+                f"the masters have no image {name}{'@' if ':' in item else ':'}{item}",
+            )
+        return record
+
+    async def _get_manifest(self) -> Response:
+        record = await self._manifest()
+        data = await self._pieces.read(record)
+        return Response(body=data, content_type=record.media_type, headers={_DIGEST: record.digest})
+
+    async def _put_manifest(self) -> Response:
+        disk, tag = self._disk, "" if ":" in self._item else self._item
+        if tag and not is_tag(tag):
+            raise Refusal(400, "MANIFEST_INVALID", "a tag is 1 to 128 letters, digits, '_', '.' and '-'")
+        data = await bodies.read(self._request, MANIFEST_BYTES_MAX + 1)
+        digest = await disk.run(digest_of, data) if tag else check_digest(self._item)
+        try:
+            parsed = await disk.run(parse_manifest, data, self._request.content_type)
+        except FormatError as error:
+            raise Refusal(
+                413 if len(data) > MANIFEST_BYTES_MAX else 400, "MANIFEST_INVALID", str(error)
+            ) from None
+        subject = parsed.subject.digest if parsed.subject else ""
+        record = Record(
+            MANIFESTS, self._name, digest, digest, len(data), int(time.time()), parsed.media_type, subject
+        )
+        await disk.run(disk.write, data, digest)
+        await self._pieces.spread(record)
+        await self._records.add(record, parts_of(self._name, parsed), tag)
+        response = self._created("manifests", digest)
+        if subject:
+            response.headers["OCI-Subject"] = subject
+        return response
+
+    async def _delete_manifest(self) -> Response:
+        record = await self._manifest()
+        if is_digest(self._item):
+            await self._records.remove(record)
+        else:
+            await self._records.untag(self._name, self._item)
+        return Response(status=202)
+
+    async def _tags(self) -> Response:
+        tags = [record_of(kv).name async for kv in self._records.scan(key_of(TAGS, self._name))]
+        return self._page("tags", tags, name=self._name)
+
+    async def _catalog(self) -> Response:
+        names = {record_of(kv).repository async for kv in self._records.scan(key_of(TAGS))}
+        return self._page("repositories", sorted(names))
+
+    def _page(self, field: str, names: list[str], **more: str) -> Response:
+        count, last = self._request.query.get("n", str(_PAGE_MAX)), self._request.query.get("last", "")
+        if not re.fullmatch("[0-9]{1,18}", count):
+            raise Refusal(400, "UNSUPPORTED", "n has to be a number, 0 or more")
+        rest = [each for each in names if each > last]
+        page = rest[: min(int(count), _PAGE_MAX)]
+        response = json_response({**more, field: page})
+        if 0 < len(page) < len(rest):
+            response.headers["Link"] = f'<{self._request.rel_url.update_query(last=page[-1])}>; rel="next"'
+        return response
+
+    async def _referrers(self) -> Response:
+        subject, url = check_digest(self._item), self._request.rel_url
+        # A media type has no space, but often a plus that its client has not escaped.
+        wanted = url.query.get("artifactType", "").replace(" ", "+")
+        headers = {"OCI-Filters-Applied": "artifactType"} if wanted else {}
+        listed: list[dict[str, Any]] = []
+        prefix, size = key_of(MANIFESTS, self._name), 0
+        async for kv in self._records.scan(prefix, after=prefix + url.query.get("last", "").encode()):
+            if (record := record_of(kv)).subject != subject:
+                continue
+            if size + record.size > MANIFEST_BYTES_MAX:
+                headers["Link"] = f'<{url.update_query(last=listed[-1]["digest"])}>; rel="next"'
+                break
+            parsed = await self._pieces.manifest(record)
+            kind = parsed.artifact_type or (parsed.config.media_type if isinstance(parsed, Manifest) else "")
+            if wanted in ("", kind):
+                found = Descriptor(
+                    record.media_type, record.digest, record.size, None, parsed.annotations, kind
+                )
+                listed.append(found.document())
+                size += record.size
+        response = json_response(
+            {"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": listed}, headers=headers
+        )
+        response.headers["Content-Type"] = OCI_INDEX
+        return response
+
+    async def _get_piece(self) -> StreamResponse:
+        if not self._item:
+            return Response(headers={MASTER: self._pieces.master})
+        if (size := await self._disk.run(self._disk.size, self._item)) is None:
+            raise Refusal(404, "BLOB_UNKNOWN", f"master {self._pieces.master} lacks it")
+        return await bodies.send(self._request, self._disk, self._item, size, {})
+
+    async def _put_piece(self) -> Response:
+        disk, digest = self._disk, check_digest(self._item)
+        draft = await disk.run(disk.draft)
+        try:
+            await bodies.receive(self._request, disk, draft)
+            await disk.run(disk.keep, draft, digest)
+        finally:
+            await disk.run(draft.discard)
+        return Response(status=201)
+
+
+# By part of the path and method: the verb in roles, and the handler.
+_ROUTES: Final[dict[tuple[str, str], tuple[str, Callable[[Exchange], Awaitable[StreamResponse]]]]] = {
+    ("", "GET"): ("", Exchange._version),
+    ("_catalog", "GET"): ("list", Exchange._catalog),
+    ("_pieces", "GET"): ("get", Exchange._get_piece),
+    ("_pieces", "PUT"): ("create", Exchange._put_piece),
+    ("blobs", "GET"): ("get", Exchange._get_blob),
+    ("blobs", "DELETE"): ("delete", Exchange._delete_blob),
+    ("blobs/uploads", "POST"): ("create", Exchange._begin_upload),
+    ("blobs/uploads", "PATCH"): ("create", Exchange._continue_upload),
+    ("blobs/uploads", "PUT"): ("create", Exchange._finish_upload),
+    ("blobs/uploads", "GET"): ("create", Exchange._get_upload),
+    ("blobs/uploads", "DELETE"): ("create", Exchange._cancel_upload),
+    ("manifests", "GET"): ("get", Exchange._get_manifest),
+    ("manifests", "PUT"): ("create", Exchange._put_manifest),
+    ("manifests", "DELETE"): ("delete", Exchange._delete_manifest),
+    ("tags", "GET"): ("get", Exchange._tags),
+    ("referrers", "GET"): ("get", Exchange._referrers),
+}
+
+
+def _split(path: str) -> tuple[str, str, str]:
+    """The repository, the part of the API, and the tag, digest or id."""
+    if path in ("/v2", "/v2/", "/v2/_catalog"):
+        return "", path[len("/v2/") :], ""
+    if path.startswith("/v2/_pieces/"):
+        return "", "_pieces", path.removeprefix("/v2/_pieces/")
+    found = _PATH.fullmatch(path)
+    if found is None or not path.isascii() or (found[2] == "tags" and found[3] != "list"):
+        raise Refusal(
+            404,
+            "UNSUPPORTED",
+            "no such path: this port serves images below /v2/, and gRPC to clients that offer only HTTP/2",
+        )
+    if not is_repository(found[1]):
+        raise Refusal(
+            400, "NAME_INVALID", "a repository is lowercase letters and digits, with '/', '.', '_' or '-'"
+        )
+    return found[1], found[2], found[3]

@@ -1,0 +1,109 @@
+"""The registry as a part of a master: its connections and its background work."""
+
+import asyncio
+import time
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from orchestra.aio.backoff import Backoff
+from orchestra.aio.rpc.contract import Origin
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.errors import ApiError, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.images.registry.collector import collect
+from orchestra.images.registry.disk import Disk
+from orchestra.images.registry.loading import load
+from orchestra.images.registry.pieces import Masters, Pieces
+from orchestra.images.registry.records import Records
+from orchestra.images.registry.uploads import Uploads
+from orchestra.security.access.gate import Gate
+from orchestra.store.image_records import PREFIX, record_of
+from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import KeyValue
+
+log = get_logger("registry")
+
+_TIDY_SECONDS: Final = 600
+_RETRY_MS: Final = (200, 60_000)
+
+
+class RegistryService:
+    """folder: None for a master without a disk. hosts: the names by which local callers may call it."""
+
+    def __init__(
+        self, store: Store, gate: Gate, folder: Path | None, masters: Masters, hosts: Sequence[str]
+    ) -> None:
+        self.gate = gate
+        self.hosts = hosts
+        self.has_disk = folder is not None
+        self.disk = Disk(folder or Path("/dev/null"))
+        self.records = Records(store)
+        self.pieces = Pieces(self.disk, masters, gate.keys)
+        self.uploads = Uploads(self.disk)
+        self._server: Any = None
+        self._is_closed = False
+
+    def start(self, supervisor: Supervisor) -> None:
+        """Starts the background work."""
+        if self.has_disk:
+            supervisor.start("image-copies", self._follow)
+            supervisor.start("image-collector", self._tidy)
+
+    async def protocol(self, origin: Origin) -> Any:
+        """An Http1."""
+        module = await load("server")
+        self._server = self._server or module.Server(self)
+        return self._server.protocol(origin)
+
+    async def close(self) -> None:
+        """Ends requests and transfers."""
+        self._is_closed = True
+        if self._server is not None:
+            await self._server.close()
+        await self.pieces.close()
+
+    async def _follow(self) -> None:
+        """Fetches every piece that has a record. After a failure it looks at all of them again."""
+        backoff, store = Backoff(*_RETRY_MS), self.records.store.unguarded
+        while True:
+            try:
+                revision = await self.records.revision()
+                if await self._fetch([kv async for kv in self.records.scan(PREFIX, revision)]):
+                    backoff.reset()
+                    with store.watch(PREFIX, prefix_end(PREFIX), start_revision=revision + 1) as watch:
+                        async for batch in watch:
+                            if not await self._fetch(each.kv for each in batch.events if each.kv.value):
+                                break
+            except asyncio.CancelledError:
+                # `close` has ended the fetch that this task waited for: that is no crash.
+                if self._is_closed:
+                    return
+                raise
+            except (ApiError, Compacted, StoreUnavailable) as error:
+                log.debug("cannot follow the images", why=error)
+                backoff.reset()
+            await asyncio.sleep(backoff.next_ms() / 1000)
+
+    async def _fetch(self, kvs: Iterable[KeyValue]) -> bool:
+        """Whether all are here afterwards."""
+        missing, why = 0, ""
+        for kv in kvs:
+            try:
+                await self.pieces.ensure(record_of(kv))
+            except (Unavailable, OSError) as error:
+                missing, why = missing + 1, str(error)
+        if missing:
+            log.warning("this master lacks pieces of images", pieces=missing, why=why)
+        return not missing
+
+    async def _tidy(self) -> None:
+        await asyncio.to_thread(self.disk.drop_old_drafts)
+        while True:
+            await asyncio.sleep(_TIDY_SECONDS)
+            try:
+                await self.uploads.expire(time.monotonic())
+                await collect(self.records, self.pieces, int(time.time()))
+            except (ApiError, OSError) as error:
+                log.warning("cannot collect unused images", why=error)

@@ -1,0 +1,68 @@
+"""Open uploads. Each lives with the master that began it, until that master stops."""
+
+import contextlib
+import time
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from typing import Final
+
+from orchestra.base.errors import TooManyRequests
+from orchestra.images.registry.disk import Disk, Draft
+from orchestra.images.registry.errors import Refusal
+
+UPLOADS_MAX: Final = 1024
+IDLE_SECONDS_MAX: Final = 600
+
+
+@dataclass(slots=True)
+class _Upload:
+    repository: str
+    draft: Draft
+    used_at: float
+    is_busy: bool = False
+
+
+class Uploads:
+    """An upload's id is the name of its draft."""
+
+    def __init__(self, disk: Disk) -> None:
+        self._disk = disk
+        self._open: dict[str, _Upload] = {}
+
+    async def begin(self, repository: str) -> str:
+        """Returns its id. Raises: TooManyRequests, OSError."""
+        if len(self._open) >= UPLOADS_MAX:
+            raise TooManyRequests(f"{UPLOADS_MAX} uploads are open: try again in some minutes")
+        draft = await self._disk.run(self._disk.draft)
+        self._open[draft.path.name] = _Upload(repository, draft, time.monotonic())
+        return draft.path.name
+
+    @contextlib.asynccontextmanager
+    async def use(self, repository: str, id_: str) -> AsyncIterator[Draft]:
+        """For one request at a time. A failure of the disk ends the upload. Raises: Refusal."""
+        upload = self._open.get(id_)
+        if upload is None or upload.repository != repository:
+            raise Refusal(
+                404, "BLOB_UPLOAD_UNKNOWN", "the upload has ended, or is another master's: push again"
+            )
+        if upload.is_busy:
+            raise Refusal(409, "BLOB_UPLOAD_INVALID", "another request writes to this upload: wait for it")
+        upload.is_busy = True
+        try:
+            yield upload.draft
+        except OSError:
+            await self.end(id_)
+            raise
+        finally:
+            upload.is_busy, upload.used_at = False, time.monotonic()
+
+    async def end(self, id_: str) -> None:
+        """Frees its space."""
+        if (upload := self._open.pop(id_, None)) is not None:
+            await self._disk.run(upload.draft.discard)
+
+    async def expire(self, now: float) -> None:
+        """Ends the abandoned ones. now: monotonic."""
+        for id_, upload in tuple(self._open.items()):
+            if not upload.is_busy and now - upload.used_at > IDLE_SECONDS_MAX:
+                await self.end(id_)

@@ -1,0 +1,70 @@
+"""Where a build keeps files: until it ends, and for later builds."""
+
+import contextlib
+import itertools
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from orchestra.base.errors import OrchestraError
+from orchestra.images.oci.digests import digest_of
+
+
+class Workplace:
+    """say: tells the user of slow steps and of risks."""
+
+    def __init__(self, cache: Path, scratch: Path, say: Callable[[str], None]) -> None:
+        self._cache = cache
+        self.scratch = scratch
+        self.say = say
+        self._numbers = itertools.count()
+
+    def new_path(self) -> Path:
+        """For a file or a folder that is removed at the end."""
+        return self.scratch / str(next(self._numbers))
+
+    def cached(self, kind: str, key: object) -> Path:
+        """The place for what the key describes. If it exists, it counts as used."""
+        path = self._cache / kind / digest_of(ascii(key).encode()).partition(":")[2]
+        with contextlib.suppress(FileNotFoundError):
+            os.utime(path)
+        return path
+
+    def keep(self, made: Path, cached: Path, count_max: int) -> None:
+        """Moves a file or a folder into the cache, and removes the least recently used of its kind."""
+        cached.parent.mkdir(exist_ok=True)
+        try:
+            made.rename(cached)
+        except OSError:
+            # Another build may have been first.
+            if not cached.exists():
+                raise
+        if len(kept := list(cached.parent.iterdir())) > count_max:
+            # Another build may remove the same.
+            with contextlib.suppress(FileNotFoundError):
+                for old in sorted(kept, key=os.path.getmtime)[:-count_max]:
+                    old.rename(self.new_path())
+
+    def check_room(self, size: int) -> None:
+        """Raises: OrchestraError."""
+        if size > shutil.disk_usage(self.scratch).free:
+            raise OrchestraError(
+                f"{self._cache} has no room for {size} bytes: set XDG_CACHE_HOME to a larger disk"
+            )
+
+
+@contextlib.contextmanager
+def workplace(say: Callable[[str], None], cache: Path | None = None) -> Iterator[Workplace]:
+    """Not in /tmp, which is often memory. Raises: OrchestraError."""
+    caches = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    cache = (cache or Path(caches, "orchestra")).absolute()
+    try:
+        cache.mkdir(mode=0o700, parents=True, exist_ok=True)
+        # After Ctrl-C a thread may still write there.
+        scratch = tempfile.TemporaryDirectory(prefix="scratch-", dir=cache, ignore_cleanup_errors=True)
+    except OSError as error:
+        raise OrchestraError(f"cannot write to {cache}: {error.strerror}; set XDG_CACHE_HOME") from error
+    with scratch as name:
+        yield Workplace(cache, Path(name), say)

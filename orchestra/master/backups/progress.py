@@ -1,0 +1,51 @@
+"""What the store remembers of scheduled backups, so that the next leader goes on from there."""
+
+import json
+import re
+import secrets
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+
+from orchestra.base.log import get_logger
+from orchestra.store.kv.contract import Store, StoreUnavailable
+from orchestra.store.mvcc.model import Compare, Put, Range, Txn
+
+log = get_logger("backups")
+
+KEY = b"/orchestra/backups"
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """taken, size, keyring_version: of the last good backup; 0 before the first.
+
+    series: random. The cluster's id does not serve: an empty cluster with the same --initial-cluster has it
+    too, and would delete the backups of the lost one.
+    """
+
+    cluster: str
+    series: str
+    taken: int = 0
+    size: int = 0
+    keyring_version: int = 0
+
+
+async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -> Progress:
+    """Begins a series in a new or a restored cluster. Raises: StoreUnavailable."""
+    for kv in (await store.range(Range(KEY))).kvs:
+        try:
+            fields = json.loads(kv.value)
+            if fields["cluster"] == cluster and re.fullmatch("[0-9a-f]{12}", fields["series"]):
+                numbers = (int(fields[name]) for name in ("taken", "size", "keyring_version"))
+                return Progress(cluster, fields["series"], *numbers)
+        except (ValueError, KeyError, TypeError) as error:
+            log.warning("cannot read the record of backups: a new series begins", why=error)
+    progress = Progress(cluster, secrets.token_hex(6))
+    await save_progress(store, progress, guards)
+    return progress
+
+
+async def save_progress(store: Store, progress: Progress, guards: Sequence[Compare]) -> None:
+    """guards: of the leader's term. Raises: StoreUnavailable."""
+    if not (await store.txn(Txn(guards, [Put(KEY, json.dumps(asdict(progress)).encode())]))).succeeded:
+        raise StoreUnavailable("another master leads")

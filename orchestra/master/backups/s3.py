@@ -1,0 +1,141 @@
+"""A folder in an S3-like store, as a place for backups."""
+
+import contextlib
+import hashlib
+import re
+import ssl
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+from xml.etree.ElementTree import ParseError, fromstring
+
+import aiohttp
+from aiohttp_s3_client import S3Client
+from aiohttp_s3_client.credentials import StaticCredentials
+
+from orchestra.base.errors import OrchestraError
+from orchestra.master.backups.credentials import load_credentials
+from orchestra.master.backups.settings import BucketAddress
+
+_TIMEOUT = aiohttp.ClientTimeout(connect=30, sock_read=120)
+_PAGES_MAX = 200
+_PAGE_BYTES_MAX = 8 << 20
+_REMEDIES = {
+    "InvalidAccessKeyId": "check the access key",
+    "SignatureDoesNotMatch": "check the secret key and --s3-region",
+    "AuthorizationHeaderMalformed": "check --s3-region",
+    "PermanentRedirect": "set --s3-endpoint and --s3-region to the bucket's",
+    "NoSuchBucket": "create the bucket",
+    "NoSuchKey": "`orchestra snapshot list` shows what is there",
+    "RequestTimeTooSkewed": "set this machine's clock",
+}
+
+
+class Bucket:
+    """A Place."""
+
+    def __init__(self, client: S3Client, address: BucketAddress) -> None:
+        self._client = client
+        self._address = address
+
+    async def sizes(self) -> dict[str, int]:
+        """See Place."""
+        prefix = self._address.prefix
+        query = {"list-type": "2", "prefix": prefix, "delimiter": "/"}
+        found: dict[str, int] = {}
+        for _ in range(_PAGES_MAX):
+            async with self._request("list", "GET", "", params=query) as response:
+                sizes, token = _page(await _body(response))
+            found.update((key.removeprefix(prefix), size) for key, size in sizes.items())
+            if not token:
+                return found
+            query["continuation-token"] = token
+        raise OrchestraError(f"{self._address}: has too many objects: give backups a folder of their own")
+
+    async def put(self, name: str, source: Path) -> None:
+        """See Place."""
+        with source.open("rb") as file:
+            digest, size = hashlib.file_digest(file, "sha256").hexdigest(), file.tell()
+            file.seek(0)
+            async with self._request(
+                "write", "PUT", name, data=file, data_length=size, content_sha256=digest
+            ):
+                pass
+
+    async def get(self, name: str, target: Path) -> None:
+        """See Place."""
+        async with self._request("read", "GET", name) as response:
+            with target.open("wb") as file:
+                async for chunk in response.content.iter_any():
+                    file.write(chunk)
+
+    async def delete(self, name: str) -> None:
+        """See Place."""
+        async with self._request("delete", "DELETE", name):
+            pass
+
+    @contextlib.asynccontextmanager
+    async def _request(
+        self, verb: str, method: str, name: str, **options: Any
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        """name: "" for the bucket itself. Raises: OrchestraError."""
+        address = self._address
+        path = f"{address.bucket}/{address.prefix}{name}" if name else address.bucket
+        failed = f"cannot {verb} {address}/{name} at {address.endpoint}"
+        try:
+            # A backup goes to the endpoint that was named, and nowhere else.
+            async with self._client.request(method, path, allow_redirects=False, **options) as response:
+                if response.status >= 300:
+                    raise OrchestraError(f"{failed}: {await _refusal(response)}")
+                yield response
+        except aiohttp.ClientConnectorCertificateError as error:
+            why = getattr(error.certificate_error, "verify_message", error)
+            raise OrchestraError(f"{failed}: {why}: check the address and --s3-ca-file") from error
+        except aiohttp.ClientConnectorError as error:
+            raise OrchestraError(f"{failed}: {error.strerror or 'no connection'}") from error
+        except (aiohttp.ClientError, TimeoutError) as error:
+            raise OrchestraError(f"{failed}: {str(error) or 'no answer in time'}") from error
+        except ParseError as error:
+            raise OrchestraError(f"{failed}: the answer is not S3's: check --s3-endpoint") from error
+
+
+def _page(body: bytes) -> tuple[dict[str, int], str]:
+    """Sizes by key, and the token of the next page. Raises: ParseError.
+
+    The library's own parser drops objects without a storage class, which some stores leave out.
+    """
+    root = fromstring(body)
+    sizes = {
+        each.findtext("{*}Key", ""): each.findtext("{*}Size", "0") for each in root.findall("{*}Contents")
+    }
+    if not root.tag.endswith("ListBucketResult") or not all(map(str.isdecimal, sizes.values())):
+        raise ParseError("no list of objects")
+    return {key: int(size) for key, size in sizes.items()}, root.findtext("{*}NextContinuationToken", "")
+
+
+async def _body(response: aiohttp.ClientResponse) -> bytes:
+    body = bytearray()
+    while len(body) < _PAGE_BYTES_MAX and (chunk := await response.content.readany()):
+        body += chunk
+    return bytes(body)
+
+
+async def _refusal(response: aiohttp.ClientResponse) -> str:
+    # Only the code: the rest may repeat the request, with its token.
+    match = re.search(rb"<Code>(\w{1,80})</Code>", await _body(response))
+    code = match[1].decode() if match else f"{response.status} {response.reason}"
+    return f"{code}: {_REMEDIES[code]}" if code in _REMEDIES else code
+
+
+@contextlib.asynccontextmanager
+async def open_bucket(address: BucketAddress) -> AsyncIterator[Bucket]:
+    """Raises: OrchestraError."""
+    keys = load_credentials(address.credentials_file)
+    # With these the library does not look for credentials itself.
+    credentials = StaticCredentials(keys.access_key, keys.secret_key, keys.token or None, address.region)
+    try:
+        tls = ssl.create_default_context(cafile=address.ca_file or None)
+    except OSError as error:
+        raise OrchestraError(f"--s3-ca-file: {address.ca_file} is no file with a certificate") from error
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=_TIMEOUT) as session:
+        yield Bucket(S3Client(session, address.endpoint, credentials=credentials), address)

@@ -1,0 +1,151 @@
+"""Takes backups on a schedule, while this master leads."""
+
+import asyncio
+import shutil
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from orchestra.aio.backoff import Backoff
+from orchestra.aio.prometheus import Metrics
+from orchestra.aio.waiting import in_thread
+from orchestra.base.clock import NS_PER_SECOND, Clock
+from orchestra.base.errors import OrchestraError
+from orchestra.base.log import get_logger
+from orchestra.master.backups import plan
+from orchestra.master.backups.job import Job, Outcome, run_in_child
+from orchestra.master.backups.progress import Progress, load_progress, save_progress
+from orchestra.master.backups.settings import BackupSettings
+from orchestra.pb import coordination
+from orchestra.security.access.keys import MasterKeys
+from orchestra.store.events import EventType, Recorder
+from orchestra.store.mvcc.model import Compare
+from orchestra.store.replication.member import Member
+
+log = get_logger("backups")
+
+_ATTEMPT_SECONDS = 3600
+_RETRY_MS = (2_000, 900_000)
+# The wall clock may jump, as a Raspberry Pi's does after its boot.
+_SLEEP_SECONDS_MAX = 60
+# What a backup leaves free for the store, on whose disk it is tried.
+_SPARE_BYTES = 128 << 20
+
+
+class ScheduledBackups:
+    """The backups of one master, over all of its terms."""
+
+    def __init__(
+        self, settings: BackupSettings, member: Member, keys: MasterKeys, data_dir: Path, clock: Clock
+    ) -> None:
+        self._settings = settings
+        self._member = member
+        self._keys = keys
+        self._scratch = data_dir / "backup-trial"
+        assert keys.path is not None
+        self._key_file = keys.path
+        self._clock = clock
+        self._attempts = {"success": 0, "failure": 0}
+        # None while another master leads.
+        self._progress: Progress | None = None
+
+    async def run(self, recorder: Recorder) -> None:
+        """Runs until it is cancelled, at the end of the term."""
+        guards, keys = (await self._member.election.won()).guards, self._keys
+        # Earlier, a new cluster's backup would be restored as an open cluster.
+        await keys.until(lambda: keys.has_keyring or not keys.is_secure)
+        backoff = Backoff(*_RETRY_MS)
+        try:
+            while True:
+                try:
+                    await self._take_next(recorder, guards)
+                    backoff.reset()
+                except (OrchestraError, OSError) as error:
+                    self._attempts["failure"] += 1
+                    why = str(error) or "it took more than an hour"
+                    _tell(
+                        recorder, "Warning", "BackupFailed", f"the backup failed, and is tried again: {why}"
+                    )
+                    await asyncio.sleep(backoff.next_ms() / 1000)
+        finally:
+            self._progress = None
+
+    async def _take_next(self, recorder: Recorder, guards: Sequence[Compare]) -> None:
+        store = self._member.store
+        before = self._progress = await load_progress(store, self._member.cluster_id, guards)
+        due = await self._wait_until_due(before.taken)
+        async with asyncio.timeout(_ATTEMPT_SECONDS):
+            outcome = await self._attempt(before.series, due)
+        backup, version = outcome.backup, self._keys.keyring.version
+        after = replace(before, taken=backup.taken, size=backup.size, keyring_version=version)
+        await save_progress(store, after, guards)
+        self._progress = after
+        self._attempts["success"] += 1
+        where = f"{self._settings.location}/{backup.name}"
+        _tell(recorder, "Normal", "BackupSaved", f"saved {where}, and restored it on trial")
+        if outcome.warning:
+            _tell(recorder, "Warning", "BackupsNotPruned", f"older backups stay: {outcome.warning}")
+        if version != before.keyring_version:
+            which = "new keys" if before.keyring_version else "keys"
+            advice = f"a restore needs the cluster's {which}: save them with `orchestra snapshot keys FILE`"
+            _tell(recorder, "Warning" if before.keyring_version else "Normal", "BackupNeedsKeys", advice)
+
+    def _now(self) -> int:
+        return self._clock.wall_ns() // NS_PER_SECOND
+
+    async def _wait_until_due(self, last: int) -> int:
+        schedule = self._settings.schedule
+        while (due := plan.due_time(schedule, last, now := self._now())) is None:
+            coming = schedule.next_after(now)
+            await asyncio.sleep(min(coming - now, _SLEEP_SECONDS_MAX) if coming else _SLEEP_SECONDS_MAX)
+        return due
+
+    async def _attempt(self, series: str, due: int) -> Outcome:
+        settings, file, taken, size = self._settings, self._scratch / "backup", self._now(), 0
+        try:
+            await in_thread(_make_empty, self._scratch)
+            async for part in self._member.snapshot_chunks():
+                size += len(part)
+                await in_thread(_append, file, part, size)
+            # The trial reads the key file, which must not be older than the backup.
+            await self._keys.save()
+            backup = plan.Backup(taken, series, size)
+            return await run_in_child(
+                Job(file, backup, due, settings.location, settings.keep, self._key_file)
+            )
+        finally:
+            # The next attempt reports what cannot be removed.
+            await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
+
+    def add_metrics(self, metrics: Metrics) -> None:
+        """This master's attempts and, while it leads, the cluster's last good backup."""
+        for result, count in self._attempts.items():
+            metrics.counter("orchestra_backups_total", "Attempts at a backup.", count, result=result)
+        if (last := self._progress) is not None:
+            name = "orchestra_backup_last_success_timestamp_seconds"
+            metrics.gauge(name, "When the last good backup was taken; 0 for never.", last.taken)
+            metrics.gauge("orchestra_backup_size_bytes", "The size of the last good backup.", last.size)
+
+
+def _make_empty(folder: Path) -> None:
+    if folder.exists():
+        shutil.rmtree(folder)
+    folder.mkdir(mode=0o700)
+
+
+def _append(file: Path, part: bytes, size: int) -> None:
+    """size: of the file with this part. The trial needs as much again."""
+    if shutil.disk_usage(file.parent).free < len(part) + size + _SPARE_BYTES:
+        raise OrchestraError(
+            f"{file.parent}: a trial needs free space of twice the backup, and {_SPARE_BYTES >> 20} MiB"
+        )
+    with file.open("ab") as writer:
+        writer.write(part)
+
+
+def _tell(recorder: Recorder, type_: EventType, reason: str, message: str) -> None:
+    (log.info if type_ == "Normal" else log.warning)(message)
+    # Events about masters are a Lease's too.
+    subject = coordination.Lease()
+    subject.metadata.name, subject.metadata.namespace = "backups", "default"
+    recorder.record(subject, type_, reason, message)

@@ -1,0 +1,40 @@
+"""Restores a backup as `orchestra snapshot restore` does, and starts a store on the result. It blocks."""
+
+from pathlib import Path
+
+from orchestra.base.errors import OrchestraError
+from orchestra.pb.trust_v1_pb2 import Keyring, MasterKeys
+from orchestra.security.access.backups import restored_keys
+from orchestra.security.access.sealed_store import SECRETS, key_number, unsealed
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import KeyValue, Range
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra.store.replication.backup import restore_backup, store_of
+from orchestra.store.replication.bootstrap import single_member
+from orchestra.store.replication.member import Member
+
+
+async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[str]:
+    """Returns the Secrets that do not decrypt, as NAMESPACE/NAME. Raises: OrchestraError."""
+    info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
+    keys = restored_keys(store_of(file), key_file) or MasterKeys()
+    member = await Member.open(data_dir, "trial")
+    try:
+        # At the backup's revision, because leases begin to expire.
+        everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
+        secrets = await member.store.range(Range(SECRETS, prefix_end(SECRETS)))
+    finally:
+        await member.close()
+    if everything.count != info.keys:
+        raise OrchestraError(f"the restored store has {everything.count} keys of {info.keys}")
+    closed = (kv.key for kv in secrets.kvs if not _opens(kv, keys.keyring))
+    return [key.removeprefix(SECRETS).decode(errors="replace") for key in closed]
+
+
+def _opens(secret: KeyValue, keyring: Keyring) -> bool:
+    if number := key_number(secret.value):
+        try:
+            unsealed(secret, keyring.secret_keys[number - 1])
+        except (IndexError, ValueError):
+            return False
+    return True

@@ -1,0 +1,140 @@
+"""Keeps modules and names that have moved importable under the paths that earlier releases gave them.
+
+An old path yields the very module that the new path yields, so classes, errors and state exist once.
+Orchestra itself uses the new paths only. Every process imports this file, so it imports nothing until an old
+path is used.
+"""
+
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from importlib.machinery import ModuleSpec
+    from types import CodeType, ModuleType
+
+# Old path: new path, both below `orchestra`. A package takes its modules along, unless a longer row names
+# them. A row that ends with a dot moves the modules of a package, and leaves the package itself in place.
+MOVED = {
+    "access": "security.access",
+    "apiserver": "api.grpc",
+    "apiserver.agents": "control.agents",
+    "apiserver.agents.service": "api.grpc.agent_service",
+    "auth": "security.auth",
+    "backups": "master.backups",
+    "building": "images.building",
+    "cli.local_addresses": "hosts.local.addresses",
+    "cli.local_cluster": "hosts.local.cluster",
+    "cli.local_process": "hosts.local.process",
+    "cluster": "store.replication",
+    "controllers": "control.controllers",
+    "distribution": "images.distribution",
+    "doctor": "hosts.doctor",
+    "etcdapi": "api.etcd",
+    "fleet": "hosts.fleet",
+    "http2": "aio.http2",
+    "machine": "hosts.services",
+    "machine.notify": "aio.notify",
+    "mvcc": "store.mvcc",
+    "objects.kinds.": "objects.strategies.",
+    "oci": "images.oci",
+    "pki": "security.pki",
+    "raft": "store.raft",
+    "registry": "images.registry",
+    "scheduling": "control.scheduling",
+    "storage": "store.persistence",
+    "storage.workplace": "images.workplace",
+    "store.contract": "store.kv.contract",
+    "store.election": "store.kv.election",
+    "store.etcd": "store.kv.etcd",
+    "store.etcd_access": "store.kv.etcd_access",
+    "store.lessor": "store.kv.lessor",
+    "store.local": "store.kv.local",
+    "store.memory": "store.kv.memory",
+    "store.watch_hub": "store.kv.watch_hub",
+}
+# Single names that have left a module. Today's path of that module: {name: "module" or "module:new name"}.
+MOVED_NAMES = {
+    "api.grpc.wire": {"envelope": "objects.envelopes", "envelope_of": "objects.envelopes"},
+}
+
+
+def new_path(name: str) -> str | None:
+    """Returns the path that a module has today, or None if no row of the table covers `name`."""
+    if not name.startswith("orchestra."):
+        return None
+    path = old = name.removeprefix("orchestra.")
+    while old and old not in MOVED:
+        # For a.b.c, the rows are tried in this order: "a.b.c", "a.b.", "a.b", "a.", "a".
+        old = old[:-1] if old.endswith(".") else old[: old.rfind(".") + 1]
+    return f"orchestra.{MOVED[old]}{path[len(old) :]}" if old else None
+
+
+class _Alias:
+    """A loader that hands out a module under its old path."""
+
+    def __init__(self, target: "ModuleSpec") -> None:
+        self._target = target
+
+    def create_module(self, spec: "ModuleSpec") -> None:
+        """Leaves it to Python to make the placeholder that `exec_module` replaces."""
+
+    def exec_module(self, module: "ModuleType") -> None:
+        from importlib import import_module
+
+        # An import returns what stands in sys.modules after the loader has run.
+        sys.modules[module.__name__] = import_module(self._target.name)
+
+    def get_code(self, name: str) -> "CodeType":
+        """Returns the module's code, which `python -m OLD.PATH` runs."""
+        code: CodeType = self._target.loader.get_code(self._target.name)  # type: ignore[union-attr]
+        return code
+
+
+def _spec_with_moved_names(name: str, path: "Sequence[str] | None") -> "ModuleSpec | None":
+    """Finds a module as Python does, and gives it a `__getattr__` for the names that have left it."""
+    from importlib import import_module
+    from importlib.machinery import PathFinder, SourceFileLoader
+
+    places = MOVED_NAMES[name.removeprefix("orchestra.")]
+
+    def fetch(attribute: str) -> object:
+        if attribute not in places:
+            raise AttributeError(f"module {name!r} has no attribute {attribute!r}")
+        module, _, renamed = places[attribute].partition(":")
+        return getattr(import_module(f"orchestra.{module}"), renamed or attribute)
+
+    class Loader(SourceFileLoader):
+        def exec_module(self, module: "ModuleType") -> None:
+            super().exec_module(module)
+            vars(module)["__getattr__"] = fetch
+
+    spec = PathFinder.find_spec(name, path)
+    if spec is not None and isinstance(spec.loader, SourceFileLoader):
+        spec.loader = Loader(name, spec.loader.path)
+    return spec
+
+
+class Finder:
+    """Finds modules by their old paths.
+
+    It must come before Python's own finders, which would load a moved package's files a second time.
+    """
+
+    def find_spec(
+        self, name: str, path: "Sequence[str] | None", target: object = None
+    ) -> "ModuleSpec | None":
+        if name.startswith("orchestra.") and name.removeprefix("orchestra.") in MOVED_NAMES:
+            return _spec_with_moved_names(name, path)
+        new = new_path(name)
+        if new is None:
+            return None
+        from importlib.machinery import ModuleSpec
+        from importlib.util import find_spec
+
+        found = find_spec(new)
+        if found is None:
+            return None
+        spec = ModuleSpec(name, _Alias(found), origin=found.origin)  # type: ignore[arg-type]
+        spec.submodule_search_locations = found.submodule_search_locations
+        return spec

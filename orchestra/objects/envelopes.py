@@ -1,0 +1,23 @@
+"""Puts an object into the API's oneof `api.Object` without decoding it and encoding it again.
+
+Source: https://protobuf.dev/programming-guides/encoding
+"""
+
+from typing import Final
+
+from orchestra.base.varint import varint
+from orchestra.objects.kinds import KINDS, ApiObject, Kind, kind_of
+
+_LENGTH_DELIMITED: Final = 2
+# The tag of each kind's field in api.Object. It has one or two bytes.
+KIND_TAGS: Final = {kind: varint(kind.number << 3 | _LENGTH_DELIMITED) for kind in KINDS}
+
+
+def envelope(kind: Kind, encoded: bytes) -> bytes:
+    """Returns the wire format of an api.Object that holds an encoded object."""
+    return KIND_TAGS[kind] + varint(len(encoded)) + encoded
+
+
+def envelope_of(obj: ApiObject) -> bytes:
+    """Returns the wire format of an api.Object that holds the object."""
+    return envelope(kind_of(obj), obj.SerializeToString())

@@ -1,0 +1,210 @@
+"""CertificateSigningRequest: asks a signer for a certificate."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from orchestra.base.errors import Violation
+from orchestra.objects import names
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.ages import age, duration
+from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.strategies.strategy import Strategy, Subresource, copy_field
+from orchestra.objects.times import time_from_ns
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb.certificates import CertificateSigningRequest as Request
+from orchestra.pb.certificates import CertificateSigningRequestCondition as Condition
+
+# The signer that the masters are.
+CLIENT_SIGNER: Final = "kubernetes.io/kube-apiserver-client"
+APPROVED: Final = "Approved"
+DENIED: Final = "Denied"
+FAILED: Final = "Failed"
+_FINAL: Final = (APPROVED, DENIED, FAILED)
+_SECONDS_MIN: Final = 600
+_REQUEST_BYTES_MAX: Final = 64 << 10
+_USAGES: Final = (
+    "any", "cert sign", "client auth", "code signing", "content commitment", "crl sign", "data encipherment",
+    "decipher only", "digital signature", "email protection", "encipher only", "ipsec end system",
+    "ipsec tunnel", "ipsec user", "key agreement", "key encipherment", "microsoft sgc", "netscape sgc",
+    "ocsp signing", "s/mime", "server auth", "signing", "timestamping",
+)  # fmt: skip
+
+DOCS = {
+    "CertificateSigningRequest": {
+        "": "Asks a signer for a certificate, which it issues after `orchestra certificate approve`.",
+        "spec": "The request. It cannot change.",
+        "status": "The decision, and the certificate.",
+    },
+    "CertificateSigningRequestSpec": {
+        "": "The request.",
+        "request": "A PEM block CERTIFICATE REQUEST, in base64.",
+        "signerName": f"Who is to sign it. The masters are {CLIENT_SIGNER}.",
+        "expirationSeconds": "How long the certificate is to last: at least 600. Masters give up to a year.",
+        "usages": 'What the certificate is for, such as "client auth".',
+        "username": "Who has created the request. The server sets it.",
+        "uid": "Always empty: users have only names.",
+        "groups": "The groups of the request's creator. The server sets them.",
+    },
+    "CertificateSigningRequestStatus": {
+        "": "The decision, and the certificate.",
+        "conditions": "Approved or Denied by an approver, Failed by the signer. These three stay once set.",
+        "certificate": "The certificate and those that lead to its authority, as PEM in base64.",
+    },
+}
+
+
+def has_condition(request: Request, *types: str) -> bool:
+    """Whether it has any of them."""
+    return any(each.type in types for each in request.status.conditions)
+
+
+def add_condition(request: Request, type_: str, reason: str, message: str, now_ns: int) -> None:
+    """Adds a true one."""
+    now = time_from_ns(now_ns)
+    request.status.conditions.add(
+        type=type_, status="True", reason=reason, message=message, lastUpdateTime=now, lastTransitionTime=now
+    )
+
+
+def decisions_of(request: Request) -> list[Condition]:
+    """The conditions that only an approver writes."""
+    return [each for each in request.status.conditions if each.type in (APPROVED, DENIED)]
+
+
+def _validate_conditions(found: Findings, new: Request, old: Request) -> None:
+    seen: set[str] = set()
+    for at, each in enumerate(new.status.conditions):
+        path = f"status.conditions[{at}]"
+        if not each.type:
+            found.required(f"{path}.type")
+        found.unique(f"{path}.type", each.type, seen)
+        states = ("True",) if each.type in _FINAL else ("False", "True", "Unknown")
+        found.one_of(f"{path}.status", each.status, states, optional=False)
+    if {APPROVED, DENIED} <= seen:
+        found.forbidden("status.conditions", "a request cannot be both Approved and Denied")
+    for type_ in _FINAL:
+        if has_condition(old, type_) and type_ not in seen:
+            found.forbidden("status.conditions", f"the condition {type_} cannot be removed")
+
+
+def _state(request: Request) -> str:
+    words = [each.type for each in decisions_of(request)] or ["Pending"]
+    words += [FAILED] * has_condition(request, FAILED) + ["Issued"] * bool(request.status.certificate)
+    return ",".join(words)
+
+
+def _duration(request: Request) -> str:
+    return duration(request.spec.expirationSeconds) if request.spec.expirationSeconds else "<none>"
+
+
+def _visible(texts: Iterable[str]) -> list[str]:
+    """An approver decides by this text, so control characters must not hide a part of it."""
+    return [text if text.isprintable() else ascii(text) for text in texts]
+
+
+class Approval(Subresource[Request]):
+    """The conditions, as an approver writes them."""
+
+    def copy(self, target: Request, source: Request) -> None:
+        target.status.ClearField("conditions")
+        target.status.conditions.extend(source.status.conditions)
+
+    def validate(self, found: Findings, new: Request, old: Request) -> None:
+        _validate_conditions(found, new, old)
+
+
+SUBRESOURCES = {"approval": Approval()}
+
+
+class CertificateSigningRequestStrategy(Strategy[Request]):
+    """What reads PEM is imported late, because tables do not need it."""
+
+    message = Request
+    name_syntax = "path_segment"
+    has_generation = False
+    subresources = SUBRESOURCES
+    columns = ("NAME", "AGE", "SIGNERNAME", "REQUESTOR", "REQUESTEDDURATION", "CONDITION")
+    docs = DOCS
+
+    def prepare_create(self, obj: Request, now_ns: int) -> None:
+        for field in ("username", "uid", "groups"):
+            obj.spec.ClearField(field)
+
+    def prepare_update(self, new: Request, old: Request, now_ns: int) -> None:
+        for field in ("username", "uid"):
+            copy_field(field, new.spec, old.spec)
+        new.spec.groups[:] = old.spec.groups
+
+    def validate_create(self, found: Findings, obj: Request) -> None:
+        from orchestra.objects.certificate_requests import applicant_of
+
+        spec, seen = obj.spec, set[str]()
+        try:
+            if len(spec.request) > _REQUEST_BYTES_MAX:
+                found.too_long("spec.request", _REQUEST_BYTES_MAX)
+            elif b"PRIVATE KEY-----" in spec.request:
+                found.forbidden("spec.request", "it has a private key in it: send only the request")
+            else:
+                applicant_of(spec.request)
+        except ValueError as problem:
+            found.invalid("spec.request", f"{len(spec.request)} bytes", str(problem))
+        found.check_required(
+            "spec.signerName", spec.signerName, names.signer_name, f"such as {CLIENT_SIGNER}"
+        )
+        if spec.HasField("expirationSeconds"):
+            found.at_least("spec.expirationSeconds", spec.expirationSeconds, _SECONDS_MIN)
+        if not spec.usages:
+            found.required("spec.usages", 'such as "client auth"')
+        for at, usage in enumerate(spec.usages[: len(_USAGES) + 1]):
+            found.one_of(f"spec.usages[{at}]", usage, _USAGES, optional=False)
+            found.unique(f"spec.usages[{at}]", usage, seen)
+
+    def validate_update(self, found: Findings, new: Request, old: Request) -> None:
+        if new.spec != old.spec:
+            found.forbidden("spec", "a request cannot change: delete it, and create a new one")
+
+    def validate_status_update(self, found: Findings, new: Request, old: Request) -> None:
+        from orchestra.objects.certificate_requests import are_certificates
+
+        _validate_conditions(found, new, old)
+        if decisions_of(new) != decisions_of(old):
+            found.forbidden("status.conditions", "only the subresource approval writes Approved and Denied")
+        pem = new.status.certificate
+        if old.status.certificate not in (b"", pem):
+            found.forbidden("status.certificate", "an issued certificate cannot change")
+        elif pem and not are_certificates(pem):
+            found.invalid("status.certificate", f"{len(pem)} bytes", "must be PEM blocks CERTIFICATE")
+
+    def warnings(self, obj: Request) -> Iterable[Violation]:
+        signer = obj.spec.signerName
+        if signer.startswith("kubernetes.io/") and signer != CLIENT_SIGNER:
+            yield Violation("spec.signerName", f"the masters sign only for {CLIENT_SIGNER}")
+
+    def row(self, obj: Request, now_ns: int) -> list[str]:
+        about = obj.spec.signerName, obj.spec.username, _duration(obj), _state(obj)
+        return [obj.metadata.name, age(obj.metadata, now_ns), *about]
+
+    def describe(self, out: Description, obj: Request, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.certificate_requests import applicant_of
+
+        out.metadata(obj.metadata)
+        out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
+        out.field("Requesting User", obj.spec.username)
+        out.field("Signer", obj.spec.signerName)
+        out.field("Requested Duration", _duration(obj))
+        out.values("Usages", obj.spec.usages)
+        out.field("Status", _state(obj))
+        for each in obj.status.conditions:
+            out.field(each.type, each.message or each.reason or each.status, 1)
+        try:
+            applicant = applicant_of(obj.spec.request)
+        except ValueError as problem:
+            out.field("Subject", f"<the request {problem}>")
+            return
+        out.line("Subject:")
+        out.values("Common Name", _visible(applicant.names), 1)
+        out.values("Organization", _visible(applicant.groups), 1)
+        out.values("Alternative Names", _visible(applicant.hosts), 1)
+
+
+STRATEGY = CertificateSigningRequestStrategy()

@@ -1,0 +1,34 @@
+"""ClusterRole: rights that can be granted in any namespace, or in the whole cluster."""
+
+from orchestra.objects.strategies import role
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.pb import rbac
+
+DOCS = {
+    "ClusterRole": {
+        "": "Rights that a RoleBinding grants in its namespace, and a ClusterRoleBinding everywhere.",
+        "aggregationRule": "Has the master replace the rules with those of other ClusterRoles.",
+        "rules": role.DOCS["Role"]["rules"],
+    },
+    "AggregationRule": {"clusterRoleSelectors": "Select the ClusterRoles whose rules are taken."},
+    "PolicyRule": role.DOCS["PolicyRule"],
+}
+
+
+class ClusterRoleStrategy(role.RoleStrategy):
+    """A Role that may name paths, and collect the rules of others."""
+
+    message = rbac.ClusterRole
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: rbac.ClusterRole) -> None:
+        super().validate(found, obj)
+        path, selectors = "aggregationRule.clusterRoleSelectors", obj.aggregationRule.clusterRoleSelectors
+        if obj.HasField("aggregationRule") and not selectors:
+            found.required(path, "at least one clusterRoleSelector required if aggregationRule is non-nil")
+        for index, selector in enumerate(selectors):
+            validate_label_selector(found, selector, f"{path}[{index}]")
+
+
+STRATEGY = ClusterRoleStrategy()

@@ -1,0 +1,23 @@
+"""ClusterRoleBinding: gives users, groups and ServiceAccounts a role in the whole cluster."""
+
+from orchestra.objects.strategies import role_binding
+from orchestra.pb import rbac
+
+DOCS = {
+    "ClusterRoleBinding": {
+        **role_binding.DOCS["RoleBinding"],
+        "": "Gives a ClusterRole to its subjects, in all namespaces and for cluster-scoped resources.",
+    },
+    "RoleRef": role_binding.DOCS["RoleRef"],
+    "Subject": role_binding.DOCS["Subject"],
+}
+
+
+class ClusterRoleBindingStrategy(role_binding.RoleBindingStrategy):
+    """A RoleBinding without a namespace."""
+
+    message = rbac.ClusterRoleBinding
+    docs = DOCS
+
+
+STRATEGY = ClusterRoleBindingStrategy()

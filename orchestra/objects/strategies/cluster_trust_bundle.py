@@ -1,0 +1,55 @@
+"""ClusterTrustBundle: certificates of authorities, which pods of any namespace can mount."""
+
+from orchestra.objects import names
+from orchestra.objects.pods.trust_bundles import BUNDLE_BYTES_MAX
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb.certificates import ClusterTrustBundle
+
+DOCS = {
+    "ClusterTrustBundle": {
+        "": "Certificates of authorities. A pod of any namespace mounts them in a projected volume.",
+        "spec": "The certificates, and their signer.",
+    },
+    "ClusterTrustBundleSpec": {
+        "": "The certificates, and their signer.",
+        "signerName": "Optional. With example.com/shop, the bundle's name begins with example.com:shop: and "
+        "its writer needs the right to attest for that signer.",
+        "trustBundle": "PEM blocks CERTIFICATE, each of an authority.",
+    },
+}
+
+
+class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
+    """A bundle's name says whose it is."""
+
+    message = ClusterTrustBundle
+    name_syntax = "path_segment"
+    columns = ("NAME", "SIGNERNAME")
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: ClusterTrustBundle) -> None:
+        from orchestra.objects.certificate_requests import bundle_problem
+
+        name, signer, pem = obj.metadata.name, obj.spec.signerName, obj.spec.trustBundle
+        prefix = signer and signer.replace("/", ":") + ":"
+        if signer:
+            found.check("spec.signerName", signer, names.signer_name)
+        if name.startswith(prefix):
+            found.check("metadata.name", name.removeprefix(prefix), names.dns_subdomain)
+        else:
+            found.invalid("metadata.name", name, f'must begin with its signer, as "{prefix}"')
+        if len(pem) > BUNDLE_BYTES_MAX:
+            found.too_long("spec.trustBundle", BUNDLE_BYTES_MAX)
+        elif problem := bundle_problem(pem):
+            found.invalid("spec.trustBundle", f"{len(pem)} bytes", problem)
+
+    def validate_update(self, found: Findings, new: ClusterTrustBundle, old: ClusterTrustBundle) -> None:
+        if new.spec.signerName != old.spec.signerName:
+            found.immutable("spec.signerName", new.spec.signerName)
+
+    def row(self, obj: ClusterTrustBundle, now_ns: int) -> list[str]:
+        return [obj.metadata.name, obj.spec.signerName or "<none>"]
+
+
+STRATEGY = ClusterTrustBundleStrategy()

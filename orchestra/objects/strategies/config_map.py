@@ -1,0 +1,62 @@
+"""ConfigMap: settings for pods, as variables or files."""
+
+from collections.abc import Sequence
+
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.config import BYTES_MAX, check_frozen, check_keys
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import core
+
+DOCS = {
+    "ConfigMap": {
+        "": "Configuration for pods, as variables or files.",
+        "binaryData": "Binary values by key, in base64. A key cannot also be in data.",
+        "data": "Text values by key. In a volume, each key is a file.",
+        "immutable": "If true, neither the data nor this field can change.",
+    },
+}
+
+
+class ConfigMapStrategy(Strategy[core.ConfigMap]):
+    """Source: Kubernetes' ValidateConfigMap and ValidateConfigMapUpdate."""
+
+    message = core.ConfigMap
+    columns = ("NAME", "DATA", "AGE")
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: core.ConfigMap) -> None:
+        check_keys(found, "data", obj.data)
+        check_keys(found, "binaryData", obj.binaryData)
+        for key in obj.data:
+            if key in obj.binaryData:
+                found.invalid(f"data[{key}]", key, f"duplicate of key present in binaryData[{key}]")
+        size = sum(len(text.encode()) for text in obj.data.values())
+        if size + sum(map(len, obj.binaryData.values())) > BYTES_MAX:
+            found.too_long("", BYTES_MAX)
+
+    def validate_update(self, found: Findings, new: core.ConfigMap, old: core.ConfigMap) -> None:
+        changed = {"data": new.data != old.data, "binaryData": new.binaryData != old.binaryData}
+        check_frozen(found, new, old, changed)
+
+    def row(self, obj: core.ConfigMap, now_ns: int) -> list[str]:
+        return [obj.metadata.name, str(len(obj.data) + len(obj.binaryData)), age(obj.metadata, now_ns)]
+
+    def describe(self, out: Description, obj: core.ConfigMap, related: Sequence[ApiObject]) -> None:
+        out.metadata(obj.metadata)
+        out.title("Data")
+        for key in sorted(obj.data):
+            out.line(f"{key}:")
+            out.line("----")
+            for line in obj.data[key].split("\n"):
+                out.line(line.expandtabs())
+            out.line("")
+        out.title("BinaryData")
+        for key in sorted(obj.binaryData):
+            out.line(f"{key}: {len(obj.binaryData[key])} bytes")
+        out.line("")
+
+
+STRATEGY = ConfigMapStrategy()

@@ -1,0 +1,48 @@
+"""ControllerRevision: one pod template in the history of a StatefulSet or a DaemonSet."""
+
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import apps
+
+DOCS = {
+    "ControllerRevision": {
+        "": "One pod template in the history of a StatefulSet or a DaemonSet.",
+        "data": "The template, as a patch of its owner. It cannot change.",
+        "revision": "The place in the history. A rollback gives an old revision the highest number.",
+    },
+}
+
+
+class ControllerRevisionStrategy(Strategy[apps.ControllerRevision]):
+    """Rules of ControllerRevisions."""
+
+    message = apps.ControllerRevision
+    columns = ("NAME", "CONTROLLER", "REVISION", "AGE")
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: apps.ControllerRevision) -> None:
+        from orchestra.objects.controller_revisions import patch_in
+
+        found.at_least("revision", obj.revision, 0)
+        if patch_in(obj) is None:
+            found.required("data", "a JSON object")
+
+    def validate_update(
+        self, found: Findings, new: apps.ControllerRevision, old: apps.ControllerRevision
+    ) -> None:
+        from orchestra.objects.controller_revisions import patch_in
+
+        if patch_in(new) != patch_in(old):
+            found.immutable("data", patch_in(new))
+
+    def row(self, obj: apps.ControllerRevision, now_ns: int) -> list[str]:
+        controller = "<none>"
+        for owner in obj.metadata.ownerReferences:
+            if owner.controller:
+                group = owner.apiVersion.rpartition("/")[0]
+                controller = f"{owner.kind.lower()}{'.' if group else ''}{group}/{owner.name}"
+        return [obj.metadata.name, controller, str(obj.revision), age(obj.metadata, now_ns)]
+
+
+STRATEGY = ControllerRevisionStrategy()

@@ -1,0 +1,163 @@
+"""CronJob: creates a Job at each time of a schedule."""
+
+from collections.abc import Iterable, Sequence
+
+from orchestra.base.errors import Violation
+from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
+from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
+from orchestra.objects.jobs import is_indexed
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.ages import age, since
+from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.labels import container_cells, selector_text
+from orchestra.objects.strategies.job import describe_job_spec
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.times import NS_PER_SECOND
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import batch, core, meta
+
+DOCS = {
+    "CronJob": {
+        "": "Creates a Job at each time of a schedule.",
+        "spec": "The schedule and the template of the jobs.",
+        "status": "The running jobs and the last times.",
+    },
+    "CronJobSpec": {
+        "": "The schedule and the template of the jobs.",
+        "concurrencyPolicy": "While a job runs: Allow another (default), Forbid it, or Replace the old one.",
+        "failedJobsHistoryLimit": "How many failed jobs are kept. Default 1.",
+        "jobTemplate": "The template of new jobs.",
+        "schedule": "Five cron fields (30 2 * * 1-5), a name (@daily), or an interval (@every 90s).",
+        "startingDeadlineSeconds": "How late a job may start. Unset: however late.",
+        "successfulJobsHistoryLimit": "How many complete jobs are kept. Default 3.",
+        "suspend": "Starts no further jobs. Running ones go on.",
+        "timeZone": "The zone of the schedule, such as Europe/Berlin. Default UTC.",
+    },
+    "JobTemplateSpec": {"metadata": "Labels and annotations of the jobs.", "spec": "The spec of the jobs."},
+    **JOB_SPEC_DOCS,
+    "CronJobStatus": {
+        "": "The running jobs and the last times.",
+        "active": "The jobs that have not finished.",
+        "lastScheduleTime": "The latest time of the schedule for which a job was created.",
+        "lastSuccessfulTime": "When a job last succeeded.",
+    },
+}
+# The name of a Job has up to 11 characters more, and is the value of a label.
+_NAME_LENGTH_MAX = 52
+
+
+class CronJobStrategy(Strategy[batch.CronJob]):
+    """Rules of CronJobs."""
+
+    message = batch.CronJob
+    docs = DOCS
+    columns = ("NAME", "SCHEDULE", "TIMEZONE", "SUSPEND", "ACTIVE", "LAST SCHEDULE", "AGE")
+    wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
+
+    def set_defaults(self, obj: batch.CronJob) -> None:
+        default_text(obj.spec, "concurrencyPolicy", "Allow")
+        default_number(obj.spec, "suspend", False)
+        default_number(obj.spec, "successfulJobsHistoryLimit", 3)
+        default_number(obj.spec, "failedJobsHistoryLimit", 1)
+        if obj.spec.jobTemplate.spec.HasField("template"):
+            set_pod_spec_defaults(self.pod_template(obj).spec)
+
+    def validate(self, found: Findings, obj: batch.CronJob) -> None:
+        from orchestra.objects.validation.jobs import validate_job_spec
+        from orchestra.objects.validation.metadata import validate_annotations, validate_labels
+
+        spec, template = obj.spec, obj.spec.jobTemplate
+        _validate_name(found, obj.metadata.name, template.spec)
+        _validate_schedule(found, spec)
+        found.one_of("spec.concurrencyPolicy", spec.concurrencyPolicy, ("Allow", "Forbid", "Replace"))
+        for field in ("startingDeadlineSeconds", "successfulJobsHistoryLimit", "failedJobsHistoryLimit"):
+            found.at_least(f"spec.{field}", getattr(spec, field), 0)
+        validate_labels(found, template.metadata.labels, "spec.jobTemplate.metadata.labels")
+        validate_annotations(found, template.metadata.annotations, "spec.jobTemplate.metadata.annotations")
+        validate_job_spec(found, template.spec, "spec.jobTemplate.spec")
+        if template.spec.HasField("selector") or template.spec.manualSelector:
+            found.forbidden("spec.jobTemplate.spec.selector", "each job gets a generated selector")
+
+    def warnings(self, obj: batch.CronJob) -> Iterable[Violation]:
+        from orchestra.objects.validation.warnings import pod_warnings
+
+        return pod_warnings(self.pod_template(obj).spec, "spec.jobTemplate.spec.template.spec")
+
+    def pod_template(self, obj: batch.CronJob) -> core.PodTemplateSpec:
+        return obj.spec.jobTemplate.spec.template
+
+    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+        status = obj.status
+        return [
+            obj.metadata.name,
+            obj.spec.schedule,
+            obj.spec.timeZone or "<none>",
+            str(obj.spec.suspend),
+            str(len(status.active)),
+            since(status.lastScheduleTime, now_ns) if status.HasField("lastScheduleTime") else "<none>",
+            age(obj.metadata, now_ns),
+            *container_cells(self.pod_template(obj).spec.containers),
+            selector_text(obj.spec.jobTemplate.spec.selector),
+        ]
+
+    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.printers.containers import describe_template
+
+        spec, last = obj.spec, obj.status.lastScheduleTime
+        out.metadata(obj.metadata)
+        out.field("Schedule", spec.schedule)
+        out.field("Time Zone", spec.timeZone or "UTC")
+        out.field("Concurrency Policy", spec.concurrencyPolicy)
+        out.field("Suspend", spec.suspend)
+        out.field("Successful Job History Limit", spec.successfulJobsHistoryLimit)
+        out.field("Failed Job History Limit", spec.failedJobsHistoryLimit)
+        if spec.HasField("startingDeadlineSeconds"):
+            out.field("Starting Deadline Seconds", spec.startingDeadlineSeconds)
+        describe_job_spec(out, spec.jobTemplate.spec)
+        describe_template(out, self.pod_template(obj))
+        out.field("Last Schedule Time", moment(last) if last.seconds else "<unset>")
+        out.field("Next Schedule Time", _next_time(spec, out.now_ns))
+        out.field("Active Jobs", ", ".join(job.name for job in obj.status.active) or "<none>")
+
+
+def _validate_name(found: Findings, name: str, job: batch.JobSpec) -> None:
+    """A name that its Jobs cannot have would fail only at the time of the first one."""
+    most = _NAME_LENGTH_MAX - (len(f"-{job.completions - 1}") if is_indexed(job) else 0)
+    if len(name) > most:
+        found.invalid("metadata.name", name, f"must be no more than {most} characters")
+    if is_indexed(job) and "." in name:
+        found.invalid("metadata.name", name, "must not contain dots: it is in the host names of indexed pods")
+
+
+def _validate_schedule(found: Findings, spec: batch.CronJobSpec) -> None:
+    from orchestra.objects.schedules import parse_schedule, parse_zone
+
+    if not spec.schedule:
+        found.required("spec.schedule")
+    elif "TZ=" in spec.schedule:
+        found.invalid("spec.schedule", spec.schedule, "name the zone in spec.timeZone")
+    else:
+        try:
+            parse_schedule(spec.schedule)
+        except ValueError as problem:
+            found.invalid("spec.schedule", spec.schedule, str(problem))
+    if spec.HasField("timeZone"):
+        try:
+            parse_zone(spec.timeZone)
+        except ValueError as problem:
+            found.invalid("spec.timeZone", spec.timeZone, str(problem))
+
+
+def _next_time(spec: batch.CronJobSpec, now_ns: int) -> str:
+    from orchestra.objects.schedules import parse_schedule
+
+    if spec.suspend:
+        return "<suspended>"
+    try:
+        time = parse_schedule(spec.schedule, spec.timeZone).next_after(now_ns // NS_PER_SECOND)
+    except ValueError as problem:
+        return f"<{problem}>"
+    return "<never>" if time is None else moment(meta.Time(seconds=time))
+
+
+STRATEGY = CronJobStrategy()

@@ -1,0 +1,189 @@
+"""DaemonSet: keeps one pod running on each node that its template allows."""
+
+from collections.abc import Iterator, Sequence
+
+from orchestra.base.errors import Violation
+from orchestra.objects import intstr
+from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
+from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.printers.labels import container_cells, labels_text, selector_text
+from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import apps
+
+DOCS = {
+    "DaemonSet": {
+        "": "Keeps one pod running on each node that its template allows.",
+        "spec": "The pods, and how they are replaced when the template changes.",
+        "status": "How many nodes have their pod.",
+    },
+    "DaemonSetSpec": {
+        "": "The pods, and how they are replaced when the template changes.",
+        "minReadySeconds": "How long a new pod must be ready to count as available. Default 0.",
+        "revisionHistoryLimit": "How many old revisions are kept for a rollback. Default 10.",
+        "selector": "Selects the daemon set's pods. It must match the template's labels, and cannot change.",
+        "template": "The template of the pods. Its nodeSelector, node affinity and tolerations choose the "
+        "nodes. Changing it starts a rollout.",
+        "updateStrategy": "How new pods replace old ones.",
+    },
+    "DaemonSetUpdateStrategy": {
+        "": "How new pods replace old ones.",
+        "rollingUpdate": "The limits of a rolling update.",
+        "type": "RollingUpdate (the default) updates a few nodes at a time; OnDelete replaces only pods that "
+        "are deleted.",
+    },
+    "RollingUpdateDaemonSet": {
+        "": "The limits of a rolling update. Exactly one of both is 0.",
+        "maxSurge": "How many nodes may start the new pod beside the old one: a number, or a percentage, "
+        "rounded up. Default 0.",
+        "maxUnavailable": "How many nodes may have no available pod: a number, or a percentage, rounded up. "
+        "Default 1.",
+    },
+    "DaemonSetStatus": {
+        "": "How many nodes have their pod.",
+        "collisionCount": "Not set: a new revision takes the first free name.",
+        "conditions": "ReplicaFailure, if pods cannot be created or deleted, or keep failing.",
+        "currentNumberScheduled": "Nodes that are to have a pod, and have one.",
+        "desiredNumberScheduled": "Nodes that are to have a pod.",
+        "numberAvailable": "Nodes whose pod has been ready for minReadySeconds.",
+        "numberMisscheduled": "Nodes that have a pod, and would not get a new one.",
+        "numberReady": "Nodes whose pod is ready.",
+        "numberUnavailable": "Nodes whose pod is missing or not available.",
+        "observedGeneration": "The latest generation that the controller has processed.",
+        "updatedNumberScheduled": "Nodes whose pod is of the current template.",
+    },
+}
+# On a pod: the generation of its DaemonSet when it was created.
+GENERATION_LABEL = "pod-template-generation"
+_ROLLING = "spec.updateStrategy.rollingUpdate"
+
+
+class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
+    """Source: Kubernetes' SetDefaults_DaemonSet and ValidateDaemonSetSpec."""
+
+    message = apps.DaemonSet
+    columns = ("NAME", "DESIRED", "CURRENT", "READY", "UP-TO-DATE", "AVAILABLE", "NODE SELECTOR", "AGE")
+    wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
+    docs = DOCS
+
+    def set_defaults(self, obj: apps.DaemonSet) -> None:
+        strategy = obj.spec.updateStrategy
+        default_number(obj.spec, "revisionHistoryLimit", 10)
+        default_text(strategy, "type", "RollingUpdate")
+        if strategy.type == "RollingUpdate":
+            if not strategy.rollingUpdate.HasField("maxUnavailable"):
+                strategy.rollingUpdate.maxUnavailable.CopyFrom(intstr.of(1))
+            if not strategy.rollingUpdate.HasField("maxSurge"):
+                strategy.rollingUpdate.maxSurge.CopyFrom(intstr.of(0))
+        if obj.spec.HasField("template"):
+            set_pod_spec_defaults(obj.spec.template.spec)
+
+    def validate(self, found: Findings, obj: apps.DaemonSet) -> None:
+        from orchestra.objects.validation.workloads import validate_template_and_selector
+
+        spec, strategy = obj.spec, obj.spec.updateStrategy
+        validate_template_and_selector(found, spec)
+        _validate_selected_labels(found, obj)
+        found.at_least("spec.minReadySeconds", spec.minReadySeconds, 0)
+        found.at_least("spec.revisionHistoryLimit", spec.revisionHistoryLimit, 0)
+        found.one_of("spec.updateStrategy.type", strategy.type, ("OnDelete", "RollingUpdate"), optional=False)
+        if strategy.type == "RollingUpdate":
+            _validate_rolling(found, obj)
+
+    def validate_update(self, found: Findings, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
+        if new.spec.selector != old.spec.selector:
+            found.immutable("spec.selector", new.spec.selector)
+
+    def validate_status_update(self, found: Findings, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
+        for field, value in new.status.ListFields():
+            if isinstance(value, int):
+                found.at_least(f"status.{field.name}", value, 0)
+
+    def warnings(self, obj: apps.DaemonSet) -> Iterator[Violation]:
+        yield from super().warnings(obj)
+        containers = obj.spec.template.spec.containers
+        if surges(obj) and any(port.hostPort for container in containers for port in container.ports):
+            yield Violation(
+                f"{_ROLLING}.maxSurge",
+                "a new pod cannot start while the old one holds the hostPort: use maxUnavailable",
+            )
+
+    def row(self, obj: apps.DaemonSet, now_ns: int) -> list[str]:
+        status, pod = obj.status, obj.spec.template.spec
+        return [
+            obj.metadata.name,
+            str(status.desiredNumberScheduled),
+            str(status.currentNumberScheduled),
+            str(status.numberReady),
+            str(status.updatedNumberScheduled),
+            str(status.numberAvailable),
+            labels_text(pod.nodeSelector),
+            age(obj.metadata, now_ns),
+            *container_cells(pod.containers),
+            selector_text(obj.spec.selector),
+        ]
+
+    def related(self, obj: apps.DaemonSet) -> Related:
+        return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
+
+    def describe(self, out: Description, obj: apps.DaemonSet, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.printers.containers import describe_template
+        from orchestra.objects.strategies.replica_set import describe_pods
+
+        status = obj.status
+        out.name(obj.metadata)
+        out.field("Selector", selector_text(obj.spec.selector))
+        out.field("Node-Selector", labels_text(obj.spec.template.spec.nodeSelector))
+        out.labels("Labels", obj.metadata.labels)
+        out.annotations(obj.metadata.annotations)
+        out.line(f"Desired Number of Nodes Scheduled: {status.desiredNumberScheduled}")
+        out.line(f"Current Number of Nodes Scheduled: {status.currentNumberScheduled}")
+        out.line(f"Number of Nodes Scheduled with Up-to-date Pods: {status.updatedNumberScheduled}")
+        out.line(f"Number of Nodes Scheduled with Available Pods: {status.numberAvailable}")
+        out.line(f"Number of Nodes Misscheduled: {status.numberMisscheduled}")
+        describe_pods(out, related)
+        describe_template(out, obj.spec.template)
+        out.conditions((each.type, each.status, each.reason) for each in status.conditions)
+
+
+def surges(obj: apps.DaemonSet) -> bool:
+    """Whether an update starts a node's new pod before it stops the old one."""
+    strategy = obj.spec.updateStrategy
+    surge = strategy.rollingUpdate.maxSurge
+    share = intstr.percent(surge) if intstr.is_string(surge) else surge.intVal
+    return strategy.type == "RollingUpdate" and bool(share)
+
+
+def _validate_selected_labels(found: Findings, obj: apps.DaemonSet) -> None:
+    """A selector that new pods do not match would have them created without end."""
+    from orchestra.objects.controller_revisions import REVISION_LABEL
+
+    selector = obj.spec.selector
+    for label in (REVISION_LABEL, GENERATION_LABEL):
+        if label in selector.matchLabels or any(each.key == label for each in selector.matchExpressions):
+            found.forbidden("spec.selector", f"may not use the label {label}, which the controller sets")
+
+
+def _validate_rolling(found: Findings, obj: apps.DaemonSet) -> None:
+    from orchestra.objects.pods.fencing import AT_MOST_ONE
+    from orchestra.objects.validation.workloads import validate_share
+
+    rolling = obj.spec.updateStrategy.rollingUpdate
+    shares = []
+    for name, value in (("maxUnavailable", rolling.maxUnavailable), ("maxSurge", rolling.maxSurge)):
+        shares.append(validate_share(found, value, f"{_ROLLING}.{name}"))
+        if (intstr.percent(value) or 0) > 100:
+            found.invalid(f"{_ROLLING}.{name}", value.strVal, "must not be greater than 100%")
+    if shares == [0, 0]:
+        shown = intstr.value_of(rolling.maxUnavailable)
+        found.invalid(f"{_ROLLING}.maxUnavailable", shown, "may not be 0 when `maxSurge` is 0")
+    elif all(shares):
+        shown = intstr.value_of(rolling.maxSurge)
+        found.invalid(f"{_ROLLING}.maxSurge", shown, "needs `maxUnavailable: 0`, whose default is 1")
+    elif surges(obj) and obj.spec.template.metadata.annotations.get(AT_MOST_ONE) == "true":
+        found.forbidden(f"{_ROLLING}.maxSurge", f"must be 0 for pods with the annotation {AT_MOST_ONE}")
+
+
+STRATEGY = DaemonSetStrategy()

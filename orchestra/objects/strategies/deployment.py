@@ -1,0 +1,200 @@
+"""Deployment: keeps a number of pods running, and replaces them step by step when their template changes."""
+
+from collections.abc import Sequence
+
+from orchestra.objects import intstr
+from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
+from orchestra.objects.kinds import REPLICA_SET, ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.labels import container_cells, selector_text
+from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import apps
+
+DOCS = {
+    "Deployment": {
+        "": "Keeps a number of identical pods running, and replaces them gradually when their template "
+        "changes.",
+        "spec": "The pods, and how they are replaced when the template changes.",
+        "status": "The progress of the deployment.",
+    },
+    "DeploymentSpec": {
+        "": "The pods, and how they are replaced when the template changes.",
+        "minReadySeconds": "How long a new pod must be ready, without a restart, to count as available. "
+        "Default 0.",
+        "paused": "Changes of the template are not rolled out while this is true.",
+        "progressDeadlineSeconds": "A rollout that makes no progress for this time is reported as failed. "
+        "Default 600.",
+        "replicas": "The desired number of pods. Default 1.",
+        "revisionHistoryLimit": "How many old replica sets are kept for a rollback. Default 10.",
+        "selector": "Selects the deployment's pods. It must match the template's labels, and cannot change.",
+        "strategy": "How new pods replace old ones.",
+        "template": "The template of the pods. Changing it starts a rollout.",
+    },
+    "DeploymentStrategy": {
+        "": "How new pods replace old ones.",
+        "rollingUpdate": "The limits of a rolling update.",
+        "type": "RollingUpdate (the default) replaces a few pods at a time; Recreate stops all old pods "
+        "first.",
+    },
+    "RollingUpdateDeployment": {
+        "": "The limits of a rolling update.",
+        "maxSurge": "How many pods may exist above the desired number: a number, or a percentage, rounded "
+        "up. Default 25%.",
+        "maxUnavailable": "How many of the desired pods may be unavailable: a number, or a percentage, "
+        "rounded down. Default 25%.",
+    },
+    "DeploymentStatus": {
+        "": "The progress of the deployment.",
+        "availableReplicas": "Pods that have been ready for minReadySeconds.",
+        "collisionCount": "How often the name of a new replica set was taken.",
+        "conditions": "Available, Progressing, ReplicaFailure.",
+        "observedGeneration": "The latest generation that the controller has processed.",
+        "readyReplicas": "Ready pods.",
+        "replicas": "Existing pods, of all templates.",
+        "terminatingReplicas": "Terminating pods.",
+        "unavailableReplicas": "Pods that are missing or not available.",
+        "updatedReplicas": "Pods of the current template.",
+    },
+}
+
+
+class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
+    """Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec."""
+
+    message = apps.Deployment
+    columns = ("NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE")
+    wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
+    docs = DOCS
+
+    def set_defaults(self, obj: apps.Deployment) -> None:
+        spec = obj.spec
+        default_number(spec, "replicas", 1)
+        default_number(spec, "revisionHistoryLimit", 10)
+        default_number(spec, "progressDeadlineSeconds", 600)
+        default_text(spec.strategy, "type", "RollingUpdate")
+        if spec.strategy.type == "RollingUpdate":
+            for field in ("maxUnavailable", "maxSurge"):
+                if not spec.strategy.rollingUpdate.HasField(field):
+                    getattr(spec.strategy.rollingUpdate, field).CopyFrom(intstr.of("25%"))
+        set_pod_spec_defaults(spec.template.spec)
+
+    def validate(self, found: Findings, obj: apps.Deployment) -> None:
+        from orchestra.objects.validation.workloads import validate_replicas, validate_template_and_selector
+
+        spec = obj.spec
+        validate_template_and_selector(found, spec)
+        validate_replicas(found, spec)
+        found.at_least("spec.revisionHistoryLimit", spec.revisionHistoryLimit, 0)
+        _validate_rollout(found, spec.strategy)
+        if not spec.HasField("progressDeadlineSeconds"):
+            return
+        found.at_least("spec.progressDeadlineSeconds", spec.progressDeadlineSeconds, 0)
+        if spec.progressDeadlineSeconds <= spec.minReadySeconds:
+            found.invalid(
+                "spec.progressDeadlineSeconds",
+                spec.progressDeadlineSeconds,
+                "must be greater than minReadySeconds",
+            )
+
+    def validate_update(self, found: Findings, new: apps.Deployment, old: apps.Deployment) -> None:
+        if new.spec.selector != old.spec.selector:
+            found.immutable("spec.selector", new.spec.selector)
+
+    def validate_status_update(self, found: Findings, new: apps.Deployment, old: apps.Deployment) -> None:
+        from orchestra.objects.validation.workloads import validate_counts
+
+        validate_counts(found, new.status)
+
+    def row(self, obj: apps.Deployment, now_ns: int) -> list[str]:
+        return [
+            obj.metadata.name,
+            f"{obj.status.readyReplicas}/{obj.spec.replicas}",
+            str(obj.status.updatedReplicas),
+            str(obj.status.availableReplicas),
+            age(obj.metadata, now_ns),
+            *container_cells(obj.spec.template.spec.containers),
+            selector_text(obj.spec.selector),
+        ]
+
+    def related(self, obj: apps.Deployment) -> Related:
+        return Related(REPLICA_SET, obj.metadata.namespace, labels=self.pod_selector(obj))
+
+    def describe(self, out: Description, obj: apps.Deployment, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.printers.containers import describe_template, int_or_string_text
+
+        spec, status = obj.spec, obj.status
+        out.name(obj.metadata)
+        out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
+        out.labels("Labels", obj.metadata.labels)
+        out.annotations(obj.metadata.annotations)
+        out.field("Selector", selector_text(spec.selector))
+        out.field(
+            "Replicas",
+            f"{spec.replicas} desired | {status.updatedReplicas} updated | {status.replicas} total | "
+            f"{status.availableReplicas} available | {status.unavailableReplicas} unavailable",
+        )
+        out.field("StrategyType", spec.strategy.type)
+        out.field("MinReadySeconds", spec.minReadySeconds)
+        if spec.strategy.HasField("rollingUpdate"):
+            rolling = spec.strategy.rollingUpdate
+            unavailable, surge = (
+                int_or_string_text(rolling.maxUnavailable),
+                int_or_string_text(rolling.maxSurge),
+            )
+            out.field("RollingUpdateStrategy", f"{unavailable} max unavailable, {surge} max surge")
+        describe_template(out, spec.template)
+        out.conditions((each.type, each.status, each.reason) for each in status.conditions)
+        _describe_replica_sets(out, obj, related)
+
+
+def _validate_rollout(found: Findings, strategy: apps.DeploymentStrategy) -> None:
+    from orchestra.objects.validation.workloads import validate_share
+
+    path = "spec.strategy"
+    if not found.one_of(f"{path}.type", strategy.type, ("Recreate", "RollingUpdate"), optional=False):
+        return
+    if strategy.type == "Recreate":
+        if strategy.HasField("rollingUpdate"):
+            found.forbidden(
+                f"{path}.rollingUpdate", "may not be specified when strategy `type` is 'Recreate'"
+            )
+        return
+    rolling = strategy.rollingUpdate
+    unavailable = validate_share(found, rolling.maxUnavailable, f"{path}.rollingUpdate.maxUnavailable")
+    surge = validate_share(found, rolling.maxSurge, f"{path}.rollingUpdate.maxSurge")
+    if unavailable == 0 and surge == 0:
+        found.invalid(
+            f"{path}.rollingUpdate.maxUnavailable",
+            intstr.value_of(rolling.maxUnavailable),
+            "may not be 0 when `maxSurge` is 0",
+        )
+    if intstr.is_string(rolling.maxUnavailable) and unavailable is not None and unavailable > 100:
+        found.invalid(
+            f"{path}.rollingUpdate.maxUnavailable",
+            rolling.maxUnavailable.strVal,
+            "must not be greater than 100%",
+        )
+
+
+def _describe_replica_sets(
+    out: Description, obj: apps.Deployment, related: Sequence[apps.ReplicaSet]
+) -> None:
+    """The replica set of the current template, and older ones that still have pods."""
+    from orchestra.objects.revisions import newest_of, owned_sets
+
+    owned = owned_sets(obj, related)
+    new = newest_of(obj, owned)
+    old = [each for each in owned if each is not new and each.spec.replicas + each.status.replicas]
+    if old or new is not None:
+        out.field("OldReplicaSets", _set_texts(old))
+        out.field("NewReplicaSet", _set_texts([new] if new is not None else []))
+
+
+def _set_texts(sets: Sequence[apps.ReplicaSet]) -> str:
+    texts = [f"{s.metadata.name} ({s.status.replicas}/{s.spec.replicas} replicas created)" for s in sets]
+    return ", ".join(texts) or "<none>"
+
+
+STRATEGY = DeploymentStrategy()

@@ -1,0 +1,39 @@
+"""DeviceClass: a sort of device that claims can ask for."""
+
+from orchestra.objects import names
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import resource
+
+DOCS = {
+    "DeviceClass": {
+        "": "A class of devices that claims can request.",
+        "spec": "The devices of the class, and their configuration.",
+    },
+    "DeviceClassSpec": {
+        "": "The devices of the class, and their configuration.",
+        "config": "Parameters for the devices' drivers.",
+        "extendedResourceName": "The name of an extended resource by which containers can also request "
+        "these devices.",
+        "selectors": "CEL expressions that a device must match.",
+    },
+}
+
+
+class DeviceClassStrategy(Strategy[resource.DeviceClass]):
+    """Source: Kubernetes' ValidateDeviceClass."""
+
+    message = resource.DeviceClass
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: resource.DeviceClass) -> None:
+        from orchestra.objects.validation.devices import validate_configuration, validate_selectors
+
+        validate_selectors(found, obj.spec.selectors, "spec.selectors")
+        for index, config in enumerate(obj.spec.config):
+            validate_configuration(found, config.deviceConfiguration, f"spec.config[{index}]")
+        if obj.spec.HasField("extendedResourceName"):
+            found.check("spec.extendedResourceName", obj.spec.extendedResourceName, names.qualified_name)
+
+
+STRATEGY = DeviceClassStrategy()

@@ -1,0 +1,55 @@
+"""DeviceTaintRule: puts a taint on devices of any driver."""
+
+from orchestra.objects import names
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.times import time_from_ns
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import resource
+
+DOCS = {
+    "DeviceTaintRule": {
+        "": "Adds a taint to devices, independent of their driver.",
+        "spec": "The devices and the taint.",
+        "status": "The progress of the rule.",
+    },
+    "DeviceTaintRuleSpec": {
+        "": "The devices and the taint.",
+        "deviceSelector": "Selects devices by driver, pool and name. Default: all devices.",
+        "taint": "The taint.",
+    },
+}
+
+
+class DeviceTaintRuleStrategy(Strategy[resource.DeviceTaintRule]):
+    """Stamps taints: tolerationSeconds count from timeAdded."""
+
+    message = resource.DeviceTaintRule
+    docs = DOCS
+
+    def prepare_create(self, obj: resource.DeviceTaintRule, now_ns: int) -> None:
+        if not obj.spec.taint.HasField("timeAdded"):
+            obj.spec.taint.timeAdded.CopyFrom(time_from_ns(now_ns))
+
+    def prepare_update(
+        self, new: resource.DeviceTaintRule, old: resource.DeviceTaintRule, now_ns: int
+    ) -> None:
+        taint, before = new.spec.taint, old.spec.taint
+        if taint.HasField("timeAdded"):
+            return
+        if (taint.key, taint.value, taint.effect) == (before.key, before.value, before.effect):
+            taint.timeAdded.CopyFrom(before.timeAdded)
+        else:
+            taint.timeAdded.CopyFrom(time_from_ns(now_ns))
+
+    def validate(self, found: Findings, obj: resource.DeviceTaintRule) -> None:
+        from orchestra.objects.validation.devices import validate_driver, validate_taint
+
+        chosen = obj.spec.deviceSelector
+        if chosen.HasField("driver"):
+            validate_driver(found, "spec.deviceSelector.driver", chosen.driver)
+        if chosen.HasField("device"):
+            found.check("spec.deviceSelector.device", chosen.device, names.dns_label)
+        validate_taint(found, obj.spec.taint, "spec.taint")
+
+
+STRATEGY = DeviceTaintRuleStrategy()

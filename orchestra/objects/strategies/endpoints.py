@@ -1,0 +1,107 @@
+"""Endpoints: the addresses behind a Service in one object, the older form of its EndpointSlices."""
+
+from collections.abc import Sequence
+
+from orchestra.base.addresses import host_port
+from orchestra.objects import names
+from orchestra.objects.defaults import default_text
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.strategies.endpoint_slice import PORTS_MAX, first_few
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.addresses import ip_problem
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
+from orchestra.pb import core
+
+DOCS = {
+    "Endpoints": {
+        "": "The addresses behind the service of the same name. Write it by hand for a service without a "
+        "selector: a controller copies it into EndpointSlices.",
+        "subsets": "Groups of addresses that have the same ports.",
+    },
+    "EndpointAddress": {
+        "": "One address behind a service.",
+        "hostname": "Its name in the DNS of a headless service.",
+        "ip": "An IPv4 or IPv6 address.",
+    },
+    "EndpointPort": {
+        "": "A port of the endpoints.",
+        "name": "The name of the service's port that leads here.",
+        "port": "The port that the endpoints listen on.",
+        "protocol": "TCP (the default), UDP or SCTP.",
+    },
+    "EndpointSubset": {
+        "": "Addresses that have the same ports.",
+        "addresses": "The addresses that take connections.",
+        "notReadyAddresses": "The addresses that take none at present.",
+        "ports": "The ports, named as in the service.",
+    },
+}
+
+
+class EndpointsStrategy(Strategy[core.Endpoints]):
+    """Its rules are as strict as those of the slices that mirror it."""
+
+    message = core.Endpoints
+    columns = ("NAME", "ENDPOINTS", "AGE")
+    docs = DOCS
+
+    def set_defaults(self, obj: core.Endpoints) -> None:
+        for subset in obj.subsets:
+            for port in subset.ports:
+                default_text(port, "protocol", "TCP")
+
+    def validate(self, found: Findings, obj: core.Endpoints) -> None:
+        for index, subset in enumerate(obj.subsets):
+            path = f"subsets[{index}]"
+            if not subset.addresses and not subset.notReadyAddresses:
+                found.required(path, "must specify `addresses` or `notReadyAddresses`")
+            for field in ("addresses", "notReadyAddresses"):
+                for at, address in enumerate(getattr(subset, field)):
+                    _validate_address(found, address, f"{path}.{field}[{at}]")
+            _validate_ports(found, subset.ports, f"{path}.ports")
+
+    def row(self, obj: core.Endpoints, now_ns: int) -> list[str]:
+        ready = [
+            host_port(address.ip, port) if port else address.ip
+            for subset in obj.subsets
+            for port in [each.port for each in subset.ports] or [0]
+            for address in subset.addresses
+        ]
+        return [obj.metadata.name, first_few(ready) or "<none>", age(obj.metadata, now_ns)]
+
+    def describe(self, out: Description, obj: core.Endpoints, related: Sequence[ApiObject]) -> None:
+        out.metadata(obj.metadata)
+        out.line("Subsets:")
+        for subset in obj.subsets:
+            ports = (f"{each.name} {each.port}/{each.protocol}".strip() for each in subset.ports)
+            out.field("Addresses", ",".join(each.ip for each in subset.addresses) or "<none>", 1)
+            out.field(
+                "NotReadyAddresses", ",".join(each.ip for each in subset.notReadyAddresses) or "<none>", 1
+            )
+            out.field("Ports", ", ".join(ports) or "<none>", 1)
+
+
+def _validate_address(found: Findings, address: core.EndpointAddress, path: str) -> None:
+    found.check_required(f"{path}.ip", address.ip, ip_problem)
+    if address.hostname:
+        found.check(f"{path}.hostname", address.hostname, names.dns_label)
+    if address.nodeName:
+        found.check(f"{path}.nodeName", address.nodeName, names.dns_subdomain)
+
+
+def _validate_ports(found: Findings, ports: Sequence[core.EndpointPort], path: str) -> None:
+    if len(ports) > PORTS_MAX:
+        found.too_many(path, len(ports), PORTS_MAX)
+    seen = set[str]()
+    for index, port in enumerate(ports):
+        at = f"{path}[{index}]"
+        if (port.name or len(ports) > 1) and found.check_required(f"{at}.name", port.name, names.dns_label):
+            found.unique(f"{at}.name", port.name, seen)
+        validate_port_number(found, f"{at}.port", port.port)
+        found.one_of(f"{at}.protocol", port.protocol, PROTOCOLS, optional=False)
+
+
+STRATEGY = EndpointsStrategy()

@@ -1,0 +1,93 @@
+"""Event: something that happened to an object. The store keeps it for an hour."""
+
+from collections.abc import Sequence
+
+from orchestra.objects.kinds import ApiObject, kind_for
+from orchestra.objects.printers.ages import since
+from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import core
+
+DOCS = {
+    "Event": {
+        "": "A report of something that happened to an object. Events are deleted after an hour.",
+        "action": "The action that was taken or has failed.",
+        "count": "How often the event occurred.",
+        "eventTime": "When the event first occurred, with microseconds.",
+        "firstTimestamp": "When the event first occurred.",
+        "involvedObject": "The object that the event is about.",
+        "lastTimestamp": "When the event last occurred.",
+        "message": "A description for humans.",
+        "reason": "The reason, in one word for programs.",
+        "related": "A second object that the event is about.",
+        "reportingComponent": "The component that reports the event.",
+        "reportingInstance": "The instance of that component.",
+        "series": "The number of occurrences, and the time of the last one.",
+        "source": "The component that reports the event, and its node.",
+        "type": "Normal or Warning.",
+    },
+}
+# Events about objects without a namespace are in one of these.
+_CLUSTER_NAMESPACES = ("default", "kube-system")
+
+
+class EventStrategy(Strategy[core.Event]):
+    """An event is in the namespace of the object that it is about."""
+
+    message = core.Event
+    columns = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
+    wide_columns = ("SUBOBJECT", "SOURCE", "FIRST SEEN", "COUNT", "NAME")
+    describes_events = "never"
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: core.Event) -> None:
+        involved = obj.involvedObject
+        kind = kind_for(involved.apiVersion, involved.kind)
+        if not involved.namespace and (kind is None or not kind.namespaced):
+            if obj.metadata.namespace not in _CLUSTER_NAMESPACES:
+                found.invalid(
+                    "involvedObject.namespace",
+                    "",
+                    "does not match event.namespace: events of cluster-scoped objects are in default",
+                )
+        elif involved.namespace != obj.metadata.namespace:
+            found.invalid("involvedObject.namespace", involved.namespace, "does not match event.namespace")
+        found.one_of("type", obj.type, ("Normal", "Warning"))
+        found.at_least("count", obj.count, 0)
+
+    def row(self, obj: core.Event, now_ns: int) -> list[str]:
+        first = since(obj.firstTimestamp if obj.HasField("firstTimestamp") else obj.eventTime, now_ns)
+        last = since(obj.lastTimestamp, now_ns) if obj.HasField("lastTimestamp") else first
+        count = obj.count or 1
+        if obj.HasField("series"):
+            last, count = since(obj.series.lastObservedTime, now_ns), obj.series.count
+        source = obj.source.component or obj.reportingComponent
+        host = obj.source.host or obj.reportingInstance
+        return [
+            last,
+            obj.type,
+            obj.reason,
+            f"{obj.involvedObject.kind.lower()}/{obj.involvedObject.name}",
+            obj.message.strip(),
+            obj.involvedObject.fieldPath,
+            f"{source}, {host}" if source and host else source or host,
+            first,
+            str(count),
+            obj.metadata.name,
+        ]
+
+    def describe(self, out: Description, obj: core.Event, related: Sequence[ApiObject]) -> None:
+        out.metadata(obj.metadata)
+        about = obj.involvedObject
+        out.field("Type", obj.type)
+        out.field("Reason", obj.reason)
+        out.field("Involved Object", f"{about.kind} {about.namespace}/{about.name}".replace(" /", " "))
+        out.field("Count", obj.count)
+        out.field("First Timestamp", moment(obj.firstTimestamp))
+        out.field("Last Timestamp", moment(obj.lastTimestamp))
+        out.field("Source", f"{obj.source.component} {obj.source.host}".strip())
+        out.field("Message", obj.message.strip())
+
+
+STRATEGY = EventStrategy()

@@ -1,0 +1,53 @@
+"""IPAddress: an address that is in use. The store's writer makes one for each cluster IP."""
+
+from ipaddress import ip_address
+
+from orchestra.objects import names
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.addresses import ip_problem
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import networking
+
+DOCS = {
+    "IPAddress": {
+        "": "An address that is in use, so that no other service gets it. Its name is the address.",
+        "spec": "What has the address.",
+    },
+    "IPAddressSpec": {"": "What has the address.", "parentRef": "The object, usually a service."},
+}
+
+
+class IPAddressStrategy(Strategy[networking.IPAddress]):
+    """An address has one spelling, so that it has one key in the store."""
+
+    message = networking.IPAddress
+    name_syntax = "path_segment"
+    columns = ("NAME", "PARENTREF")
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: networking.IPAddress) -> None:
+        name, parent = obj.metadata.name, obj.spec.parentRef
+        if found.check("metadata.name", name, ip_problem) and str(ip_address(name)) != name:
+            found.invalid("metadata.name", name, f'must be in canonical form ("{ip_address(name)}")')
+        found.check_required("spec.parentRef.resource", parent.resource, names.path_segment)
+        found.check_required("spec.parentRef.name", parent.name, names.path_segment)
+        found.check("spec.parentRef.namespace", parent.namespace, names.path_segment)
+        if parent.group:
+            found.check("spec.parentRef.group", parent.group, names.dns_subdomain)
+
+    def validate_update(self, found: Findings, new: networking.IPAddress, old: networking.IPAddress) -> None:
+        if new.spec.parentRef != old.spec.parentRef:
+            found.immutable("spec.parentRef", new.spec.parentRef)
+
+    def row(self, obj: networking.IPAddress, now_ns: int) -> list[str]:
+        return [obj.metadata.name, parent_text(obj)]
+
+
+def parent_text(obj: networking.IPAddress) -> str:
+    """`services/default/web`."""
+    parent = obj.spec.parentRef
+    resource = ".".join(filter(None, (parent.resource, parent.group)))
+    return "/".join(filter(None, (resource, parent.namespace, parent.name)))
+
+
+STRATEGY = IPAddressStrategy()

@@ -1,0 +1,188 @@
+"""Job: runs pods until a number of them has succeeded."""
+
+from collections.abc import Sequence
+
+from orchestra.objects import jobs, names
+from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
+from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.ages import age, duration
+from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.labels import container_cells, selector_text
+from orchestra.objects.strategies.strategy import WorkloadStrategy
+from orchestra.objects.times import NS_PER_SECOND
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import batch
+
+DOCS = {
+    "Job": {
+        "": "Runs pods until a number of them has succeeded.",
+        "spec": "The pods to run, how many must succeed, and when to give up.",
+        "status": "How far the job is.",
+    },
+    **JOB_SPEC_DOCS,
+    "JobStatus": {
+        "": "How far the job is.",
+        "active": "Pods that are pending or running.",
+        "completedIndexes": "The indexes that have succeeded: 1,3-5.",
+        "completionTime": "When the job succeeded.",
+        "conditions": "Suspended; SuccessCriteriaMet and then Complete; FailureTarget and then Failed.",
+        "failed": "Pods that have failed.",
+        "failedIndexes": "The indexes that have failed for good.",
+        "ready": "Active pods that are ready.",
+        "startTime": "When the job was started or last resumed.",
+        "succeeded": "Pods that have succeeded.",
+        "terminating": "Deleted pods that still run.",
+        "uncountedTerminatedPods": "Pods that have ended, on their way into succeeded and failed.",
+    },
+}
+_BACKOFF_LIMIT = 6
+_NO_LIMIT = 2**31 - 1
+
+
+class JobStrategy(WorkloadStrategy[batch.Job]):
+    """Rules of Jobs."""
+
+    message = batch.Job
+    docs = DOCS
+    columns = ("NAME", "STATUS", "COMPLETIONS", "DURATION", "AGE")
+    wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
+
+    def set_defaults(self, obj: batch.Job) -> None:
+        spec = obj.spec
+        if not spec.HasField("parallelism"):
+            spec.parallelism = 1
+            default_number(spec, "completions", 1)
+        default_number(
+            spec, "backoffLimit", _NO_LIMIT if spec.HasField("backoffLimitPerIndex") else _BACKOFF_LIMIT
+        )
+        default_number(spec, "suspend", False)
+        default_number(spec, "manualSelector", False)
+        default_text(spec, "completionMode", "NonIndexed")
+        replacement = "Failed" if spec.HasField("podFailurePolicy") else "TerminatingOrFailed"
+        default_text(spec, "podReplacementPolicy", replacement)
+        for rule in spec.podFailurePolicy.rules:
+            for pattern in rule.onPodConditions:
+                default_text(pattern, "status", "True")
+        if spec.HasField("template"):
+            set_pod_spec_defaults(spec.template.spec)
+
+    def prepare_create(self, obj: batch.Job, now_ns: int) -> None:
+        _generate_labels(obj)
+
+    def prepare_update(self, new: batch.Job, old: batch.Job, now_ns: int) -> None:
+        _generate_labels(new)
+
+    def validate(self, found: Findings, obj: batch.Job) -> None:
+        from orchestra.objects.validation.jobs import validate_job_selector, validate_job_spec
+
+        name = obj.metadata.name
+        if len(name) > names.LABEL_LENGTH_MAX:
+            found.check("metadata.name", name, names.label_value)
+        elif jobs.is_indexed(obj.spec):
+            host = f"{name}-{max(obj.spec.completions - 1, 0)}"
+            found.check("metadata.name", host, names.dns_label, "the host name of an indexed pod: ")
+        validate_job_spec(found, obj.spec, "spec")
+        validate_job_selector(found, obj)
+
+    def validate_update(self, found: Findings, new: batch.Job, old: batch.Job) -> None:
+        from orchestra.objects.validation.jobs import validate_job_update
+
+        validate_job_update(found, new, old)
+
+    def validate_status_update(self, found: Findings, new: batch.Job, old: batch.Job) -> None:
+        from orchestra.objects.validation.jobs import validate_job_status
+
+        validate_job_status(found, new, old)
+
+    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+        spec = obj.spec
+        queue = f"1 of {spec.parallelism}" if spec.parallelism > 1 else "1"
+        return [
+            obj.metadata.name,
+            _state(obj),
+            f"{obj.status.succeeded}/{spec.completions if spec.HasField('completions') else queue}",
+            _duration(obj, now_ns),
+            age(obj.metadata, now_ns),
+            *container_cells(spec.template.spec.containers),
+            selector_text(spec.selector),
+        ]
+
+    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.printers.containers import describe_template
+
+        status = obj.status
+        out.name(obj.metadata)
+        out.field("Selector", selector_text(obj.spec.selector))
+        out.labels("Labels", obj.metadata.labels)
+        out.annotations(obj.metadata.annotations)
+        out.controlled_by(obj.metadata)
+        describe_job_spec(out, obj.spec)
+        out.field("Suspend", str(obj.spec.suspend).lower())
+        if status.HasField("startTime"):
+            out.field("Start Time", moment(status.startTime))
+        if status.HasField("completionTime"):
+            out.field("Completed At", moment(status.completionTime))
+            out.field("Duration", _duration(obj, out.now_ns))
+        ended = f"{status.succeeded} Succeeded / {status.failed} Failed"
+        out.field("Pods Statuses", f"{status.active} Active ({status.ready} Ready) / {ended}")
+        if jobs.is_indexed(obj.spec):
+            out.field("Completed Indexes", status.completedIndexes or "<none>")
+        if status.failedIndexes:
+            out.field("Failed Indexes", status.failedIndexes)
+        describe_template(out, obj.spec.template)
+        out.conditions((each.type, each.status, each.reason) for each in status.conditions)
+
+
+def _generate_labels(job: batch.Job) -> None:
+    """Replaces those of another Job too: what `get -o yaml` prints can be created again."""
+    labels = job.spec.template.metadata.labels
+    # A bad name is reported once, not for each label too.
+    if (
+        not job.spec.manualSelector
+        and job.spec.HasField("template")
+        and not names.label_value(job.metadata.name)
+    ):
+        generated = jobs.generated_labels(job)
+        labels.update(generated)
+        job.metadata.labels.update({key: generated[key] for key in generated if key in job.metadata.labels})
+        job.spec.selector.matchLabels[jobs.UID_LABEL] = job.metadata.uid
+    if not job.metadata.labels:
+        job.metadata.labels.update(labels)
+
+
+def _state(job: batch.Job) -> str:
+    found = jobs.end_of(job)
+    if found is None and job.metadata.HasField("deletionTimestamp"):
+        return "Terminating"
+    found = found or jobs.true_condition(
+        job.status, jobs.SUSPENDED, jobs.FAILURE_TARGET, jobs.SUCCESS_CRITERIA_MET
+    )
+    return found.type if found else "Running"
+
+
+def _duration(job: batch.Job, now_ns: int) -> str:
+    if not job.status.HasField("startTime"):
+        return ""
+    end = jobs.end_of(job)
+    until = end.lastTransitionTime.seconds if end else now_ns // NS_PER_SECOND
+    return duration(until - job.status.startTime.seconds)
+
+
+def describe_job_spec(out: Description, spec: ApiObject) -> None:
+    """The counts and limits that are set."""
+    for title, field in (
+        ("Parallelism", "parallelism"),
+        ("Completions", "completions"),
+        ("Completion Mode", "completionMode"),
+        ("Backoff Limit", "backoffLimit"),
+        ("Backoff Limit Per Index", "backoffLimitPerIndex"),
+        ("Max Failed Indexes", "maxFailedIndexes"),
+        ("TTL Seconds After Finished", "ttlSecondsAfterFinished"),
+        ("Active Deadline Seconds", "activeDeadlineSeconds"),
+    ):
+        if spec.HasField(field):
+            out.field(title, getattr(spec, field))
+
+
+STRATEGY = JobStrategy()

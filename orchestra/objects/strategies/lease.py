@@ -1,0 +1,51 @@
+"""Lease: who holds something, such as the leadership of a group, and until when."""
+
+from orchestra.objects import names
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import coordination
+
+DOCS = {
+    "Lease": {
+        "": "Who holds something, such as the leadership of a group, and for how long.",
+        "spec": "The holder, and the duration of the lease.",
+    },
+    "LeaseSpec": {
+        "": "The holder, and the duration of the lease.",
+        "acquireTime": "When the holder acquired the lease.",
+        "holderIdentity": "The holder.",
+        "leaseDurationSeconds": "How long other candidates wait after renewTime before they take the lease.",
+        "leaseTransitions": "How often the holder has changed.",
+        "preferredHolder": "The holder to which the lease should pass.",
+        "renewTime": "When the holder last renewed the lease.",
+        "strategy": "How the holder is elected.",
+    },
+}
+
+
+class LeaseStrategy(Strategy[coordination.Lease]):
+    """The server stores leases. Only the clients that compete for them act on their times."""
+
+    message = coordination.Lease
+    has_generation = False
+    columns = ("NAME", "HOLDER", "AGE")
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: coordination.Lease) -> None:
+        spec = obj.spec
+        if spec.HasField("leaseDurationSeconds") and spec.leaseDurationSeconds <= 0:
+            found.invalid("spec.leaseDurationSeconds", spec.leaseDurationSeconds, "must be greater than 0")
+        found.at_least("spec.leaseTransitions", spec.leaseTransitions, 0)
+        if "/" in spec.strategy:
+            found.check("spec.strategy", spec.strategy, names.qualified_name)
+        else:
+            found.one_of("spec.strategy", spec.strategy, ("OldestEmulationVersion",))
+        if spec.preferredHolder and not spec.strategy:
+            found.forbidden("spec.preferredHolder", "may only be specified if `strategy` is defined")
+
+    def row(self, obj: coordination.Lease, now_ns: int) -> list[str]:
+        return [obj.metadata.name, obj.spec.holderIdentity, age(obj.metadata, now_ns)]
+
+
+STRATEGY = LeaseStrategy()

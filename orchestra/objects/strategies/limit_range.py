@@ -1,0 +1,111 @@
+"""LimitRange: defaults and bounds for the resources of each container, pod and claim of a namespace."""
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.policies.amounts import parsed
+from orchestra.objects.printers.description import Description
+from orchestra.objects.quantity import NANO
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.times import format_time
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import core
+
+DOCS = {
+    "LimitRange": {
+        "": "Defaults and bounds for the resources of each container, pod and claim of a namespace.",
+        "spec": "The defaults and bounds.",
+    },
+    "LimitRangeSpec": {"": "The defaults and bounds.", "limits": "At most one item of each type."},
+    "LimitRangeItem": {
+        "": "The defaults and bounds of one type.",
+        "default": "The limits of a container that has none. Default: max.",
+        "defaultRequest": "The requests of a container that has none. Default: default, or else min.",
+        "max": "The largest limits; of a claim, the largest request.",
+        "maxLimitRequestRatio": "How many times its request a limit may be.",
+        "min": "The smallest requests.",
+        "type": "Container, Pod or PersistentVolumeClaim.",
+    },
+}
+_CLAIM = "PersistentVolumeClaim"
+_TITLES = {
+    "min": "Min",
+    "max": "Max",
+    "defaultRequest": "Default Request",
+    "default": "Default Limit",
+    "maxLimitRequestRatio": "Max Limit/Request Ratio",
+}
+
+
+class LimitRangeStrategy(Strategy[core.LimitRange]):
+    """Rules of LimitRanges."""
+
+    message = core.LimitRange
+    columns = ("NAME", "CREATED AT")
+    describes_events = "if any"
+    docs = DOCS
+
+    def set_defaults(self, obj: core.LimitRange) -> None:
+        for item in (each for each in obj.spec.limits if each.type == "Container"):
+            requests = item.defaultRequest
+            for target, source in ((item.default, item.max), (requests, item.default), (requests, item.min)):
+                for name in set(source) - set(target):
+                    target[name].CopyFrom(source[name])
+
+    def validate(self, found: Findings, obj: core.LimitRange) -> None:
+        types: set[str] = set()
+        for index, item in enumerate(obj.spec.limits):
+            path = f"spec.limits[{index}]"
+            found.one_of(f"{path}.type", item.type, ("Container", _CLAIM, "Pod"), optional=False)
+            found.unique(f"{path}.type", item.type, types)
+            _fields(found, path, item)
+            if not found.violations:
+                _order(found, path, item)
+
+    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+        return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
+
+    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+        out.name(obj.metadata)
+        rows = []
+        for item in obj.spec.limits:
+            fields = [getattr(item, field) for field in _TITLES]
+            for name in sorted(set().union(*fields)):
+                rows.append((item.type, name, *(f[name].string if name in f else "-" for f in fields)))
+        out.line("Limits:")
+        out.table(("Type", "Resource", *_TITLES.values()), rows)
+
+
+def _fields(found: Findings, path: str, item: core.LimitRangeItem) -> None:
+    from orchestra.objects.validation.containers import validate_resource_list
+
+    for field in _TITLES:
+        amounts = getattr(item, field)
+        if item.type == _CLAIM:
+            for name, quantity in sorted(amounts.items()):
+                found.one_of(f"{path}.{field}[{name}]", name, ("storage",), optional=False)
+                found.quantity(f"{path}.{field}[{name}]", quantity.string)
+        elif item.type == "Pod" and amounts and field.startswith("default"):
+            found.forbidden(f"{path}.{field}", "only the type Container has defaults")
+        else:
+            validate_resource_list(found, amounts, f"{path}.{field}")
+    if item.type == _CLAIM and not item.min and not item.max:
+        found.required(f"{path}.max", "a minimum or a maximum of storage")
+
+
+def _order(found: Findings, path: str, item: core.LimitRangeItem) -> None:
+    fields = {field: parsed(getattr(item, field)) for field in ("min", "defaultRequest", "default", "max")}
+    for name in sorted(set().union(*fields.values())):
+        given = [(field, amounts[name]) for field, amounts in fields.items() if name in amounts]
+        for (field, amount), (above, most) in pairwise(given):
+            if amount > most:
+                # Defaults are copies of max, which is what the author wrote.
+                named = "max" if most == fields["max"].get(name) else above
+                found.invalid(f"{path}.{field}[{name}]", str(amount), f"must not be above {named}, {most}")
+    for name, ratio in parsed(item.maxLimitRequestRatio).items():
+        if ratio.nanos < NANO:
+            found.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), "must be at least 1")
+
+
+STRATEGY = LimitRangeStrategy()

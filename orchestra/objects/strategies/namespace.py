@@ -1,0 +1,112 @@
+"""Namespace: a scope for names. Deleting it deletes everything in it."""
+
+from collections.abc import Sequence
+
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.security_levels import LABEL_PREFIX, LEVELS, MODES
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.strategies.strategy import Strategy, Subresource, copy_field
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import validate_finalizers
+from orchestra.pb import core
+
+# Stays in spec.finalizers until the namespace controller has deleted the content.
+FINALIZER = "kubernetes"
+NAME_LABEL = "kubernetes.io/metadata.name"
+DOCS = {
+    "Namespace": {
+        "": "A scope for names: objects in different namespaces can have the same name. Deleting a "
+        "namespace deletes everything in it.",
+    },
+    "NamespaceStatus": {
+        "": "The state of the namespace.",
+        "conditions": "What blocks the deletion.",
+        "phase": "Active, or Terminating while its content is deleted.",
+    },
+}
+_PHASES = ("Active", "Terminating")
+
+
+class Finalize(Subresource[core.Namespace]):
+    """`finalize` writes spec.finalizers."""
+
+    changes_generation = False
+
+    def copy(self, target: core.Namespace, source: core.Namespace) -> None:
+        del target.spec.finalizers[:]
+        target.spec.finalizers.extend(source.spec.finalizers)
+
+
+SUBRESOURCES = {"finalize": Finalize()}
+
+
+class NamespaceStrategy(Strategy[core.Namespace]):
+    """A namespace's phase follows from its deletion. Only `finalize` changes its spec."""
+
+    message = core.Namespace
+    name_syntax = "dns_label"
+    subresources = SUBRESOURCES
+    columns = ("NAME", "STATUS", "AGE")
+    describes_events = "if any"
+    docs = DOCS
+
+    def set_defaults(self, obj: core.Namespace) -> None:
+        if obj.metadata.name:
+            obj.metadata.labels[NAME_LABEL] = obj.metadata.name
+
+    def prepare_create(self, obj: core.Namespace, now_ns: int) -> None:
+        obj.status.phase = "Active"
+        obj.metadata.labels[NAME_LABEL] = obj.metadata.name
+        if FINALIZER not in obj.spec.finalizers:
+            obj.spec.finalizers.append(FINALIZER)
+
+    def prepare_update(self, new: core.Namespace, old: core.Namespace, now_ns: int) -> None:
+        new.metadata.labels[NAME_LABEL] = new.metadata.name
+        copy_field("spec", new, old)
+
+    def prepare_status_update(self, new: core.Namespace, old: core.Namespace) -> None:
+        new.status.phase = "Terminating" if old.metadata.HasField("deletionTimestamp") else "Active"
+
+    def prepare_delete(self, obj: core.Namespace) -> None:
+        obj.status.phase = "Terminating"
+
+    def is_held(self, obj: core.Namespace) -> bool:
+        return bool(obj.spec.finalizers)
+
+    def validate(self, found: Findings, obj: core.Namespace) -> None:
+        validate_finalizers(found, list(obj.spec.finalizers), "spec.finalizers")
+        for key in (LABEL_PREFIX + mode for mode in MODES):
+            if key in obj.metadata.labels:
+                found.one_of(f"metadata.labels[{key}]", obj.metadata.labels[key], LEVELS, optional=False)
+
+    def validate_status_update(self, found: Findings, new: core.Namespace, old: core.Namespace) -> None:
+        is_deleted = new.metadata.HasField("deletionTimestamp")
+        phase = new.status.phase
+        if not found.one_of("status.phase", phase, _PHASES):
+            return
+        if is_deleted and phase == "Active":
+            found.invalid(
+                "status.phase", phase, "may only be 'Terminating' if `deletionTimestamp` is not empty"
+            )
+        elif not is_deleted and phase == "Terminating":
+            found.invalid("status.phase", phase, "may only be 'Active' if `deletionTimestamp` is empty")
+
+    def row(self, obj: core.Namespace, now_ns: int) -> list[str]:
+        return [obj.metadata.name, obj.status.phase, age(obj.metadata, now_ns)]
+
+    def describe(self, out: Description, obj: core.Namespace, related: Sequence[ApiObject]) -> None:
+        out.metadata(obj.metadata)
+        out.field("Status", obj.status.phase)
+        if obj.status.conditions:
+            out.line("Conditions:")
+            out.table(
+                ("Type", "Status", "LastTransitionTime", "Reason", "Message"),
+                (
+                    (each.type, each.status, moment(each.lastTransitionTime), each.reason, each.message)
+                    for each in obj.status.conditions
+                ),
+            )
+
+
+STRATEGY = NamespaceStrategy()

@@ -1,0 +1,289 @@
+"""Node: a machine of the cluster, registered by its agent."""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from orchestra.objects import names
+from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.printers.ages import age, since
+from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.quantity import ZERO, Quantity, parse_quantity
+from orchestra.objects.strategies.strategy import Related, Strategy
+from orchestra.objects.times import time_from_ns
+from orchestra.objects.validation.addresses import cidr_problem
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import core, meta
+
+DOCS = {
+    "Node": {
+        "": "A machine of the cluster, registered by its agent.",
+        "spec": "How pods are scheduled to the node.",
+        "status": "The node's resources and health, reported by its agent.",
+    },
+    "NodeSpec": {
+        "": "How pods are scheduled to the node.",
+        "podCIDR": "The address range of the node's pods. The masters set it when the agent registers.",
+        "podCIDRs": "The same for each IP family. The first is podCIDR.",
+        "taints": "Keep pods without a matching toleration off the node.",
+        "unschedulable": "No new pods are scheduled to the node. Set by cordon.",
+    },
+    "NodeStatus": {
+        "": "The node's resources and health.",
+        "addresses": "The node's addresses.",
+        "allocatable": "The part of the capacity that pods can use.",
+        "capacity": "The node's resources: cpu, memory, pods.",
+        "conditions": "Ready, MemoryPressure, DiskPressure, PIDPressure, PodNetwork and others.",
+        "nodeInfo": "The operating system, the kernel, the architecture, the agent's version.",
+    },
+    "Taint": {
+        "": "Keeps pods without a matching toleration off a node.",
+        "effect": "NoSchedule, PreferNoSchedule, or NoExecute, which also evicts running pods.",
+        "key": "The taint's name.",
+        "timeAdded": "When the taint was added.",
+        "value": "The taint's value, which tolerations can match.",
+    },
+}
+_ROLE_PREFIX = "node-role.kubernetes.io/"
+_RESOURCES = ("cpu", "memory", "ephemeral-storage")
+
+
+class NodeStrategy(Strategy[core.Node]):
+    """An agent creates its node with the node's status."""
+
+    message = core.Node
+    keeps_status = True
+    columns = ("NAME", "STATUS", "ROLES", "AGE", "VERSION")
+    wide_columns = ("INTERNAL-IP", "EXTERNAL-IP", "OS-IMAGE", "KERNEL-VERSION", "CONTAINER-RUNTIME")
+    docs = DOCS
+
+    def set_defaults(self, obj: core.Node) -> None:
+        if not obj.status.allocatable:
+            for name, quantity in obj.status.capacity.items():
+                obj.status.allocatable[name].CopyFrom(quantity)
+        if obj.spec.podCIDR and not obj.spec.podCIDRs:
+            obj.spec.podCIDRs.append(obj.spec.podCIDR)
+
+    def prepare_update(self, new: core.Node, old: core.Node, now_ns: int) -> None:
+        """Keeps the pod ranges. Stamps new NoExecute taints: tolerationSeconds count from timeAdded."""
+        if old.spec.podCIDR and not new.spec.podCIDRs:
+            new.spec.podCIDR, new.spec.podCIDRs[:] = old.spec.podCIDR, old.spec.podCIDRs
+        before = {(taint.key, taint.value, taint.effect): taint for taint in old.spec.taints}
+        for taint in new.spec.taints:
+            if taint.effect != "NoExecute" or taint.HasField("timeAdded"):
+                continue
+            known = before.get((taint.key, taint.value, taint.effect))
+            if known is not None and known.HasField("timeAdded"):
+                taint.timeAdded.CopyFrom(known.timeAdded)
+            else:
+                taint.timeAdded.CopyFrom(time_from_ns(now_ns))
+
+    def validate(self, found: Findings, obj: core.Node) -> None:
+        seen = set[tuple[str, str]]()
+        for index, taint in enumerate(obj.spec.taints):
+            path = f"spec.taints[{index}]"
+            found.check_required(f"{path}.key", taint.key, names.qualified_name)
+            found.check(f"{path}.value", taint.value, names.label_value)
+            found.one_of(
+                f"{path}.effect",
+                taint.effect,
+                ("NoSchedule", "PreferNoSchedule", "NoExecute"),
+                optional=False,
+            )
+            key = (taint.key, taint.effect)
+            if key in seen:
+                found.duplicate(path, f"{taint.key}:{taint.effect}")
+            seen.add(key)
+        blocks = obj.spec.podCIDRs
+        if obj.spec.podCIDR and blocks and blocks[0] != obj.spec.podCIDR:
+            found.invalid("spec.podCIDRs[0]", blocks[0], "must be the same as spec.podCIDR")
+        for index, block in enumerate(blocks):
+            found.check(f"spec.podCIDRs[{index}]", block, cidr_problem)
+        _validate_status(found, obj.status)
+
+    def validate_update(self, found: Findings, new: core.Node, old: core.Node) -> None:
+        if old.spec.podCIDR and list(new.spec.podCIDRs) != list(old.spec.podCIDRs):
+            found.forbidden("spec.podCIDRs", 'node updates may not change podCIDR except from "" to valid')
+        if old.spec.providerID and new.spec.providerID != old.spec.providerID:
+            found.forbidden(
+                "spec.providerID", 'node updates may not change providerID except from "" to valid'
+            )
+
+    def validate_status_update(self, found: Findings, new: core.Node, old: core.Node) -> None:
+        _validate_status(found, new.status)
+
+    def row(self, obj: core.Node, now_ns: int) -> list[str]:
+        info = obj.status.nodeInfo
+        return [
+            obj.metadata.name,
+            node_status(obj),
+            _roles(obj),
+            age(obj.metadata, now_ns),
+            info.kubeletVersion,
+            _address(obj, "InternalIP"),
+            _address(obj, "ExternalIP"),
+            info.osImage or "<unknown>",
+            info.kernelVersion or "<unknown>",
+            info.containerRuntimeVersion or "<unknown>",
+        ]
+
+    def related(self, obj: core.Node) -> Related:
+        return Related(POD, fields=f"spec.nodeName={obj.metadata.name}")
+
+    def describe(self, out: Description, obj: core.Node, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.printers.containers import describe_resources
+
+        out.name(obj.metadata)
+        out.field("Roles", _roles(obj))
+        out.labels("Labels", obj.metadata.labels)
+        out.annotations(obj.metadata.annotations)
+        out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
+        taints = sorted(map(_taint_text, obj.spec.taints), key=lambda text: text.rsplit(":", 1)[::-1])
+        out.values("Taints", taints)
+        out.field("Unschedulable", str(obj.spec.unschedulable).lower())
+        _describe_conditions(out, obj)
+        out.line("Addresses:")
+        for address in obj.status.addresses:
+            out.field(address.type, address.address, 1)
+        for name, amounts in (("Capacity", obj.status.capacity), ("Allocatable", obj.status.allocatable)):
+            if amounts:
+                out.line(f"{name}:")
+                describe_resources(out, amounts, 1)
+        _describe_system(out, obj.status.nodeInfo)
+        if obj.spec.podCIDR:
+            out.field("PodCIDR", obj.spec.podCIDR)
+        if obj.spec.podCIDRs:
+            out.field("PodCIDRs", ",".join(obj.spec.podCIDRs))
+        _describe_pods(out, obj, [pod for pod in related if pod.status.phase not in FINISHED])
+
+
+def node_status(node: core.Node) -> str:
+    """`Ready`, `NotReady` or `Unknown`, with `SchedulingDisabled` if the node is cordoned."""
+    ready = next((each for each in node.status.conditions if each.type == "Ready"), None)
+    status = "Unknown" if ready is None else "Ready" if ready.status == "True" else "NotReady"
+    return status + (",SchedulingDisabled" if node.spec.unschedulable else "")
+
+
+def _validate_status(found: Findings, status: core.NodeStatus) -> None:
+    for field, amounts in (("capacity", status.capacity), ("allocatable", status.allocatable)):
+        for name, quantity in sorted(amounts.items()):
+            found.quantity(f"status.{field}[{name}]", quantity.string)
+    seen = set[tuple[str, str]]()
+    for index, address in enumerate(status.addresses):
+        path = f"status.addresses[{index}]"
+        if not address.type:
+            found.required(f"{path}.type")
+        if not address.address:
+            found.required(f"{path}.address")
+        if (address.type, address.address) in seen:
+            found.duplicate(path, f"{address.type}:{address.address}")
+        seen.add((address.type, address.address))
+
+
+def _roles(node: core.Node) -> str:
+    labels = node.metadata.labels
+    roles = {key.removeprefix(_ROLE_PREFIX) for key in labels if key.startswith(_ROLE_PREFIX)}
+    roles.add(labels.get("kubernetes.io/role", ""))
+    return ",".join(sorted(filter(None, roles))) or "<none>"
+
+
+def _address(node: core.Node, type_: str) -> str:
+    return next((each.address for each in node.status.addresses if each.type == type_), "<none>")
+
+
+def _taint_text(taint: core.Taint) -> str:
+    return f"{taint.key}={taint.value}:{taint.effect}" if taint.value else f"{taint.key}:{taint.effect}"
+
+
+def _describe_conditions(out: Description, node: core.Node) -> None:
+    if not node.status.conditions:
+        return
+    out.line("Conditions:")
+    out.table(
+        ("Type", "Status", "LastHeartbeatTime", "LastTransitionTime", "Reason", "Message"),
+        (
+            (
+                f"{each.type} ",
+                f"{each.status} ",
+                f"{moment(each.lastHeartbeatTime)} ",
+                f"{moment(each.lastTransitionTime)} ",
+                f"{each.reason} ",
+                each.message,
+            )
+            for each in node.status.conditions
+        ),
+    )
+
+
+def _describe_system(out: Description, info: core.NodeSystemInfo) -> None:
+    out.line("System Info:")
+    for name, value in (
+        ("Machine ID", info.machineID),
+        ("System UUID", info.systemUUID),
+        ("Boot ID", info.bootID),
+        ("Kernel Version", info.kernelVersion),
+        ("OS Image", info.osImage),
+        ("Operating System", info.operatingSystem),
+        ("Architecture", info.architecture),
+        ("Container Runtime Version", info.containerRuntimeVersion),
+        ("Kubelet Version", info.kubeletVersion),
+    ):
+        out.field(name, value, 1)
+
+
+def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) -> None:
+    have = node.status.allocatable or node.status.capacity
+    out.field("Non-terminated Pods", f"({len(pods)} in total)")
+    rows = []
+    for pod in sorted(pods, key=lambda pod: (pod.metadata.namespace, pod.metadata.name)):
+        shares = [
+            _share(pod_amount(pod, name, which), _amount(have, name))
+            for name in ("cpu", "memory")
+            for which in ("requests", "limits")
+        ]
+        created = since(pod.metadata.creationTimestamp, out.now_ns)
+        rows.append((pod.metadata.namespace, pod.metadata.name, "", *shares, created))
+    out.table(
+        ("Namespace", "Name", "", "CPU Requests", "CPU Limits", "Memory Requests", "Memory Limits", "Age"),
+        rows,
+    )
+    out.line("Allocated resources:")
+    out.line("(Total limits may be over 100 percent, i.e., overcommitted.)", 1)
+    totals = (
+        [name]
+        + [
+            _share(_sum(pod_amount(pod, name, which) for pod in pods), _amount(have, name))
+            for which in ("requests", "limits")
+        ]
+        for name in _RESOURCES
+    )
+    out.table(("Resource", "Requests", "Limits"), totals)
+
+
+def pod_amount(pod: core.Pod, name: str, which: str) -> Quantity:
+    """A pod's requests or limits of a resource: the sum of its containers, or its largest init container."""
+
+    def amounts(containers: Iterable[core.Container]) -> list[Quantity]:
+        return [_amount(getattr(container.resources, which), name) for container in containers]
+
+    sidecars = [each for each in pod.spec.initContainers if each.restartPolicy == "Always"]
+    running = _sum(amounts((*pod.spec.containers, *sidecars)))
+    starting = max(amounts(pod.spec.initContainers), default=ZERO)
+    return starting if running < starting else running
+
+
+def _amount(amounts: Mapping[str, meta.Quantity], name: str) -> Quantity:
+    return parse_quantity(amounts[name].string) if name in amounts and amounts[name].string else ZERO
+
+
+def _sum(amounts: Iterable[Quantity]) -> Quantity:
+    total = ZERO
+    for amount in amounts:
+        total = total + amount
+    return total
+
+
+def _share(amount: Quantity, total: Quantity) -> str:
+    return f"{amount} ({amount.nanos * 100 // total.nanos if total.nanos else 0}%)"
+
+
+STRATEGY = NodeStrategy()

@@ -1,0 +1,214 @@
+"""PersistentVolume: storage that outlives the pods that use it."""
+
+from collections.abc import Sequence
+
+from orchestra.objects import names
+from orchestra.objects.defaults import default_host_path, default_text
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.volumes import node_of
+from orchestra.pb import storage
+
+DOCS = {
+    "PersistentVolume": {
+        "": "Storage with a lifetime independent of pods.",
+        "spec": "The volume's size, location and claim.",
+        "status": "Whether the volume is available, bound or released.",
+    },
+    "PersistentVolumeSpec": {
+        "": "The volume's size, location and claim.",
+        "accessModes": "How the volume can be mounted: ReadWriteOnce, ReadOnlyMany, ReadWriteMany, "
+        "ReadWriteOncePod.",
+        "capacity": "The volume's size, as storage.",
+        "claimRef": "The claim that the volume is bound to, also after the claim is deleted.",
+        "csi": "A volume of a CSI driver.",
+        "hostPath": "A directory of the node, for tests on a single node.",
+        "local": "A disk or directory of one node. Requires nodeAffinity.",
+        "mountOptions": "Mount options, such as ro or soft.",
+        "nfs": "A directory exported by an NFS server.",
+        "nodeAffinity": "The nodes that can access the volume.",
+        "persistentVolumeReclaimPolicy": "What happens to the volume when its claim is deleted: Retain "
+        "(the default for volumes created by hand), Delete or Recycle. Only Delete erases data, and only "
+        "that of provisioned volumes.",
+        "storageClassName": "The volume's storage class. Only claims of this class are bound to it.",
+        "volumeAttributesClassName": "The class of the volume's attributes.",
+        "volumeMode": "Filesystem (the default) or Block.",
+    },
+    "PersistentVolumeStatus": {
+        "": "Whether the volume is available, bound or released.",
+        "lastPhaseTransitionTime": "When the phase last changed.",
+        "message": "A description of the state, for humans.",
+        "phase": "Pending, Available, Bound, Released or Failed.",
+        "reason": "The reason of a failure, in one word for programs.",
+    },
+}
+_UNSET = "<unset>"
+
+
+class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
+    """Source: Kubernetes' ValidatePersistentVolume and ValidatePersistentVolumeUpdate."""
+
+    message = storage.PersistentVolume
+    has_generation = False
+    columns = (
+        "NAME", "CAPACITY", "ACCESS MODES", "RECLAIM POLICY", "STATUS", "CLAIM", "STORAGECLASS",
+        "VOLUMEATTRIBUTESCLASS", "REASON", "AGE",
+    )  # fmt: skip
+    wide_columns = ("VOLUMEMODE",)
+    docs = DOCS
+
+    def set_defaults(self, obj: storage.PersistentVolume) -> None:
+        default_text(obj.spec, "persistentVolumeReclaimPolicy", "Retain")
+        default_text(obj.spec, "volumeMode", "Filesystem")
+        default_host_path(obj.spec.persistentVolumeSource)
+
+    def prepare_create(self, obj: storage.PersistentVolume, now_ns: int) -> None:
+        obj.status.phase = "Pending"
+
+    def validate(self, found: Findings, obj: storage.PersistentVolume) -> None:
+        from orchestra.objects.validation.affinity import validate_node_selector
+        from orchestra.objects.validation.storage import (
+            VOLUME_MODES,
+            validate_access_modes,
+            validate_class_name,
+            validate_positive,
+        )
+
+        spec = obj.spec
+        validate_access_modes(found, spec.accessModes, "spec.accessModes", "")
+        if not spec.capacity:
+            found.required("spec.capacity")
+        elif list(spec.capacity) != ["storage"]:
+            found.not_supported("spec.capacity", ", ".join(sorted(spec.capacity)), ("storage",))
+        for name, quantity in sorted(spec.capacity.items()):
+            validate_positive(found, f"spec.capacity[{name}]", quantity.string)
+        found.one_of(
+            "spec.persistentVolumeReclaimPolicy",
+            spec.persistentVolumeReclaimPolicy,
+            ("Delete", "Recycle", "Retain"),
+        )
+        found.one_of("spec.volumeMode", spec.volumeMode, VOLUME_MODES)
+        validate_class_name(found, "spec.storageClassName", spec.storageClassName)
+        if spec.HasField("nodeAffinity"):
+            if spec.nodeAffinity.HasField("required"):
+                validate_node_selector(found, spec.nodeAffinity.required, "spec.nodeAffinity.required")
+            else:
+                found.required("spec.nodeAffinity.required", "must specify required node constraints")
+        _validate_source(found, spec)
+        if spec.HasField("volumeAttributesClassName"):
+            found.check_required(
+                "spec.volumeAttributesClassName",
+                spec.volumeAttributesClassName,
+                names.dns_subdomain,
+                "an empty string is disallowed",
+            )
+            if not spec.persistentVolumeSource.HasField("csi"):
+                found.required("spec.csi", "has to be specified when using volumeAttributesClassName")
+
+    def validate_update(
+        self, found: Findings, new: storage.PersistentVolume, old: storage.PersistentVolume
+    ) -> None:
+        changed, before = storage.PersistentVolumeSource(), old.spec.persistentVolumeSource
+        changed.CopyFrom(new.spec.persistentVolumeSource)
+        if before.HasField("csi") and not before.csi.HasField("controllerExpandSecretRef"):
+            changed.csi.ClearField("controllerExpandSecretRef")
+        if changed != before:
+            found.forbidden(
+                "spec.persistentvolumesource", "spec.persistentvolumesource is immutable after creation"
+            )
+        if new.spec.volumeMode != old.spec.volumeMode:
+            found.immutable("spec.volumeMode", new.spec.volumeMode)
+        may_move = node_of(old) and node_of(new)
+        if (
+            old.spec.HasField("nodeAffinity")
+            and new.spec.nodeAffinity != old.spec.nodeAffinity
+            and not may_move
+        ):
+            found.forbidden(
+                "spec.nodeAffinity", "field is immutable, except for updating from beta label to GA"
+            )
+
+    def row(self, obj: storage.PersistentVolume, now_ns: int) -> list[str]:
+        spec = obj.spec
+        return [
+            obj.metadata.name,
+            storage_amount(spec.capacity),
+            access_modes(spec.accessModes),
+            spec.persistentVolumeReclaimPolicy,
+            phase(obj),
+            _claim_text(spec),
+            spec.storageClassName,
+            spec.volumeAttributesClassName if spec.HasField("volumeAttributesClassName") else _UNSET,
+            obj.status.reason,
+            age(obj.metadata, now_ns),
+            spec.volumeMode or _UNSET,
+        ]
+
+    def describe(self, out: Description, obj: storage.PersistentVolume, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.printers.fields import describe_message
+
+        spec = obj.spec
+        out.metadata(obj.metadata)
+        out.field("Finalizers", f"[{' '.join(obj.metadata.finalizers)}]")
+        out.field("StorageClass", spec.storageClassName)
+        describe_phase(out, obj)
+        out.field("Claim", _claim_text(spec))
+        out.field("Reclaim Policy", spec.persistentVolumeReclaimPolicy)
+        out.field("Access Modes", access_modes(spec.accessModes))
+        out.field("VolumeMode", spec.volumeMode)
+        out.field("Capacity", storage_amount(spec.capacity))
+        _describe_node_affinity(out, spec)
+        out.field("Message", obj.status.message)
+        out.line("Source:")
+        for field, source in spec.persistentVolumeSource.ListFields():
+            out.field("Type", field.name[:1].upper() + field.name[1:], 1)
+            describe_message(out, source, 1)
+
+
+def _claim_text(spec: storage.PersistentVolumeSpec) -> str:
+    return f"{spec.claimRef.namespace}/{spec.claimRef.name}" if spec.HasField("claimRef") else ""
+
+
+def _validate_source(found: Findings, spec: storage.PersistentVolumeSpec) -> None:
+    from orchestra.objects.validation.volumes import NEEDED
+
+    needed = {**NEEDED, "csi": ("driver", "volumeHandle"), "local": ("path",)}
+    source = spec.persistentVolumeSource
+    given = [field.name for field, _ in source.ListFields()]
+    if not given:
+        found.required("spec", "must specify a volume type")
+    for name in given[1:]:
+        found.forbidden(f"spec.{name}", f"may not specify more than 1 volume type ({given[0]} is set)")
+    for name in given:
+        for field in needed.get(name, ()):
+            if not getattr(getattr(source, name), field):
+                found.required(f"spec.{name}.{field}")
+    for name, path in (("hostPath", source.hostPath.path), ("local", source.local.path)):
+        if ".." in path.split("/"):
+            found.invalid(f"spec.{name}.path", path, "must not contain '..'")
+    if source.HasField("local") and not spec.nodeAffinity.required.nodeSelectorTerms:
+        found.required("spec.nodeAffinity", "Local volume requires node affinity")
+    if spec.persistentVolumeReclaimPolicy == "Recycle" and source.hostPath.path == "/":
+        found.forbidden(
+            "spec.persistentVolumeReclaimPolicy", "may not be 'recycle' for a hostPath mount of '/'"
+        )
+
+
+def _describe_node_affinity(out: Description, spec: storage.PersistentVolumeSpec) -> None:
+    terms = spec.nodeAffinity.required.nodeSelectorTerms
+    out.line("Node Affinity:" + ("" if terms else "\t<none>"))
+    if terms:
+        out.line("Required Terms:", 1)
+    for index, term in enumerate(terms):
+        requirements = [
+            f"{each.key} {each.operator.lower()}" + (f" [{', '.join(each.values)}]" if each.values else "")
+            for each in (*term.matchExpressions, *term.matchFields)
+        ]
+        out.values(f"Term {index}", requirements, 2)
+
+
+STRATEGY = PersistentVolumeStrategy()

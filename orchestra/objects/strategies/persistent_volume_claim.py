@@ -1,0 +1,141 @@
+"""PersistentVolumeClaim: a request for storage, which pods name in their volumes."""
+
+from collections.abc import Sequence
+
+from orchestra.objects.defaults import default_text
+from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
+from orchestra.objects.strategies.strategy import Related, Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.volumes import claim_names, storage_bytes
+from orchestra.pb import core, storage
+
+DOCS = {
+    "PersistentVolumeClaim": {
+        "": "A request for storage, which pods name in their volumes.",
+        "spec": "The requested storage.",
+        "status": "The bound volume.",
+    },
+    "PersistentVolumeClaimStatus": {
+        "": "The bound volume.",
+        "accessModes": "How the volume can be mounted.",
+        "allocatedResources": "The size that a volume is being expanded to.",
+        "capacity": "The volume's size.",
+        "conditions": "Resizing, FileSystemResizePending and others.",
+        "phase": "Pending, Bound, or Lost if the volume is gone.",
+    },
+}
+_UNSET = "<unset>"
+
+
+class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
+    """Source: Kubernetes' ValidatePersistentVolumeClaim and ValidatePersistentVolumeClaimUpdate."""
+
+    message = storage.PersistentVolumeClaim
+    has_generation = False
+    columns = (
+        "NAME", "STATUS", "VOLUME", "CAPACITY", "ACCESS MODES", "STORAGECLASS", "VOLUMEATTRIBUTESCLASS", "AGE"
+    )  # fmt: skip
+    wide_columns = ("VOLUMEMODE",)
+    docs = DOCS
+
+    def set_defaults(self, obj: storage.PersistentVolumeClaim) -> None:
+        default_text(obj.spec, "volumeMode", "Filesystem")
+
+    def prepare_create(self, obj: storage.PersistentVolumeClaim, now_ns: int) -> None:
+        obj.status.phase = "Pending"
+
+    def prepare_update(
+        self, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim, now_ns: int
+    ) -> None:
+        """A manifest need not repeat the class and the volume that the cluster has chosen."""
+        for field in ("volumeName", "storageClassName"):
+            if old.spec.HasField(field) and not new.spec.HasField(field):
+                setattr(new.spec, field, getattr(old.spec, field))
+
+    def validate(self, found: Findings, obj: storage.PersistentVolumeClaim) -> None:
+        from orchestra.objects.validation.storage import validate_claim_spec
+
+        validate_claim_spec(found, obj.spec, "spec")
+
+    def validate_update(
+        self, found: Findings, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim
+    ) -> None:
+        """A volume and a class are set once. A bound claim can ask for more, and for other attributes."""
+        # The new spec without the changes that are allowed. It has to equal the old one.
+        reverted = core.PersistentVolumeClaimSpec()
+        reverted.CopyFrom(new.spec)
+        for field in ("volumeName", "storageClassName"):
+            if not old.spec.HasField(field):
+                reverted.ClearField(field)
+        if old.spec.HasField("volumeName") and not old.spec.volumeName:
+            reverted.volumeName = ""
+        if old.status.phase == "Bound":
+            reverted.ClearField("volumeAttributesClassName")
+            if old.spec.HasField("volumeAttributesClassName"):
+                reverted.volumeAttributesClassName = old.spec.volumeAttributesClassName
+            if "storage" in reverted.resources.requests:
+                reverted.resources.requests["storage"].CopyFrom(old.spec.resources.requests["storage"])
+        if reverted != old.spec:
+            found.forbidden(
+                "spec",
+                "spec is immutable after creation except resources.requests and volumeAttributesClassName "
+                "for bound claims",
+            )
+        asked, had = storage_bytes(new.spec.resources.requests), storage_bytes(old.spec.resources.requests)
+        if asked < had and asked <= storage_bytes(old.status.capacity):
+            found.forbidden("spec.resources.requests.storage", "field can not be less than status.capacity")
+
+    def row(self, obj: storage.PersistentVolumeClaim, now_ns: int) -> list[str]:
+        spec = obj.spec
+        return [
+            obj.metadata.name,
+            phase(obj),
+            spec.volumeName,
+            storage_amount(obj.status.capacity) if spec.volumeName else "",
+            access_modes(obj.status.accessModes) if spec.volumeName else "",
+            spec.storageClassName,
+            spec.volumeAttributesClassName if spec.HasField("volumeAttributesClassName") else _UNSET,
+            age(obj.metadata, now_ns),
+            spec.volumeMode or _UNSET,
+        ]
+
+    def related(self, obj: storage.PersistentVolumeClaim) -> Related:
+        return Related(POD, obj.metadata.namespace)
+
+    def describe(
+        self, out: Description, obj: storage.PersistentVolumeClaim, related: Sequence[ApiObject]
+    ) -> None:
+        from orchestra.objects.printers.fields import describe_message
+
+        spec = obj.spec
+        out.name(obj.metadata)
+        out.field("StorageClass", spec.storageClassName)
+        describe_phase(out, obj)
+        out.field("Volume", spec.volumeName)
+        out.labels("Labels", obj.metadata.labels)
+        out.annotations(obj.metadata.annotations)
+        out.field("Finalizers", f"[{' '.join(obj.metadata.finalizers)}]")
+        out.field("Capacity", storage_amount(obj.status.capacity) if spec.volumeName else "")
+        out.field("Access Modes", access_modes(obj.status.accessModes) if spec.volumeName else "")
+        out.field("VolumeMode", spec.volumeMode)
+        if spec.dataSource.name:
+            out.line("DataSource:")
+            describe_message(out, spec.dataSource, 1)
+        if spec.dataSourceRef.name:
+            out.line("DataSourceRef:")
+            describe_message(out, spec.dataSourceRef, 1)
+        out.values(
+            "Used By", sorted(pod.metadata.name for pod in related if obj.metadata.name in claim_names(pod))
+        )
+        if obj.status.conditions:
+            out.line("Conditions:")
+            out.table(
+                ("Type", "Status", "Reason", "Message"),
+                ((f"{c.type} ", f"{c.status} ", c.reason, c.message) for c in obj.status.conditions),
+            )
+
+
+STRATEGY = PersistentVolumeClaimStrategy()

@@ -1,0 +1,317 @@
+"""Pod: containers that run together on one node."""
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.fencing import own_grace_seconds
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.printers.ages import age, since, since_ns, time_ns
+from orchestra.objects.strategies.strategy import Strategy, Subresource
+from orchestra.pb import core, meta
+
+# The rules of pods and the description load when they are used, since `get pods` needs neither.
+if TYPE_CHECKING:
+    from orchestra.base.errors import Violation
+    from orchestra.objects.printers.description import Description
+    from orchestra.objects.validation.findings import Findings
+
+DOCS = {
+    "Pod": {
+        "": "Containers that run together on one node and share its network and their volumes.",
+        "spec": "The containers, and how they are scheduled and run.",
+        "status": "The state of the pod and its containers.",
+    },
+}
+# Keeps deletionTimestamp, which is the end of the grace period, within the range of timestamps.
+GRACE_SECONDS_MAX = 2**31 - 1
+
+
+class Resize(Subresource[core.Pod]):
+    """`resize` writes the resources and resize policies of containers."""
+
+    def copy(self, target: core.Pod, source: core.Pod) -> None:
+        for field in ("containers", "initContainers"):
+            by_name = {container.name: container for container in getattr(source.spec, field)}
+            for container in getattr(target.spec, field):
+                wanted = by_name.get(container.name)
+                if wanted is None:
+                    continue
+                container.ClearField("resources")
+                container.ClearField("resizePolicy")
+                container.resizePolicy.extend(wanted.resizePolicy)
+                if wanted.HasField("resources"):
+                    container.resources.CopyFrom(wanted.resources)
+
+    def validate(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
+        from orchestra.objects.validation.pod_resize import validate_pod_resize
+
+        validate_pod_resize(found, new, old)
+
+
+class EphemeralContainers(Subresource[core.Pod]):
+    """`ephemeralcontainers` writes the containers that `debug` adds to a running pod."""
+
+    def copy(self, target: core.Pod, source: core.Pod) -> None:
+        del target.spec.ephemeralContainers[:]
+        target.spec.ephemeralContainers.extend(source.spec.ephemeralContainers)
+
+    def validate(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
+        from orchestra.objects.validation.ephemeral import validate_ephemeral_update
+
+        validate_ephemeral_update(found, new, old)
+
+
+SUBRESOURCES = {"resize": Resize(), "ephemeralcontainers": EphemeralContainers()}
+
+
+class PodStrategy(Strategy[core.Pod]):
+    """Pod specs are also part of templates: their defaults, rules and docs are in modules of their own."""
+
+    message = core.Pod
+    subresources = SUBRESOURCES
+    columns = ("NAME", "READY", "STATUS", "RESTARTS", "AGE")
+    wide_columns = ("IP", "NODE", "NOMINATED NODE", "READINESS GATES")
+    docs = DOCS
+
+    def set_defaults(self, obj: core.Pod) -> None:
+        from orchestra.objects.defaults import set_pod_defaults
+
+        set_pod_defaults(obj)
+
+    def prepare_create(self, obj: core.Pod, now_ns: int) -> None:
+        from orchestra.objects.pods.qos import qos_class
+
+        obj.status.phase = "Pending"
+        obj.status.qosClass = qos_class(obj.spec)
+        if obj.spec.schedulingGates:
+            from orchestra.objects.times import time_from_ns
+
+            obj.status.conditions.add(
+                type="PodScheduled",
+                status="False",
+                lastTransitionTime=time_from_ns(now_ns),
+                reason="SchedulingGated",
+                message="Scheduling is blocked due to non-empty scheduling gates",
+            )
+
+    def prepare_status_update(self, new: core.Pod, old: core.Pod) -> None:
+        if old.status.qosClass:
+            new.status.qosClass = old.status.qosClass
+
+    def grace_seconds(self, obj: core.Pod, options: meta.DeleteOptions) -> int:
+        """Only a pod that may run on a node needs time to stop."""
+        if not obj.spec.nodeName or obj.status.phase in FINISHED:
+            return 0
+        grace = (
+            options.gracePeriodSeconds if options.HasField("gracePeriodSeconds") else own_grace_seconds(obj)
+        )
+        return 1 if grace < 0 else min(int(grace), GRACE_SECONDS_MAX)
+
+    def validate(self, found: "Findings", obj: core.Pod) -> None:
+        from orchestra.objects.validation.pods import validate_pod
+
+        validate_pod(found, obj)
+
+    def validate_create(self, found: "Findings", obj: core.Pod) -> None:
+        if obj.spec.ephemeralContainers:
+            found.forbidden("spec.ephemeralContainers", "cannot be set on create")
+
+    def validate_update(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
+        from orchestra.objects.validation.pod_updates import validate_pod_update
+
+        validate_pod_update(found, new, old)
+
+    def validate_status_update(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
+        from orchestra.objects.validation.pod_status import validate_pod_status_update
+
+        validate_pod_status_update(found, new, old)
+
+    def warnings(self, obj: core.Pod) -> "Iterable[Violation]":
+        from orchestra.objects.validation.warnings import pod_warnings
+
+        return pod_warnings(obj.spec, "spec")
+
+    def row(self, obj: core.Pod, now_ns: int) -> list[str]:
+        status, ready, restarts, last = _summary(obj)
+        total = len(obj.spec.containers) + sum(map(_is_sidecar, obj.spec.initContainers))
+        restarted = str(restarts)
+        if restarts and last:
+            restarted = f"{restarts} ({since_ns(last, now_ns)} ago)"
+        gates = "<none>"
+        if obj.spec.readinessGates:
+            met = {each.type for each in obj.status.conditions if each.status == "True"}
+            passed = sum(gate.conditionType in met for gate in obj.spec.readinessGates)
+            gates = f"{passed}/{len(obj.spec.readinessGates)}"
+        ip = obj.status.podIPs[0].ip if obj.status.podIPs else obj.status.podIP
+        return [
+            obj.metadata.name,
+            f"{ready}/{total}",
+            status,
+            restarted,
+            age(obj.metadata, now_ns),
+            ip or "<none>",
+            obj.spec.nodeName or "<none>",
+            obj.status.nominatedNodeName or "<none>",
+            gates,
+        ]
+
+    def describe(self, out: "Description", obj: core.Pod, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.pods.qos import qos_class
+        from orchestra.objects.printers.containers import describe_containers, toleration_texts
+        from orchestra.objects.printers.description import moment
+        from orchestra.objects.printers.volumes import describe_volumes
+
+        spec, status = obj.spec, obj.status
+        out.name(obj.metadata)
+        if spec.HasField("priority"):
+            out.field("Priority", spec.priority)
+        for name, value in (
+            ("Priority Class Name", spec.priorityClassName),
+            ("Runtime Class Name", spec.runtimeClassName),
+            ("Service Account", spec.serviceAccountName),
+        ):
+            if value:
+                out.field(name, value)
+        out.field("Node", f"{spec.nodeName}/{status.hostIP}" if spec.nodeName else "<none>")
+        if status.HasField("startTime"):
+            out.field("Start Time", moment(status.startTime))
+        out.labels("Labels", obj.metadata.labels)
+        out.annotations(obj.metadata.annotations)
+        _describe_status(out, obj)
+        out.controlled_by(obj.metadata)
+        if status.nominatedNodeName:
+            out.field("NominatedNodeName", status.nominatedNodeName)
+        if spec.initContainers:
+            describe_containers(
+                out, "Init Containers", spec.initContainers, status.initContainerStatuses, pod=obj
+            )
+        describe_containers(out, "Containers", spec.containers, status.containerStatuses, pod=obj)
+        if spec.ephemeralContainers:
+            # Both messages have the same fields under the same numbers.
+            encoded = [each.ephemeralContainerCommon.SerializeToString() for each in spec.ephemeralContainers]
+            added = [core.Container.FromString(data) for data in encoded]
+            describe_containers(
+                out, "Ephemeral Containers", added, status.ephemeralContainerStatuses, pod=obj
+            )
+        _describe_conditions(out, obj)
+        describe_volumes(out, spec.volumes)
+        out.field("QoS Class", status.qosClass or qos_class(spec))
+        out.labels("Node-Selectors", spec.nodeSelector)
+        out.values("Tolerations", toleration_texts(spec.tolerations))
+
+
+def _describe_status(out: "Description", pod: core.Pod) -> None:
+    status = pod.status
+    if pod.metadata.HasField("deletionTimestamp") and status.phase not in FINISHED:
+        out.field("Status", f"Terminating (lasts {since(pod.metadata.deletionTimestamp, out.now_ns)})")
+        out.field("Termination Grace Period", f"{pod.metadata.deletionGracePeriodSeconds}s")
+    else:
+        out.field("Status", status.phase)
+    if status.reason:
+        out.field("Reason", status.reason)
+    if status.message:
+        out.field("Message", status.message)
+    out.field("IP", status.podIP)
+    if status.podIPs:
+        out.line("IPs:")
+        for address in status.podIPs:
+            out.field("IP", address.ip, 1)
+    else:
+        out.field("IPs", "<none>")
+
+
+def _describe_conditions(out: "Description", pod: core.Pod) -> None:
+    if pod.spec.readinessGates:
+        known = {each.type: each.status for each in pod.status.conditions}
+        gates = [gate.conditionType for gate in pod.spec.readinessGates]
+        out.line("Readiness Gates:")
+        out.line("Type\tStatus", 1)
+        for gate in gates:
+            out.line(f"{gate} \t{known.get(gate, '<none>')} ", 1)
+    if pod.status.conditions:
+        out.line("Conditions:")
+        out.line("Type\tStatus", 1)
+        for condition in pod.status.conditions:
+            out.line(f"{condition.type} \t{condition.status} ", 1)
+
+
+def _summary(pod: core.Pod) -> tuple[str, int, int, int]:
+    """STATUS, ready containers, restarts, and the time of the last restart.
+
+    Source: Kubernetes' printPod (pkg/printers/internalversion).
+    """
+    reason = pod.status.reason or pod.status.phase
+    scheduled = _condition(pod, "PodScheduled")
+    if scheduled is not None and scheduled.reason == "SchedulingGated":
+        reason = "SchedulingGated"
+    specs = {container.name: container for container in pod.spec.initContainers}
+    ready = restarts = last = sidecar_restarts = sidecar_last = 0
+    initializing = False
+    for index, found in enumerate(pod.status.initContainerStatuses):
+        restarts += found.restartCount
+        last = max(last, _last_restart_ns(found))
+        sidecar = _is_sidecar(specs.get(found.name))
+        if sidecar:
+            sidecar_restarts += found.restartCount
+            sidecar_last = max(sidecar_last, _last_restart_ns(found))
+        if found.state.HasField("terminated") and found.state.terminated.exitCode == 0:
+            continue
+        if sidecar and found.started:
+            ready += found.ready
+            continue
+        reason, initializing = _init_reason(pod, index, found), True
+        break
+    initialized = _condition(pod, "Initialized")
+    if not initializing or (initialized is not None and initialized.status == "True"):
+        restarts, last, running = sidecar_restarts, sidecar_last, False
+        for found in reversed(pod.status.containerStatuses):
+            restarts += found.restartCount
+            last = max(last, _last_restart_ns(found))
+            if found.state.waiting.reason:
+                reason = found.state.waiting.reason
+            elif found.state.HasField("terminated"):
+                reason = _terminated(found.state.terminated)
+            elif found.ready and found.state.HasField("running"):
+                running = True
+                ready += 1
+        if reason == "Completed" and running:
+            condition = _condition(pod, "Ready")
+            reason = "Running" if condition is not None and condition.status == "True" else "NotReady"
+    if pod.metadata.HasField("deletionTimestamp"):
+        if pod.status.reason == "NodeLost":
+            reason = "Unknown"
+        elif pod.status.phase not in FINISHED:
+            reason = "Terminating"
+    return reason, ready, restarts, last
+
+
+def _init_reason(pod: core.Pod, index: int, found: core.ContainerStatus) -> str:
+    """The STATUS while an init container has not finished."""
+    state = found.state
+    if state.HasField("terminated"):
+        return "Init:" + _terminated(state.terminated)
+    if state.waiting.reason and state.waiting.reason != "PodInitializing":
+        return "Init:" + state.waiting.reason
+    return f"Init:{index}/{len(pod.spec.initContainers)}"
+
+
+def _terminated(state: core.ContainerStateTerminated) -> str:
+    if state.reason:
+        return state.reason
+    return f"Signal:{state.signal}" if state.signal else f"ExitCode:{state.exitCode}"
+
+
+def _is_sidecar(container: core.Container | None) -> bool:
+    return container is not None and container.restartPolicy == "Always"
+
+
+def _condition(pod: core.Pod, type_: str) -> core.PodCondition | None:
+    return next((each for each in pod.status.conditions if each.type == type_), None)
+
+
+def _last_restart_ns(found: core.ContainerStatus) -> int:
+    return time_ns(found.lastState.terminated.finishedAt) if found.lastState.HasField("terminated") else 0
+
+
+STRATEGY = PodStrategy()

@@ -1,0 +1,94 @@
+"""PodDisruptionBudget: limits how many of a set of pods may be evicted at a time."""
+
+from collections.abc import Sequence
+
+from orchestra.objects import intstr
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.printers.labels import selector_text
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.pb import meta, policy
+
+DOCS = {
+    "PodDisruptionBudget": {
+        "": "Limits how many of a set of pods may be evicted at a time, as by a drain.",
+        "spec": "The pods, and how many of them have to stay.",
+        "status": "How many pods are healthy, and how many may be evicted.",
+    },
+    "PodDisruptionBudgetSpec": {
+        "": "The pods, and how many of them have to stay.",
+        "maxUnavailable": "How many replicas may be missing: a number, or a percentage that is rounded up.",
+        "minAvailable": "How many pods stay ready: a number, or a percentage that is rounded up.",
+        "selector": "Selects the pods. An empty one selects all pods of the namespace.",
+        "unhealthyPodEvictionPolicy": "When a running pod that is not ready may be evicted: IfHealthyBudget "
+        "(the default) or AlwaysAllow.",
+    },
+    "PodDisruptionBudgetStatus": {
+        "": "How many pods are healthy, and how many may be evicted.",
+        "conditions": "DisruptionAllowed, with the reason SufficientPods, InsufficientPods or SyncFailed.",
+        "currentHealthy": "Pods that are ready and not being deleted.",
+        "desiredHealthy": "Healthy pods that have to stay.",
+        "disruptedPods": "Pods that a client is about to delete. They count as unhealthy for two minutes.",
+        "disruptionsAllowed": "Healthy pods that may be evicted.",
+        "expectedPods": "The pods that there should be.",
+        "observedGeneration": "The generation that the status describes.",
+    },
+}
+_BOUNDS = {"minAvailable": "Min available", "maxUnavailable": "Max unavailable"}
+_COUNTS = {
+    "disruptionsAllowed": "Allowed disruptions",
+    "currentHealthy": "Current",
+    "desiredHealthy": "Desired",
+    "expectedPods": "Total",
+}
+
+
+class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
+    """Rules of PodDisruptionBudgets."""
+
+    message = policy.PodDisruptionBudget
+    columns = ("NAME", "MIN AVAILABLE", "MAX UNAVAILABLE", "ALLOWED DISRUPTIONS", "AGE")
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: policy.PodDisruptionBudget) -> None:
+        bounds = _bounds(obj)
+        if len(bounds) > 1:
+            found.forbidden("spec.maxUnavailable", "minAvailable and maxUnavailable cannot be both set")
+        for field, value in bounds.items():
+            if not intstr.is_string(value):
+                found.at_least(f"spec.{field}", value.intVal, 0)
+            elif (share := intstr.percent(value)) is None or share > 100:
+                found.invalid(f"spec.{field}", value.strVal, "must be a number, or a percentage up to 100%")
+        validate_label_selector(found, obj.spec.selector, "spec.selector")
+        unhealthy = obj.spec.unhealthyPodEvictionPolicy
+        found.one_of("spec.unhealthyPodEvictionPolicy", unhealthy, ("AlwaysAllow", "IfHealthyBudget"))
+
+    def validate_status_update(self, found: Findings, new: ApiObject, old: ApiObject) -> None:
+        for field in _COUNTS:
+            found.at_least(f"status.{field}", getattr(new.status, field), 0)
+
+    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+        bounds = _bounds(obj)
+        cells = (str(intstr.value_of(bounds[field])) if field in bounds else "N/A" for field in _BOUNDS)
+        return [obj.metadata.name, *cells, str(obj.status.disruptionsAllowed), age(obj.metadata, now_ns)]
+
+    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+        out.name(obj.metadata)
+        for field, value in _bounds(obj).items():
+            out.field(_BOUNDS[field], str(intstr.value_of(value)))
+        out.field(
+            "Selector", selector_text(obj.spec.selector) if obj.spec.HasField("selector") else "<unset>"
+        )
+        out.line("Status:")
+        for field, title in _COUNTS.items():
+            out.field(title, str(getattr(obj.status, field)), 1)
+
+
+def _bounds(obj: ApiObject) -> dict[str, meta.IntOrString]:
+    return {field: getattr(obj.spec, field) for field in _BOUNDS if obj.spec.HasField(field)}
+
+
+STRATEGY = PodDisruptionBudgetStrategy()

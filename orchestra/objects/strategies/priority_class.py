@@ -1,0 +1,57 @@
+"""PriorityClass: which pods are scheduled first, and evicted last."""
+
+from orchestra.objects.defaults import default_text
+from orchestra.objects.pods import priorities
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import scheduling
+
+DOCS = {
+    "PriorityClass": {
+        "": "The priority of pods that name the class in spec.priorityClassName. Pods with a higher "
+        "priority are scheduled first and evicted last.",
+        "description": "When to use the class, for humans.",
+        "globalDefault": "Whether pods without a class get this one. Only one class can be the default.",
+        "preemptionPolicy": "Whether pods of the class can preempt others: PreemptLowerPriority or Never.",
+        "value": "The priority, up to 1000000000. It cannot change.",
+    },
+}
+
+
+class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
+    """A pod gets its priority when it is created, so a class never changes its value."""
+
+    message = scheduling.PriorityClass
+    columns = ("NAME", "VALUE", "GLOBAL-DEFAULT", "AGE", "PREEMPTIONPOLICY")
+    docs = DOCS
+
+    def set_defaults(self, obj: scheduling.PriorityClass) -> None:
+        default_text(obj, "preemptionPolicy", "PreemptLowerPriority")
+
+    def validate(self, found: Findings, obj: scheduling.PriorityClass) -> None:
+        if obj.metadata.name.startswith("system-"):
+            found.forbidden(
+                "metadata.name",
+                "priority class names with 'system-' prefix are reserved for system use only",
+            )
+        if obj.value > priorities.HIGHEST:
+            found.forbidden(
+                "value", f"maximum allowed value of a user defined priority is {priorities.HIGHEST}"
+            )
+        found.one_of("preemptionPolicy", obj.preemptionPolicy, ("PreemptLowerPriority", "Never"))
+
+    def validate_update(
+        self, found: Findings, new: scheduling.PriorityClass, old: scheduling.PriorityClass
+    ) -> None:
+        if new.value != old.value:
+            found.immutable("value", new.value)
+        if new.preemptionPolicy != old.preemptionPolicy:
+            found.immutable("preemptionPolicy", new.preemptionPolicy)
+
+    def row(self, obj: scheduling.PriorityClass, now_ns: int) -> list[str]:
+        default = str(obj.globalDefault).lower()
+        return [obj.metadata.name, str(obj.value), default, age(obj.metadata, now_ns), obj.preemptionPolicy]
+
+
+STRATEGY = PriorityClassStrategy()

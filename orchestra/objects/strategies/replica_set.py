@@ -1,0 +1,119 @@
+"""ReplicaSet: keeps a number of equal pods running. Most are created by Deployments."""
+
+from collections.abc import Sequence
+from typing import TypeVar
+
+from orchestra.objects.defaults import default_number, set_pod_spec_defaults
+from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.printers.labels import container_cells, selector_text
+from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import apps, core
+
+DOCS = {
+    "ReplicaSet": {
+        "": "Keeps a number of identical pods running. Most are created by Deployments.",
+        "spec": "The number of pods, their selector and their template.",
+        "status": "The number of pods that exist.",
+    },
+    "ReplicaSetSpec": {
+        "": "The number of pods, their selector and their template.",
+        "minReadySeconds": "How long a new pod must be ready to count as available. Default 0.",
+        "replicas": "The desired number of pods. Default 1.",
+        "selector": "Selects the replica set's pods. It must match the template's labels.",
+        "template": "The template of new pods. Existing pods do not change with it.",
+    },
+    "ReplicaSetStatus": {
+        "": "The number of pods that exist.",
+        "availableReplicas": "Pods that have been ready for minReadySeconds.",
+        "conditions": "ReplicaFailure, if pods cannot be created or deleted.",
+        "fullyLabeledReplicas": "Pods that have all the labels of the template.",
+        "observedGeneration": "The latest generation that the controller has processed.",
+        "readyReplicas": "Ready pods.",
+        "replicas": "Existing pods.",
+        "terminatingReplicas": "Terminating pods.",
+    },
+}
+T = TypeVar("T")
+
+
+class ReplicasStrategy(WorkloadStrategy[T]):
+    """The table and description of ReplicaSets and ReplicationControllers."""
+
+    columns = ("NAME", "DESIRED", "CURRENT", "READY", "AGE")
+    wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
+
+    def validate_status_update(self, found: Findings, new: ApiObject, old: ApiObject) -> None:
+        from orchestra.objects.validation.workloads import validate_counts
+
+        validate_counts(found, new.status)
+
+    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+        return [
+            obj.metadata.name,
+            str(obj.spec.replicas),
+            str(obj.status.replicas),
+            str(obj.status.readyReplicas),
+            age(obj.metadata, now_ns),
+            *container_cells(obj.spec.template.spec.containers),
+            self._selector_text(obj),
+        ]
+
+    def _selector_text(self, obj: ApiObject) -> str:
+        return selector_text(obj.spec.selector)
+
+    def related(self, obj: ApiObject) -> Related:
+        return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
+
+    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.printers.containers import describe_template
+
+        out.name(obj.metadata)
+        out.field("Selector", self._selector_text(obj))
+        out.labels("Labels", obj.metadata.labels)
+        out.annotations(obj.metadata.annotations)
+        out.controlled_by(obj.metadata)
+        out.field("Replicas", f"{obj.status.replicas} current / {obj.spec.replicas} desired")
+        uid = obj.metadata.uid
+        own = [p for p in related if any(o.controller and o.uid == uid for o in p.metadata.ownerReferences)]
+        describe_pods(out, own)
+        describe_template(out, obj.spec.template)
+        out.conditions((each.type, each.status, each.reason) for each in obj.status.conditions)
+
+
+class ReplicaSetStrategy(ReplicasStrategy[apps.ReplicaSet]):
+    """Rules of ReplicaSets."""
+
+    message = apps.ReplicaSet
+    docs = DOCS
+
+    def set_defaults(self, obj: apps.ReplicaSet) -> None:
+        default_number(obj.spec, "replicas", 1)
+        if obj.spec.HasField("template"):
+            set_pod_spec_defaults(obj.spec.template.spec)
+
+    def validate(self, found: Findings, obj: apps.ReplicaSet) -> None:
+        from orchestra.objects.validation.workloads import validate_replicas, validate_template_and_selector
+
+        validate_template_and_selector(found, obj.spec)
+        validate_replicas(found, obj.spec)
+
+    def validate_update(self, found: Findings, new: apps.ReplicaSet, old: apps.ReplicaSet) -> None:
+        if new.spec.selector != old.spec.selector:
+            found.immutable("spec.selector", new.spec.selector)
+
+
+def describe_pods(out: Description, pods: Sequence[core.Pod]) -> None:
+    phases = [pod.status.phase for pod in pods]
+    counts = (
+        ("Running", "Running"),
+        ("Pending", "Waiting"),
+        ("Succeeded", "Succeeded"),
+        ("Failed", "Failed"),
+    )
+    out.field("Pods Status", " / ".join(f"{phases.count(phase)} {name}" for phase, name in counts))
+
+
+STRATEGY = ReplicaSetStrategy()

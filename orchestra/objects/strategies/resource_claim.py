@@ -1,0 +1,85 @@
+"""ResourceClaim: a request for devices, which pods name in spec.resourceClaims."""
+
+from orchestra.objects.defaults import set_device_claim_defaults
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import resource
+
+DOCS = {
+    "ResourceClaim": {
+        "": "A request for devices, which pods name in spec.resourceClaims.",
+        "spec": "The requested devices. It cannot change.",
+        "status": "The allocated devices, and the pods that use them.",
+    },
+    "ResourceClaimStatus": {
+        "": "The allocated devices, and the pods that use them.",
+        "allocation": "The allocated devices.",
+        "devices": "The state of the devices, reported by their drivers.",
+        "reservedFor": "The pods that can use the devices.",
+    },
+}
+_RESERVED_MAX = 256
+
+
+class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
+    """Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate."""
+
+    message = resource.ResourceClaim
+    has_generation = False
+    columns = ("NAME", "STATE", "AGE")
+    docs = DOCS
+
+    def set_defaults(self, obj: resource.ResourceClaim) -> None:
+        set_device_claim_defaults(obj.spec.devices)
+
+    def validate(self, found: Findings, obj: resource.ResourceClaim) -> None:
+        from orchestra.objects.validation.devices import validate_claim_spec
+
+        validate_claim_spec(found, obj.spec, "spec")
+
+    def validate_update(
+        self, found: Findings, new: resource.ResourceClaim, old: resource.ResourceClaim
+    ) -> None:
+        if new.spec != old.spec:
+            found.immutable("spec", new.spec)
+
+    def validate_status_update(
+        self, found: Findings, new: resource.ResourceClaim, old: resource.ResourceClaim
+    ) -> None:
+        """An allocation can be removed, and not replaced in one step."""
+        status = new.status
+        if len(status.reservedFor) > _RESERVED_MAX:
+            found.too_many("status.reservedFor", len(status.reservedFor), _RESERVED_MAX)
+        seen = set[str]()
+        for index, user in enumerate(status.reservedFor):
+            path = f"status.reservedFor[{index}]"
+            for field in ("resource", "name", "uid"):
+                if not getattr(user, field):
+                    found.required(f"{path}.{field}")
+            found.unique(f"{path}.uid", user.uid, seen)
+        if status.reservedFor and not status.HasField("allocation"):
+            found.forbidden("status.reservedFor", "may not be specified when `allocated` is not set")
+        had, has = old.status.HasField("allocation"), status.HasField("allocation")
+        if had and has and status.allocation != old.status.allocation:
+            found.immutable("status.allocation", status.allocation)
+        allocated = {(each.driver, each.pool, each.device) for each in status.allocation.devices.results}
+        for index, device in enumerate(status.devices):
+            if (device.driver, device.pool, device.device) not in allocated:
+                found.invalid(
+                    f"status.devices[{index}]", device.device, "must be an allocated device in the claim"
+                )
+
+    def row(self, obj: resource.ResourceClaim, now_ns: int) -> list[str]:
+        is_deleted = obj.metadata.HasField("deletionTimestamp")
+        states = ["deleted"] if is_deleted else []
+        if obj.status.HasField("allocation"):
+            states.append("allocated")
+            if obj.status.reservedFor:
+                states.append("reserved")
+        elif not is_deleted:
+            states.append("pending")
+        return [obj.metadata.name, ",".join(states), age(obj.metadata, now_ns)]
+
+
+STRATEGY = ResourceClaimStrategy()

@@ -1,0 +1,38 @@
+"""ResourceClaimTemplate: makes a ResourceClaim for each pod that names it."""
+
+from orchestra.objects.defaults import set_device_claim_defaults
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import resource
+
+DOCS = {
+    "ResourceClaimTemplate": {
+        "": "The template of a ResourceClaim that is created for each pod.",
+        "spec": "The metadata and spec of the claims. It cannot change.",
+    },
+}
+
+
+class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
+    """A template never changes."""
+
+    message = resource.ResourceClaimTemplate
+    has_generation = False
+    docs = DOCS
+
+    def set_defaults(self, obj: resource.ResourceClaimTemplate) -> None:
+        set_device_claim_defaults(obj.spec.spec.devices)
+
+    def validate(self, found: Findings, obj: resource.ResourceClaimTemplate) -> None:
+        from orchestra.objects.validation.devices import validate_claim_spec
+
+        validate_claim_spec(found, obj.spec.spec, "spec.spec")
+
+    def validate_update(
+        self, found: Findings, new: resource.ResourceClaimTemplate, old: resource.ResourceClaimTemplate
+    ) -> None:
+        if new.spec != old.spec:
+            found.immutable("spec", new.spec)
+
+
+STRATEGY = ResourceClaimTemplateStrategy()

@@ -1,0 +1,135 @@
+"""ResourceQuota: bounds what the objects of a namespace use together."""
+
+from collections.abc import Iterable, Sequence
+
+from orchestra.base.errors import Violation
+from orchestra.objects import names
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.policies.quotas import kind_using
+from orchestra.objects.policies.scopes import SCOPES, requirements_of
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.quantity import NANO
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import core
+
+DOCS = {
+    "ResourceQuota": {
+        "": "Bounds what the objects of a namespace use together.",
+        "spec": "The bounds, and the objects that count.",
+        "status": "The bounds and their use.",
+    },
+    "ResourceQuotaSpec": {
+        "": "The bounds, and the objects that count.",
+        "hard": "The most of each resource, such as pods, requests.cpu or count/deployments.apps.",
+        "scopeSelector": "Like scopes, with operators and names of classes. It cannot change.",
+        "scopes": f"Only objects in all these scopes count: {', '.join(SCOPES)}. They cannot change.",
+    },
+    "ResourceQuotaStatus": {
+        "": "The bounds and their use.",
+        "hard": "The bounds at the last count.",
+        "used": "What the namespace uses of each resource.",
+    },
+    "ScopeSelector": {"": "Selects objects by scopes.", "matchExpressions": "All of them have to hold."},
+    "ScopedResourceSelectorRequirement": {
+        "": "A condition on one scope.",
+        "operator": "Exists; for classes also DoesNotExist, In and NotIn.",
+        "scopeName": "The scope, as in spec.scopes.",
+        "values": "Names of classes, for In and NotIn.",
+    },
+}
+_EXAMPLES = "pods, requests.cpu, limits.memory, requests.example.com/gpu or count/deployments.apps"
+
+
+class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
+    """Rules of ResourceQuotas."""
+
+    message = core.ResourceQuota
+    columns = ("NAME", "REQUEST", "LIMIT", "AGE")
+    describes_events = "if any"
+    docs = DOCS
+
+    def prepare_update(self, new: core.ResourceQuota, old: core.ResourceQuota, now_ns: int) -> None:
+        """Nothing is charged to a resource without a bound, so its use becomes stale."""
+        for name in set(new.status.used) - set(new.spec.hard):
+            del new.status.used[name]
+
+    def validate(self, found: Findings, obj: core.ResourceQuota) -> None:
+        for name, quantity in sorted(obj.spec.hard.items()):
+            _bound(found, name, quantity.string)
+        paths = [f"spec.scopes[{i}]" for i in range(len(obj.spec.scopes))]
+        paths += (
+            f"spec.scopeSelector.matchExpressions[{i}]"
+            for i in range(len(obj.spec.scopeSelector.matchExpressions))
+        )
+        requirements = requirements_of(obj)
+        scopes = {each.scopeName for each in requirements}
+        for path, each in zip(paths, requirements, strict=True):
+            if found.one_of(path, each.scopeName, SCOPES, optional=False):
+                _scope(found, path, each, sorted(obj.spec.hard))
+            if f"Not{each.scopeName}" in scopes:
+                found.invalid(path, each.scopeName, f"conflicts with the scope Not{each.scopeName}")
+
+    def validate_update(self, found: Findings, new: core.ResourceQuota, old: core.ResourceQuota) -> None:
+        if set(new.spec.scopes) != set(old.spec.scopes):
+            found.immutable("spec.scopes", list(new.spec.scopes))
+        if new.spec.scopeSelector != old.spec.scopeSelector:
+            found.immutable("spec.scopeSelector", new.spec.scopeSelector)
+
+    def validate_status_update(self, found: Findings, new: ApiObject, old: ApiObject) -> None:
+        for field in ("hard", "used"):
+            for name, quantity in sorted(getattr(new.status, field).items()):
+                found.quantity(f"status.{field}[{name}]", quantity.string)
+
+    def warnings(self, obj: core.ResourceQuota) -> Iterable[Violation]:
+        for name in sorted(obj.spec.hard):
+            if "/" in name and kind_using(name) is None:
+                yield Violation(f"spec.hard[{name}]", f"bounds nothing: resources are named like {_EXAMPLES}")
+
+    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+        cells = [f"{name}: {used}/{hard}" for name, used, hard in _rows(obj)]
+        requests = ", ".join(cell for cell in cells if not cell.startswith("limits."))
+        limits = ", ".join(cell for cell in cells if cell.startswith("limits."))
+        return [obj.metadata.name, requests, limits, age(obj.metadata, now_ns)]
+
+    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+        out.name(obj.metadata)
+        if scopes := [" ".join((r.scopeName, r.operator, *r.values)) for r in requirements_of(obj)]:
+            out.field("Scopes", ", ".join(each.removesuffix(" Exists") for each in scopes))
+        out.line("Resources:")
+        out.table(("Resource", "Used", "Hard"), _rows(obj))
+
+
+def _rows(quota: core.ResourceQuota) -> list[tuple[str, str, str]]:
+    used = {name: each.string for name, each in quota.status.used.items()}
+    return [(name, used.get(name, "?"), most.string) for name, most in sorted(quota.spec.hard.items())]
+
+
+def _bound(found: Findings, name: str, text: str) -> None:
+    path = f"spec.hard[{name}]"
+    if found.check(path, name, names.qualified_name) and "/" not in name and kind_using(name) is None:
+        found.invalid(path, name, f"must be a resource of quotas, such as {_EXAMPLES}")
+    amount = found.quantity(path, text)
+    if amount is not None and amount.nanos % NANO and not name.endswith(("cpu", "memory", "storage")):
+        found.invalid(path, text, "must be an integer")
+
+
+def _scope(
+    found: Findings, path: str, requirement: core.ScopedResourceSelectorRequirement, resources: Iterable[str]
+) -> None:
+    name, operator = requirement.scopeName, requirement.operator
+    scope = SCOPES[name]
+    operators = ("DoesNotExist", "Exists", "In", "NotIn") if scope.has_names else ("Exists",)
+    found.one_of(f"{path}.operator", operator, operators, optional=False)
+    if bool(requirement.values) != (operator in ("In", "NotIn")):
+        found.invalid(
+            f"{path}.values", list(requirement.values), "must be set for In and NotIn, and only then"
+        )
+    for resource in resources:
+        is_never_used = name == "BestEffort" and resource.endswith(("cpu", "memory"))
+        if is_never_used or kind_using(resource) not in (scope.kind, None):
+            found.invalid(path, name, f"the scope does not apply to {resource}")
+
+
+STRATEGY = ResourceQuotaStrategy()

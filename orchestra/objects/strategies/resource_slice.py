@@ -1,0 +1,82 @@
+"""ResourceSlice: devices that a driver offers, on one node or for several."""
+
+from orchestra.objects import names
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import resource
+
+DOCS = {
+    "ResourceSlice": {
+        "": "Devices that a driver publishes, of one node or of several.",
+        "spec": "The devices and their location.",
+    },
+    "ResourceSliceSpec": {
+        "": "The devices and their location.",
+        "allNodes": "Whether all nodes can access the devices.",
+        "devices": "The devices, with their attributes and capacity.",
+        "driver": "The driver that publishes the devices.",
+        "nodeName": "The node of the devices.",
+        "nodeSelector": "The nodes that can access the devices.",
+        "pool": "The pool that the slice is part of.",
+    },
+}
+_DEVICES_MAX = 128
+_PLACES = ("nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection")
+
+
+class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
+    """A slice belongs to one driver, one pool and one node."""
+
+    message = resource.ResourceSlice
+    columns = ("NAME", "NODE", "DRIVER", "POOL", "AGE")
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: resource.ResourceSlice) -> None:
+        from orchestra.objects.validation.affinity import validate_node_selector
+        from orchestra.objects.validation.devices import validate_driver, validate_taint
+
+        spec = obj.spec
+        validate_driver(found, "spec.driver", spec.driver)
+        if not spec.pool.name:
+            found.required("spec.pool.name")
+        for part in filter(None, spec.pool.name.split("/")):
+            found.check("spec.pool.name", part, names.dns_subdomain)
+        found.at_least("spec.pool.generation", spec.pool.generation, 0)
+        if spec.pool.resourceSliceCount <= 0:
+            found.invalid(
+                "spec.pool.resourceSliceCount", spec.pool.resourceSliceCount, "must be greater than zero"
+            )
+        given = [field.name for field, value in spec.ListFields() if field.name in _PLACES and value]
+        if not given:
+            found.required("spec", f"exactly one of {', '.join(f'`{name}`' for name in _PLACES)} is required")
+        elif len(given) > 1:
+            found.invalid("spec", given, "exactly one of them is required, but multiple fields are set")
+        if spec.HasField("nodeSelector"):
+            validate_node_selector(found, spec.nodeSelector, "spec.nodeSelector")
+        if len(spec.devices) > _DEVICES_MAX:
+            found.too_many("spec.devices", len(spec.devices), _DEVICES_MAX)
+        seen = set[str]()
+        for index, device in enumerate(spec.devices):
+            path = f"spec.devices[{index}]"
+            if found.check_required(f"{path}.name", device.name, names.dns_label):
+                found.unique(f"{path}.name", device.name, seen)
+            for number, taint in enumerate(device.taints):
+                validate_taint(found, taint, f"{path}.taints[{number}]")
+
+    def validate_update(
+        self, found: Findings, new: resource.ResourceSlice, old: resource.ResourceSlice
+    ) -> None:
+        if new.spec.driver != old.spec.driver:
+            found.immutable("spec.driver", new.spec.driver)
+        if new.spec.pool.name != old.spec.pool.name:
+            found.immutable("spec.pool.name", new.spec.pool.name)
+        if new.spec.nodeName != old.spec.nodeName:
+            found.immutable("spec.nodeName", new.spec.nodeName)
+
+    def row(self, obj: resource.ResourceSlice, now_ns: int) -> list[str]:
+        spec = obj.spec
+        return [obj.metadata.name, spec.nodeName, spec.driver, spec.pool.name, age(obj.metadata, now_ns)]
+
+
+STRATEGY = ResourceSliceStrategy()

@@ -1,0 +1,80 @@
+"""Role: rights in one namespace."""
+
+from collections.abc import Iterable, Sequence
+
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.description import Description
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.times import format_time
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import rbac
+
+RULE_COLUMNS = ("Resources", "Non-Resource URLs", "Resource Names", "Verbs")
+
+DOCS = {
+    "Role": {
+        "": "Rights in one namespace. A RoleBinding grants them.",
+        "rules": "What the role allows. Nothing forbids: rights add up.",
+    },
+    "PolicyRule": {
+        "": "Allows each of its verbs on each of its resources.",
+        "apiGroups": 'The API groups of the resources: "" for the core group, * for all.',
+        "nonResourceURLs": "Paths such as /version, in place of resources. They may end in *.",
+        "resourceNames": "Only objects with these names; empty for all.",
+        "resources": "In the plural, or subresources such as pods/log; * for all.",
+        "verbs": "get, list, watch, create, update, patch, delete, deletecollection; * for all.",
+    },
+}
+
+
+def rule_rows(rules: Iterable[rbac.PolicyRule]) -> list[list[str]]:
+    """A row of RULE_COLUMNS for each resource and path, with all its verbs."""
+    verbs: dict[tuple[str, str, str], set[str]] = {}
+    for rule in rules:
+        keys = [("", f"[{path}]", "[]") for path in rule.nonResourceURLs]
+        for group in rule.apiGroups:
+            for resource, slash, part in (each.partition("/") for each in rule.resources):
+                name = f"{resource}{'.' if group else ''}{group}{slash}{part}"
+                keys.append((name, "[]", f"[{' '.join(rule.resourceNames)}]"))
+        for key in keys:
+            verbs.setdefault(key, set()).update(rule.verbs)
+    ordered = sorted(verbs, key=lambda key: (not key[0], key))
+    return [[*key, f"[{' '.join(sorted(verbs[key]))}]"] for key in ordered]
+
+
+class RoleStrategy(Strategy[ApiObject]):
+    """Also the base of ClusterRole's."""
+
+    message: type[ApiObject] = rbac.Role
+    name_syntax = "path_segment"
+    columns = ("NAME", "CREATED AT")
+    describes_events = "never"
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: ApiObject) -> None:
+        for index, rule in enumerate(obj.rules):
+            path, urls = f"rules[{index}]", list(rule.nonResourceURLs)
+            if not rule.verbs:
+                found.required(f"{path}.verbs", "verbs must contain at least one value")
+            if urls and self.message is rbac.Role:
+                found.invalid(
+                    f"{path}.nonResourceURLs", urls, "namespaced rules cannot apply to non-resource URLs"
+                )
+            elif urls and (rule.apiGroups or rule.resources or rule.resourceNames):
+                detail = "rules cannot apply to both regular resources and non-resource URLs"
+                found.invalid(f"{path}.nonResourceURLs", urls, detail)
+            if not urls and not rule.apiGroups:
+                found.required(f"{path}.apiGroups", "resource rules must supply at least one api group")
+            if not urls and not rule.resources:
+                found.required(f"{path}.resources", "resource rules must supply at least one resource")
+
+    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+        return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
+
+    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+        out.metadata(obj.metadata)
+        out.line("PolicyRule:")
+        out.table(RULE_COLUMNS, rule_rows(obj.rules))
+
+
+STRATEGY = RoleStrategy()

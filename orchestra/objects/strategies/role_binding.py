@@ -1,0 +1,99 @@
+"""RoleBinding: gives users, groups and ServiceAccounts a role in one namespace."""
+
+from collections.abc import Sequence
+
+from orchestra.objects import names
+from orchestra.objects.defaults import default_text
+from orchestra.objects.kinds import ROLE, ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import rbac
+
+_SUBJECTS = ("User", "Group", "ServiceAccount")
+
+DOCS = {
+    "RoleBinding": {
+        "": "Gives a Role or a ClusterRole to its subjects, in its own namespace.",
+        "roleRef": "The role. It cannot change.",
+        "subjects": "Who gets the role.",
+    },
+    "RoleRef": {
+        "apiGroup": "Always rbac.authorization.k8s.io.",
+        "kind": "Role or ClusterRole.",
+        "name": "The role's name.",
+    },
+    "Subject": {
+        "apiGroup": "Empty for a ServiceAccount, otherwise rbac.authorization.k8s.io.",
+        "kind": "User, Group or ServiceAccount.",
+        "name": "The subject's name.",
+        "namespace": "Of a ServiceAccount; by default the binding's.",
+    },
+}
+
+
+class RoleBindingStrategy(Strategy[ApiObject]):
+    """Also the base of ClusterRoleBinding's."""
+
+    message: type[ApiObject] = rbac.RoleBinding
+    name_syntax = "path_segment"
+    columns = ("NAME", "ROLE", "AGE")
+    wide_columns = ("USERS", "GROUPS", "SERVICEACCOUNTS")
+    describes_events = "never"
+    docs = DOCS
+
+    def set_defaults(self, obj: ApiObject) -> None:
+        default_text(obj.roleRef, "apiGroup", ROLE.group)
+        for subject in obj.subjects:
+            if subject.kind in ("User", "Group"):
+                default_text(subject, "apiGroup", ROLE.group)
+
+    def validate(self, found: Findings, obj: ApiObject) -> None:
+        is_namespaced = self.message is rbac.RoleBinding
+        roles = ("Role", "ClusterRole") if is_namespaced else ("ClusterRole",)
+        found.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (ROLE.group,))
+        found.one_of("roleRef.kind", obj.roleRef.kind, roles, optional=False)
+        found.check_required("roleRef.name", obj.roleRef.name, names.path_segment)
+        for index, subject in enumerate(obj.subjects):
+            path, is_account = f"subjects[{index}]", subject.kind == "ServiceAccount"
+            found.one_of(f"{path}.kind", subject.kind, _SUBJECTS, optional=False)
+            found.one_of(f"{path}.apiGroup", subject.apiGroup, ("" if is_account else ROLE.group,))
+            if not subject.name:
+                found.required(f"{path}.name")
+            elif is_account:
+                found.check(f"{path}.name", subject.name, names.dns_subdomain)
+            if is_account and not is_namespaced and not subject.namespace:
+                found.required(f"{path}.namespace")
+
+    def validate_update(self, found: Findings, new: ApiObject, old: ApiObject) -> None:
+        if new.roleRef != old.roleRef:
+            found.invalid("roleRef", new.roleRef, "cannot change roleRef")
+
+    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+        subjects = [
+            ", ".join(_name(each) for each in obj.subjects if each.kind == kind) for kind in _SUBJECTS
+        ]
+        return [
+            obj.metadata.name,
+            f"{obj.roleRef.kind}/{obj.roleRef.name}",
+            age(obj.metadata, now_ns),
+            *subjects,
+        ]
+
+    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+        out.metadata(obj.metadata)
+        out.line("Role:")
+        out.field("Kind", obj.roleRef.kind, 1)
+        out.field("Name", obj.roleRef.name, 1)
+        out.line("Subjects:")
+        out.table(
+            ("Kind", "Name", "Namespace"), ((each.kind, each.name, each.namespace) for each in obj.subjects)
+        )
+
+
+def _name(subject: rbac.Subject) -> str:
+    return f"{subject.namespace}/{subject.name}" if subject.kind == "ServiceAccount" else subject.name
+
+
+STRATEGY = RoleBindingStrategy()

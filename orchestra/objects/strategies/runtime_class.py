@@ -1,0 +1,53 @@
+"""RuntimeClass: a way to run pods, which a pod names in spec.runtimeClassName."""
+
+from orchestra.objects import names
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import node
+
+DOCS = {
+    "RuntimeClass": {
+        "": "A configuration of the runtime, which pods select with spec.runtimeClassName.",
+        "handler": "The configuration of the node's runtime. It cannot change.",
+        "overhead": "The resources of each pod beyond those of its containers.",
+        "scheduling": "The nodes that support the class.",
+    },
+    "Overhead": {
+        "": "The resources of each pod beyond those of its containers.",
+        "podFixed": "Amounts of cpu, memory and other resources.",
+    },
+    "Scheduling": {
+        "": "The nodes that support the class.",
+        "nodeSelector": "The labels of these nodes. They are added to the pod's node selector.",
+        "tolerations": "Tolerations for these nodes' taints. They are added to the pod's.",
+    },
+}
+
+
+class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
+    """A class keeps its handler."""
+
+    message = node.RuntimeClass
+    columns = ("NAME", "HANDLER", "AGE")
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: node.RuntimeClass) -> None:
+        from orchestra.objects.validation.containers import validate_resource_list
+        from orchestra.objects.validation.metadata import validate_labels
+        from orchestra.objects.validation.pods import validate_tolerations
+
+        found.check_required("handler", obj.handler, names.dns_label)
+        validate_resource_list(found, obj.overhead.podFixed, "overhead.podFixed")
+        validate_labels(found, obj.scheduling.nodeSelector, "scheduling.nodeSelector")
+        validate_tolerations(found, obj.scheduling, "scheduling")
+
+    def validate_update(self, found: Findings, new: node.RuntimeClass, old: node.RuntimeClass) -> None:
+        if new.handler != old.handler:
+            found.immutable("handler", new.handler)
+
+    def row(self, obj: node.RuntimeClass, now_ns: int) -> list[str]:
+        return [obj.metadata.name, obj.handler, age(obj.metadata, now_ns)]
+
+
+STRATEGY = RuntimeClassStrategy()

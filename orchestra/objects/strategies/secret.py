@@ -1,0 +1,106 @@
+"""Secret: passwords, keys and certificates for pods."""
+
+import json
+from collections.abc import Mapping, Sequence
+
+from orchestra.objects.defaults import default_text
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.config import BYTES_MAX, check_frozen, check_keys
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import core
+
+DOCS = {
+    "Secret": {
+        "": "Confidential data for pods: passwords, keys, certificates.",
+        "data": "Values by key, in base64.",
+        "immutable": "If true, neither the data nor this field can change.",
+        "stringData": "Values as plain text. A write moves them to data.",
+        "type": "The purpose of the keys: Opaque, kubernetes.io/tls and others.",
+    },
+}
+
+_SSH_KEY = "ssh-privatekey"
+_BASIC_AUTH = "kubernetes.io/basic-auth"
+_ACCOUNT_TOKEN = "kubernetes.io/service-account-token"
+_ACCOUNT = "kubernetes.io/service-account.name"
+_JSON_KEYS = (".dockercfg", ".dockerconfigjson")
+# The keys that a type requires; basic-auth requires one of the two.
+_KEYS_OF_TYPE: Mapping[str, tuple[str, ...]] = {
+    "kubernetes.io/tls": ("tls.crt", "tls.key"),
+    "kubernetes.io/dockercfg": (".dockercfg",),
+    "kubernetes.io/dockerconfigjson": (".dockerconfigjson",),
+    "kubernetes.io/ssh-auth": (_SSH_KEY,),
+    _BASIC_AUTH: ("username", "password"),
+}
+
+
+class SecretStrategy(Strategy[core.Secret]):
+    """Tables, descriptions and errors never contain a value.
+
+    Source: Kubernetes' ValidateSecret and ValidateSecretUpdate.
+    """
+
+    message = core.Secret
+    columns = ("NAME", "TYPE", "DATA", "AGE")
+    describes_events = "if any"
+    docs = DOCS
+
+    def set_defaults(self, obj: core.Secret) -> None:
+        default_text(obj, "type", "Opaque")
+        fold_string_data(obj)
+
+    def validate(self, found: Findings, obj: core.Secret) -> None:
+        check_keys(found, "data", obj.data)
+        if sum(map(len, obj.data.values())) > BYTES_MAX:
+            found.too_long("data", BYTES_MAX)
+        _keys_of_type(found, obj)
+
+    def validate_update(self, found: Findings, new: core.Secret, old: core.Secret) -> None:
+        if new.type != old.type:
+            found.immutable("type", new.type)
+        check_frozen(found, new, old, {"data": new.data != old.data})
+
+    def row(self, obj: core.Secret, now_ns: int) -> list[str]:
+        return [obj.metadata.name, obj.type, str(len(obj.data)), age(obj.metadata, now_ns)]
+
+    def describe(self, out: Description, obj: core.Secret, related: Sequence[ApiObject]) -> None:
+        out.metadata(obj.metadata)
+        out.line("")
+        out.field("Type", obj.type)
+        out.title("Data")
+        for key in sorted(obj.data):
+            out.field(key, f"{len(obj.data[key])} bytes")
+
+
+def fold_string_data(secret: core.Secret) -> None:
+    """Moves the values written as plain text to `data`."""
+    for key, value in secret.stringData.items():
+        secret.data[key] = value.encode()
+    secret.ClearField("stringData")
+
+
+def _keys_of_type(found: Findings, secret: core.Secret) -> None:
+    needed = _KEYS_OF_TYPE.get(secret.type, ())
+    if secret.type == _BASIC_AUTH and any(key in secret.data for key in needed):
+        needed = ()
+    for key in needed:
+        value = secret.data.get(key)
+        if value is None or (key == _SSH_KEY and not value):
+            found.required(f"data[{key}]")
+        elif key in _JSON_KEYS and not _is_json(value):
+            found.invalid(f"data[{key}]", "<secret contents redacted>", "must be a JSON object")
+    if secret.type == _ACCOUNT_TOKEN and not secret.metadata.annotations.get(_ACCOUNT):
+        found.required(f"metadata.annotations[{_ACCOUNT}]")
+
+
+def _is_json(value: bytes) -> bool:
+    try:
+        return isinstance(json.loads(value), dict)
+    except (ValueError, RecursionError):
+        return False
+
+
+STRATEGY = SecretStrategy()

@@ -1,0 +1,353 @@
+"""Service: one stable address for a changing set of pods."""
+
+from collections.abc import Sequence
+
+from orchestra.base.addresses import host_port
+from orchestra.objects import intstr, names
+from orchestra.objects.defaults import default_text
+from orchestra.objects.kinds import ENDPOINT_SLICE, ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.printers.labels import labels_text
+from orchestra.objects.strategies.endpoint_slice import first_few
+from orchestra.objects.strategies.strategy import Related, Strategy, copy_field
+from orchestra.objects.validation.addresses import cidr_problem, ip_problem
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import validate_labels
+from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number, validate_port_reference
+from orchestra.objects.validation.service_addresses import (
+    HEADLESS,
+    keep_addresses,
+    normalize_addresses,
+    validate_addresses,
+    validate_addresses_update,
+)
+from orchestra.pb import core, discovery
+
+DOCS = {
+    "Service": {
+        "": "A stable address for a changing set of pods. Connections are balanced over the ready ones.",
+        "spec": "The pods and ports of the service.",
+        "status": "The external addresses of the service.",
+    },
+    "ServiceSpec": {
+        "": "The pods and ports of the service.",
+        "allocateLoadBalancerNodePorts": "Whether a LoadBalancer service also gets node ports. Default true.",
+        "clusterIP": "The service's address inside the cluster, or None for a headless service, whose DNS "
+        "name leads to its pods. Default: a free address of the service range.",
+        "clusterIPs": "The service's address in each of its IP families. The first is clusterIP.",
+        "externalIPs": "Additional addresses of the service.",
+        "externalName": "The DNS name that a service of type ExternalName is an alias for.",
+        "externalTrafficPolicy": "Cluster routes external traffic to pods of all nodes, Local only to pods "
+        "of the receiving node.",
+        "healthCheckNodePort": "For type LoadBalancer with externalTrafficPolicy Local: the port on which a "
+        "node says whether it has ready pods. Default: a free one.",
+        "internalTrafficPolicy": "The same for traffic from inside the cluster.",
+        "ipFamilies": "IPv4, IPv6 or both. Default: as ipFamilyPolicy says, the cluster's primary one first.",
+        "ipFamilyPolicy": "SingleStack (the default), PreferDualStack or RequireDualStack.",
+        "loadBalancerClass": "Leaves a LoadBalancer service to another program: it gets no pool address.",
+        "loadBalancerIP": "The address that a LoadBalancer service wants of the cluster's pool.",
+        "ports": "The service's ports.",
+        "publishNotReadyAddresses": "Also publish pods that are not ready.",
+        "selector": "The labels of the service's pods. Without it, no controller creates EndpointSlices.",
+        "sessionAffinity": "ClientIP sends all connections of a client to the same pod. Default None.",
+        "trafficDistribution": "PreferSameZone (or PreferClose) or PreferSameNode: use nearby pods if any.",
+        "type": "ClusterIP, NodePort (also a port on every node), LoadBalancer or ExternalName.",
+    },
+    "ServicePort": {
+        "": "A port of a service.",
+        "appProtocol": "The application protocol.",
+        "name": "The port's name. Required if the service has several ports.",
+        "nodePort": "The port on every node, for type NodePort. Default: a free one.",
+        "port": "The port that clients use.",
+        "protocol": "TCP (the default), UDP or SCTP.",
+        "targetPort": "The pods' port: a number, or the name of a container's port. Default: port.",
+    },
+}
+_TYPES = ("ClusterIP", "ExternalName", "LoadBalancer", "NodePort")
+_NODE_PORT_TYPES = ("NodePort", "LoadBalancer")
+_TRAFFIC_POLICIES = ("Cluster", "Local")
+_NODE_PORT_MIN, _NODE_PORT_MAX = 30_000, 32_767
+_AFFINITY_SECONDS_DEFAULT = 10_800
+_AFFINITY_SECONDS_MAX = 86_400
+_DISTRIBUTIONS = ("PreferClose", "PreferSameNode", "PreferSameZone")
+
+
+class ServiceStrategy(Strategy[core.Service]):
+    """The store's writer allocates addresses and node ports. An update that leaves them out keeps them."""
+
+    message = core.Service
+    name_syntax = "dns_1035_label"
+    columns = ("NAME", "TYPE", "CLUSTER-IP", "EXTERNAL-IP", "PORT(S)", "AGE")
+    wide_columns = ("SELECTOR",)
+    docs = DOCS
+
+    def set_defaults(self, obj: core.Service) -> None:
+        spec = obj.spec
+        default_text(spec, "type", "ClusterIP")
+        default_text(spec, "sessionAffinity", "None")
+        affinity = spec.sessionAffinityConfig.clientIP
+        if spec.sessionAffinity == "ClientIP" and not affinity.HasField("timeoutSeconds"):
+            spec.sessionAffinityConfig.clientIP.timeoutSeconds = _AFFINITY_SECONDS_DEFAULT
+        if spec.sessionAffinity == "None":
+            spec.ClearField("sessionAffinityConfig")
+        for port in spec.ports:
+            default_text(port, "protocol", "TCP")
+            if not port.targetPort.strVal and not port.targetPort.intVal:
+                port.targetPort.CopyFrom(intstr.of(port.port))
+        if spec.type in _NODE_PORT_TYPES:
+            default_text(spec, "externalTrafficPolicy", "Cluster")
+        if spec.type in ("ClusterIP", *_NODE_PORT_TYPES):
+            default_text(spec, "internalTrafficPolicy", "Cluster")
+        if spec.type == "LoadBalancer" and not spec.HasField("allocateLoadBalancerNodePorts"):
+            spec.allocateLoadBalancerNodePorts = True
+
+    def prepare_create(self, obj: core.Service, now_ns: int) -> None:
+        normalize_addresses(obj.spec)
+
+    def prepare_update(self, new: core.Service, old: core.Service, now_ns: int) -> None:
+        """Source: Kubernetes' patchAllocatedValues and dropTypeDependentFields."""
+        keep_addresses(new.spec, old.spec)
+        _keep_load_balancer(new, old)
+        _keep_node_ports(new.spec, old.spec)
+
+    def validate(self, found: Findings, obj: core.Service) -> None:
+        spec = obj.spec
+        found.one_of("spec.type", spec.type, _TYPES, optional=False)
+        if not spec.ports and spec.clusterIP != HEADLESS and spec.type != "ExternalName":
+            found.required("spec.ports", "a service needs at least one port")
+        validate_addresses(found, spec)
+        _validate_load_balancer(found, spec)
+        found.one_of("spec.trafficDistribution", spec.trafficDistribution, _DISTRIBUTIONS)
+        _validate_ports(found, spec)
+        validate_labels(found, spec.selector, "spec.selector")
+        _validate_affinity(found, spec)
+        found.one_of("spec.internalTrafficPolicy", spec.internalTrafficPolicy, _TRAFFIC_POLICIES)
+        found.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
+        if spec.externalTrafficPolicy and spec.type not in _NODE_PORT_TYPES and not spec.externalIPs:
+            found.invalid(
+                "spec.externalTrafficPolicy",
+                spec.externalTrafficPolicy,
+                "may only be set for externally-accessible services (type NodePort or LoadBalancer)",
+            )
+        for index, address in enumerate(spec.externalIPs):
+            found.check(f"spec.externalIPs[{index}]", address, ip_problem)
+        for index, block in enumerate(spec.loadBalancerSourceRanges):
+            found.check(f"spec.loadBalancerSourceRanges[{index}]", block.strip(), cidr_problem)
+
+    def validate_update(self, found: Findings, new: core.Service, old: core.Service) -> None:
+        validate_addresses_update(found, new.spec, old.spec)
+        port = new.spec.healthCheckNodePort
+        if (
+            has_health_check(new.spec)
+            and has_health_check(old.spec)
+            and old.spec.healthCheckNodePort not in (0, port)
+        ):
+            found.immutable("spec.healthCheckNodePort", port)
+        both = new.spec.type == old.spec.type == "LoadBalancer"
+        if both and new.spec.loadBalancerClass != old.spec.loadBalancerClass:
+            found.immutable("spec.loadBalancerClass", new.spec.loadBalancerClass)
+
+    def validate_status_update(self, found: Findings, new: core.Service, old: core.Service) -> None:
+        for index, ingress in enumerate(new.status.loadBalancer.ingress):
+            if ingress.ip and ingress not in old.status.loadBalancer.ingress:
+                found.check(f"status.loadBalancer.ingress[{index}].ip", ingress.ip, ip_problem)
+
+    def pod_selector(self, obj: core.Service) -> str:
+        from orchestra.objects.selectors import selector_from_map
+
+        return str(selector_from_map(obj.spec.selector))
+
+    def row(self, obj: core.Service, now_ns: int) -> list[str]:
+        return [
+            obj.metadata.name,
+            obj.spec.type or "ClusterIP",
+            obj.spec.clusterIP or "<none>",
+            _external_addresses(obj),
+            _ports_text(obj.spec.ports),
+            age(obj.metadata, now_ns),
+            labels_text(obj.spec.selector),
+        ]
+
+    def related(self, obj: core.Service) -> Related:
+        labels = f"kubernetes.io/service-name={obj.metadata.name}"
+        return Related(ENDPOINT_SLICE, obj.metadata.namespace, labels=labels)
+
+    def describe(self, out: Description, obj: core.Service, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.printers.containers import int_or_string_text
+
+        spec = obj.spec
+        out.metadata(obj.metadata)
+        out.field("Selector", labels_text(spec.selector))
+        out.field("Type", spec.type)
+        if spec.ipFamilyPolicy:
+            out.field("IP Family Policy", spec.ipFamilyPolicy)
+        out.field("IP Families", ",".join(spec.ipFamilies) or "<none>")
+        out.field("IP", spec.clusterIP)
+        out.field("IPs", ",".join(spec.clusterIPs) or "<none>")
+        if spec.externalIPs:
+            out.field("External IPs", ",".join(spec.externalIPs))
+        if spec.externalName:
+            out.field("External Name", spec.externalName)
+        if obj.status.loadBalancer.ingress:
+            ingress = ", ".join(each.ip or each.hostname for each in obj.status.loadBalancer.ingress)
+            out.field("LoadBalancer Ingress", ingress)
+        for port in spec.ports:
+            name, protocol = port.name or "<unset>", port.protocol or "TCP"
+            out.line(f"Port:\t{name}\t{port.port}/{protocol}")
+            out.field("TargetPort", f"{int_or_string_text(port.targetPort)}/{protocol}")
+            if port.appProtocol:
+                out.field("AppProtocol", port.appProtocol)
+            if port.nodePort:
+                out.line(f"NodePort:\t{name}\t{port.nodePort}/{protocol}")
+            out.field("Endpoints", _endpoints_text(related, port.name) if related else "<none>")
+        out.field("Session Affinity", spec.sessionAffinity)
+        if spec.externalTrafficPolicy:
+            out.field("External Traffic Policy", spec.externalTrafficPolicy)
+        if spec.internalTrafficPolicy:
+            out.field("Internal Traffic Policy", spec.internalTrafficPolicy)
+        if spec.healthCheckNodePort:
+            out.field("HealthCheck NodePort", str(spec.healthCheckNodePort))
+        if spec.trafficDistribution:
+            out.field("Traffic Distribution", spec.trafficDistribution)
+
+
+def allocates_node_ports(spec: core.ServiceSpec) -> bool:
+    """Whether each port that names no node port gets one."""
+    if spec.type == "LoadBalancer" and spec.HasField("allocateLoadBalancerNodePorts"):
+        return spec.allocateLoadBalancerNodePorts
+    return spec.type in _NODE_PORT_TYPES
+
+
+def has_health_check(spec: core.ServiceSpec) -> bool:
+    """Whether the Service has a use for a healthCheckNodePort."""
+    return spec.type == "LoadBalancer" and spec.externalTrafficPolicy == "Local"
+
+
+def _keep_load_balancer(new: core.Service, old: core.Service) -> None:
+    spec = new.spec
+    if has_health_check(old.spec) and spec.healthCheckNodePort in (0, old.spec.healthCheckNodePort):
+        copy_field("healthCheckNodePort", spec, old.spec)
+        if not has_health_check(spec):
+            spec.ClearField("healthCheckNodePort")
+    if old.spec.type == "LoadBalancer" != spec.type:
+        spec.ClearField("allocateLoadBalancerNodePorts")
+        spec.ClearField("loadBalancerClass")
+        new.status.ClearField("loadBalancer")
+
+
+def _keep_node_ports(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
+    had, wants = old.type in _NODE_PORT_TYPES, new.type in _NODE_PORT_TYPES
+    given = {port.nodePort for port in new.ports if port.nodePort}
+    before = {port.name: port.nodePort for port in old.ports if port.nodePort}
+    # Without allocation, leaving a node port out is the way to give it back.
+    if had and wants:
+        for port in new.ports:
+            kept = before.get(port.name, 0)
+            if not port.nodePort and kept and kept not in given and allocates_node_ports(new):
+                port.nodePort = kept
+    elif had and given <= set(before.values()):
+        for port in new.ports:
+            port.ClearField("nodePort")
+    if had and not wants and new.externalTrafficPolicy == old.externalTrafficPolicy:
+        new.ClearField("externalTrafficPolicy")
+
+
+def _validate_load_balancer(found: Findings, spec: core.ServiceSpec) -> None:
+    if spec.loadBalancerClass:
+        found.check("spec.loadBalancerClass", spec.loadBalancerClass, names.qualified_name)
+    path, number = "spec.healthCheckNodePort", spec.healthCheckNodePort
+    if number and not has_health_check(spec):
+        found.forbidden(
+            path, "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'"
+        )
+    elif number and any(port.nodePort == number for port in spec.ports):
+        found.duplicate(path, number)
+
+
+def _validate_affinity(found: Findings, spec: core.ServiceSpec) -> None:
+    found.one_of("spec.sessionAffinity", spec.sessionAffinity, ("ClientIP", "None"))
+    timeout = spec.sessionAffinityConfig.clientIP
+    if timeout.HasField("timeoutSeconds") and not 1 <= timeout.timeoutSeconds <= _AFFINITY_SECONDS_MAX:
+        found.invalid(
+            "spec.sessionAffinityConfig.clientIP.timeoutSeconds",
+            timeout.timeoutSeconds,
+            f"must be between 1 and {_AFFINITY_SECONDS_MAX}, inclusive",
+        )
+    if spec.HasField("sessionAffinityConfig") and spec.sessionAffinity == "None":
+        found.forbidden("spec.sessionAffinityConfig", "must not be set when session affinity is None")
+
+
+def _validate_ports(found: Findings, spec: core.ServiceSpec) -> None:
+    seen_names, seen, seen_node_ports = set[str](), set[tuple[int, str]](), set[tuple[int, str]]()
+    for index, port in enumerate(spec.ports):
+        path = f"spec.ports[{index}]"
+        if port.name:
+            if found.check(f"{path}.name", port.name, names.dns_label):
+                found.unique(f"{path}.name", port.name, seen_names)
+        elif len(spec.ports) > 1:
+            found.required(f"{path}.name", "a service with several ports needs a name for each")
+        validate_port_number(found, f"{path}.port", port.port)
+        found.one_of(f"{path}.protocol", port.protocol, PROTOCOLS, optional=False)
+        validate_port_reference(found, port.targetPort, f"{path}.targetPort")
+        key = (port.port, port.protocol)
+        if key in seen:
+            found.duplicate(path, f"{port.port}/{port.protocol}")
+        seen.add(key)
+        if port.nodePort:
+            _validate_node_port(found, spec, port, f"{path}.nodePort", seen_node_ports)
+
+
+def _validate_node_port(
+    found: Findings, spec: core.ServiceSpec, port: core.ServicePort, path: str, seen: set[tuple[int, str]]
+) -> None:
+    if spec.type in _TYPES and spec.type not in _NODE_PORT_TYPES:
+        found.forbidden(path, f"may not be used when `type` is '{spec.type}'")
+    if not _NODE_PORT_MIN <= port.nodePort <= _NODE_PORT_MAX:
+        found.invalid(
+            path,
+            port.nodePort,
+            "provided port is not in the valid range. "
+            f"The range of valid ports is {_NODE_PORT_MIN}-{_NODE_PORT_MAX}",
+        )
+    key = (port.nodePort, port.protocol)
+    if key in seen:
+        found.duplicate(path, port.nodePort)
+    seen.add(key)
+
+
+def _external_addresses(service: core.Service) -> str:
+    spec = service.spec
+    if spec.type == "ExternalName":
+        return spec.externalName
+    addresses = list(spec.externalIPs)
+    if spec.type == "LoadBalancer":
+        addresses = [each.ip or each.hostname for each in service.status.loadBalancer.ingress] + addresses
+        return ",".join(addresses) or "<pending>"
+    return ",".join(addresses) or "<none>"
+
+
+def _ports_text(ports: Sequence[core.ServicePort]) -> str:
+    """`80/TCP,443:30443/TCP`: the port, and the node port if there is one."""
+    texts = (
+        f"{port.port}{f':{port.nodePort}' if port.nodePort else ''}/{port.protocol or 'TCP'}"
+        for port in ports
+    )
+    return ",".join(texts) or "<none>"
+
+
+def _endpoints_text(slices: Sequence[discovery.EndpointSlice], port_name: str) -> str:
+    """The first few ready addresses behind a port."""
+    addresses = [
+        host_port(address, port.port)
+        for part in slices
+        for port in part.ports
+        if port.name == port_name
+        for endpoint in part.endpoints
+        if not endpoint.conditions.HasField("ready") or endpoint.conditions.ready
+        for address in endpoint.addresses
+    ]
+    return first_few(addresses)
+
+
+STRATEGY = ServiceStrategy()

@@ -1,0 +1,172 @@
+"""StatefulSet: numbered pods that keep their names and their volumes."""
+
+from collections.abc import Sequence
+
+from orchestra.objects import intstr
+from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
+from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description, moment
+from orchestra.objects.printers.labels import container_cells, selector_text
+from orchestra.objects.printers.storage import storage_amount
+from orchestra.objects.strategies.replica_set import describe_pods
+from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import apps, storage
+
+DOCS = {
+    "StatefulSet": {
+        "": "Runs numbered pods that keep their names and their volumes. No number runs twice at a time.",
+        "spec": "The pods, their claims, and the order of changes.",
+        "status": "The pods that exist, and their revisions.",
+    },
+    "StatefulSetSpec": {
+        "": "The pods, their claims, and the order of changes.",
+        "minReadySeconds": "How long a new pod must be ready to count as available. Default 0.",
+        "ordinals": "How the pods are numbered.",
+        "persistentVolumeClaimRetentionPolicy": "Whether claims outlive their pods. By default they do.",
+        "podManagementPolicy": "OrderedReady (the default) starts a pod once those before it are available, "
+        "and stops the last one first. Parallel does not wait. It cannot change.",
+        "replicas": "The desired number of pods. Default 1.",
+        "revisionHistoryLimit": "How many old templates are kept for a rollback. Default 10.",
+        "selector": "Selects the set's pods. It must match the template's labels, and cannot change.",
+        "serviceName": "The headless Service that gives each pod the name POD.SERVICE. It cannot change.",
+        "template": "The template of the pods. Changing it starts a rollout.",
+        "updateStrategy": "How new pods replace old ones.",
+        "volumeClaimTemplates": "Each pod gets a claim of each, as a volume with the template's name. They "
+        "cannot change.",
+    },
+    "StatefulSetOrdinals": {"": "How the pods are numbered.", "start": "The first pod's number. Default 0."},
+    "StatefulSetPersistentVolumeClaimRetentionPolicy": {
+        "": "Whether claims outlive their pods.",
+        "whenDeleted": "Retain (the default) or Delete: the claims of a set that is deleted.",
+        "whenScaled": "Retain (the default) or Delete: the claims of pods that scaling removes.",
+    },
+    "StatefulSetUpdateStrategy": {
+        "": "How new pods replace old ones.",
+        "rollingUpdate": "The limits of a rolling update.",
+        "type": "RollingUpdate (the default) replaces pods from the last to the first. OnDelete replaces "
+        "only those that are deleted.",
+    },
+    "RollingUpdateStatefulSetStrategy": {
+        "": "The limits of a rolling update.",
+        "maxUnavailable": "How many pods may be unavailable: a number, or a percentage, rounded down to no "
+        "less than 1. Default 1.",
+        "partition": "So many pods, from the first on, keep the old template. Default 0.",
+    },
+    "StatefulSetStatus": {
+        "": "The pods that exist, and their revisions.",
+        "availableReplicas": "Pods that have been ready for minReadySeconds.",
+        "conditions": "ReplicaFailure, if pods cannot be created or deleted.",
+        "currentReplicas": "Pods of currentRevision.",
+        "currentRevision": "The ControllerRevision of the last complete rollout.",
+        "observedGeneration": "The latest generation that the controller has processed.",
+        "readyReplicas": "Ready pods.",
+        "replicas": "Existing pods, terminating ones included.",
+        "updateRevision": "The ControllerRevision of the template.",
+        "updatedReplicas": "Pods of updateRevision.",
+    },
+}
+
+
+class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
+    """Rules of StatefulSets."""
+
+    message = apps.StatefulSet
+    name_syntax = "dns_label"
+    columns = ("NAME", "READY", "AGE")
+    wide_columns = ("CONTAINERS", "IMAGES")
+    docs = DOCS
+
+    def set_defaults(self, obj: apps.StatefulSet) -> None:
+        spec, update = obj.spec, obj.spec.updateStrategy
+        default_number(spec, "replicas", 1)
+        default_number(spec, "revisionHistoryLimit", 10)
+        default_text(spec, "podManagementPolicy", "OrderedReady")
+        default_text(spec.persistentVolumeClaimRetentionPolicy, "whenDeleted", "Retain")
+        default_text(spec.persistentVolumeClaimRetentionPolicy, "whenScaled", "Retain")
+        default_text(update, "type", "RollingUpdate")
+        if update.type == "RollingUpdate":
+            default_number(update.rollingUpdate, "partition", 0)
+            if not update.rollingUpdate.HasField("maxUnavailable"):
+                update.rollingUpdate.maxUnavailable.CopyFrom(intstr.of(1))
+        for claim in spec.volumeClaimTemplates:
+            default_text(claim.spec, "volumeMode", "Filesystem")
+            default_text(claim.status, "phase", "Pending")
+        set_pod_spec_defaults(spec.template.spec)
+
+    def prepare_update(self, new: apps.StatefulSet, old: apps.StatefulSet, now_ns: int) -> None:
+        # A patch of the type alone leaves the defaults of the old type behind.
+        update = new.spec.updateStrategy
+        if update.type == "OnDelete" and update.rollingUpdate == old.spec.updateStrategy.rollingUpdate:
+            update.ClearField("rollingUpdate")
+
+    def validate(self, found: Findings, obj: apps.StatefulSet) -> None:
+        from orchestra.objects.validation.stateful_sets import validate_stateful_set
+
+        validate_stateful_set(found, obj)
+
+    def validate_update(self, found: Findings, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
+        from orchestra.objects.codec import to_json
+
+        for field in ("selector", "serviceName", "podManagementPolicy"):
+            if getattr(new.spec, field) != getattr(old.spec, field):
+                found.immutable(f"spec.{field}", getattr(new.spec, field))
+        # In JSON, 1024Mi is 1Gi.
+        if list(map(to_json, new.spec.volumeClaimTemplates)) != list(
+            map(to_json, old.spec.volumeClaimTemplates)
+        ):
+            found.forbidden(
+                "spec.volumeClaimTemplates",
+                "field is immutable: change the claims themselves, or delete the set with --cascade=orphan "
+                "and create it again",
+            )
+
+    def validate_status_update(self, found: Findings, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
+        from orchestra.objects.validation.workloads import validate_counts
+
+        validate_counts(found, new.status)
+
+    def row(self, obj: apps.StatefulSet, now_ns: int) -> list[str]:
+        return [
+            obj.metadata.name,
+            f"{obj.status.readyReplicas}/{obj.spec.replicas}",
+            age(obj.metadata, now_ns),
+            *container_cells(obj.spec.template.spec.containers),
+        ]
+
+    def related(self, obj: apps.StatefulSet) -> Related:
+        return Related(POD, obj.metadata.namespace, labels=self.pod_selector(obj))
+
+    def describe(self, out: Description, obj: apps.StatefulSet, related: Sequence[ApiObject]) -> None:
+        from orchestra.objects.printers.containers import describe_template
+
+        spec, update = obj.spec, obj.spec.updateStrategy
+        out.name(obj.metadata)
+        out.field("CreationTimestamp", moment(obj.metadata.creationTimestamp))
+        out.field("Selector", selector_text(spec.selector))
+        out.labels("Labels", obj.metadata.labels)
+        out.annotations(obj.metadata.annotations)
+        out.field("Replicas", f"{spec.replicas} desired | {obj.status.replicas} total")
+        out.field("Update Strategy", update.type)
+        if update.HasField("rollingUpdate"):
+            out.field("Partition", update.rollingUpdate.partition, 1)
+            out.field("MaxUnavailable", intstr.value_of(update.rollingUpdate.maxUnavailable), 1)
+        describe_pods(out, related)
+        describe_template(out, spec.template)
+        _describe_claims(out, spec.volumeClaimTemplates)
+        out.conditions((each.type, each.status, each.reason) for each in obj.status.conditions)
+
+
+def _describe_claims(out: Description, claims: Sequence[storage.PersistentVolumeClaim]) -> None:
+    out.line("Volume Claims:" if claims else "Volume Claims:\t<none>")
+    for claim in claims:
+        out.field("Name", claim.metadata.name, 1)
+        out.field("StorageClass", claim.spec.storageClassName, 1)
+        out.labels("Labels", claim.metadata.labels, 1)
+        out.annotations(claim.metadata.annotations, 1)
+        out.field("Capacity", storage_amount(claim.spec.resources.requests), 1)
+        out.field("Access Modes", f"[{' '.join(claim.spec.accessModes)}]", 1)
+
+
+STRATEGY = StatefulSetStrategy()

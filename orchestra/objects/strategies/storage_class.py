@@ -1,0 +1,91 @@
+"""StorageClass: a way to make volumes. Claims name it."""
+
+from collections.abc import Sequence
+
+from orchestra.objects import names
+from orchestra.objects.defaults import default_text
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.volumes import FOLDER_PARAMETER, PROVISIONER, is_default
+from orchestra.pb import storage
+
+DOCS = {
+    "StorageClass": {
+        "": "A way to provision volumes, which claims select by name.",
+        "allowVolumeExpansion": "Whether claims can be expanded.",
+        "allowedTopologies": "Where volumes can be provisioned.",
+        "mountOptions": "Mount options of the class's volumes.",
+        "parameters": "Parameters for the provisioner.",
+        "provisioner": "The provisioner that creates the volumes.",
+        "reclaimPolicy": "What happens to a volume when its claim is deleted: Delete (the default) or "
+        "Retain.",
+        "volumeBindingMode": "Immediate (the default), or WaitForFirstConsumer, which binds a claim when a "
+        "pod uses it.",
+    },
+}
+_BINDING_MODES = ("Immediate", "WaitForFirstConsumer")
+
+
+class StorageClassStrategy(Strategy[storage.StorageClass]):
+    """A class keeps what volumes have been made with."""
+
+    message = storage.StorageClass
+    columns = ("NAME", "PROVISIONER", "RECLAIMPOLICY", "VOLUMEBINDINGMODE", "ALLOWVOLUMEEXPANSION", "AGE")
+    docs = DOCS
+
+    def set_defaults(self, obj: storage.StorageClass) -> None:
+        default_text(obj, "reclaimPolicy", "Delete")
+        default_text(obj, "volumeBindingMode", "Immediate")
+
+    def validate(self, found: Findings, obj: storage.StorageClass) -> None:
+        from orchestra.objects.validation.storage import validate_parameters
+
+        found.check_required("provisioner", obj.provisioner, lambda text: names.qualified_name(text.lower()))
+        validate_parameters(found, obj.parameters)
+        folder = obj.parameters.get(FOLDER_PARAMETER, "/")
+        if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
+            found.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
+        found.one_of("reclaimPolicy", obj.reclaimPolicy, ("Delete", "Retain"))
+        found.one_of("volumeBindingMode", obj.volumeBindingMode, _BINDING_MODES, optional=False)
+        for index, term in enumerate(obj.allowedTopologies):
+            for number, expression in enumerate(term.matchLabelExpressions):
+                path = f"allowedTopologies[{index}].matchLabelExpressions[{number}]"
+                found.check_required(f"{path}.key", expression.key, names.qualified_name)
+                if not expression.values:
+                    found.required(f"{path}.values")
+
+    def validate_update(self, found: Findings, new: storage.StorageClass, old: storage.StorageClass) -> None:
+        for field in ("parameters", "provisioner", "reclaimPolicy"):
+            if getattr(new, field) != getattr(old, field):
+                found.forbidden(field, f"updates to {field} are forbidden.")
+        if new.volumeBindingMode != old.volumeBindingMode:
+            found.immutable("volumeBindingMode", new.volumeBindingMode)
+
+    def row(self, obj: storage.StorageClass, now_ns: int) -> list[str]:
+        return [
+            obj.metadata.name + (" (default)" if is_default(obj) else ""),
+            obj.provisioner,
+            obj.reclaimPolicy or "Delete",
+            obj.volumeBindingMode or "<unset>",
+            str(obj.allowVolumeExpansion).lower(),
+            age(obj.metadata, now_ns),
+        ]
+
+    def describe(self, out: Description, obj: storage.StorageClass, related: Sequence[ApiObject]) -> None:
+        out.name(obj.metadata)
+        out.field("IsDefaultClass", "Yes" if is_default(obj) else "No")
+        out.annotations(obj.metadata.annotations)
+        out.field("Provisioner", obj.provisioner)
+        parameters = ",".join(f"{key}={obj.parameters[key]}" for key in sorted(obj.parameters))
+        out.field("Parameters", parameters or "<none>")
+        expands = str(obj.allowVolumeExpansion) if obj.HasField("allowVolumeExpansion") else "<unset>"
+        out.field("AllowVolumeExpansion", expands)
+        out.values("MountOptions", obj.mountOptions)
+        out.field("ReclaimPolicy", obj.reclaimPolicy)
+        out.field("VolumeBindingMode", obj.volumeBindingMode)
+
+
+STRATEGY = StorageClassStrategy()

@@ -1,0 +1,44 @@
+"""VolumeAttributesClass: attributes of volumes that can change while they are used, such as their speed."""
+
+from orchestra.objects import names
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import storage
+
+DOCS = {
+    "VolumeAttributesClass": {
+        "": "Attributes of volumes that can change while they are in use, such as their throughput.",
+        "driverName": "The CSI driver of the volumes.",
+        "parameters": "Parameters for the driver. They cannot change: create another class.",
+    },
+}
+
+
+class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
+    """A class never changes."""
+
+    message = storage.VolumeAttributesClass
+    columns = ("NAME", "DRIVERNAME", "AGE")
+    docs = DOCS
+
+    def validate(self, found: Findings, obj: storage.VolumeAttributesClass) -> None:
+        from orchestra.objects.validation.storage import validate_parameters
+
+        found.check_required("driverName", obj.driverName, lambda text: names.dns_subdomain(text.lower()))
+        if not obj.parameters:
+            found.required("parameters", "must contain at least one key/value pair")
+        validate_parameters(found, obj.parameters)
+
+    def validate_update(
+        self, found: Findings, new: storage.VolumeAttributesClass, old: storage.VolumeAttributesClass
+    ) -> None:
+        for field in ("driverName", "parameters"):
+            if getattr(new, field) != getattr(old, field):
+                found.forbidden(field, f"updates to {field} are forbidden.")
+
+    def row(self, obj: storage.VolumeAttributesClass, now_ns: int) -> list[str]:
+        return [obj.metadata.name, obj.driverName, age(obj.metadata, now_ns)]
+
+
+STRATEGY = VolumeAttributesClassStrategy()

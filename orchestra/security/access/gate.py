@@ -1,0 +1,240 @@
+"""The Gate: the one place that decides whether a call may go on, on every port of a master.
+
+For each call it finds the caller, counts the request, checks the rights that the method's rule names, and
+writes the audit record. It checks open streams again whenever a credential or a right may be gone.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, NamedTuple, Protocol
+
+from orchestra.aio.rpc.contract import Context, Metadata
+from orchestra.aio.rpc.metadata import AUTHORIZATION
+from orchestra.aio.rpc.status import code_of
+from orchestra.base.errors import ApiError, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.security.access.audit import AuditLog, AuditSettings
+from orchestra.security.access.authentication import Authenticator, Identity, RetiredToken, UnknownCredential
+from orchestra.security.access.impersonation import impersonated
+from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.policy import Policy
+from orchestra.security.access.records import Records
+from orchestra.security.auth.limits import CallerLimits, Usage
+from orchestra.security.auth.model import Attributes, User
+from orchestra.store.kv.contract import StoreUnavailable
+
+log = get_logger("access")
+
+_ANONYMOUS: Final = User("system:anonymous")
+_NOTHING: Final = Attributes("")
+# etcd's clients send their token under this key.
+_ETCD_TOKEN: Final = "token"
+_CATCH_UP_SECONDS: Final = 3.0
+# Between two checks of all open streams: at least, and at most.
+_RECHECK_SECONDS: Final = 0.1
+_EXPIRY_SECONDS: Final = 60.0
+# Anyone can cause any number of refusals. Within this time each is logged once, and only so many.
+_REFUSALS_SECONDS: Final = 10.0
+_REFUSALS_MAX: Final = 100
+
+
+class Known(NamedTuple):
+    """A connection's last caller. It holds for calls with the same metadata, within the gate's epoch.
+
+    user: the one that it acts as. rights: what acting so takes. is_free: nothing is to check or to count.
+    """
+
+    metadata: Metadata
+    epoch: int
+    identity: Identity
+    user: User
+    rights: tuple[Attributes, ...]
+    is_free: bool
+    source: str
+
+
+class OpenStream(Protocol):
+    """A streaming call that has been let in."""
+
+    @property
+    def rests_on_objects(self) -> bool:
+        """Whether a role, a pod or the time can end it. An agent's session ends only with its credential."""
+        ...
+
+    async def may_go_on(self) -> bool:
+        """Checks its caller again."""
+        ...
+
+
+class Gate:
+    """Each port reaches it through a PortGuard. Give `run` to a supervisor."""
+
+    def __init__(
+        self, keys: MasterKeys, limits: CallerLimits, audit: AuditLog, *, trusts_local: bool = True
+    ) -> None:
+        self.keys = keys
+        self.audit = audit
+        self.usage = Usage(limits)
+        self.limits = limits
+        self.streams: dict[asyncio.Task[Any], OpenStream] = {}
+        # Grows whenever a credential or a right may be gone.
+        self.epoch = 0
+        self._authenticator = Authenticator(keys, trusts_local=trusts_local)
+        self.is_local = self._authenticator.is_local
+        # Counts the denials in the audit log: a flood of them would push its history out.
+        self.denials = Usage(CallerLimits(requests_per_second=5))
+        self._doubted = asyncio.Event()
+        self._doubts_all = False
+        self._refusals: set[tuple[str, str]] = set()
+        self._refusals_since = 0.0
+        keys.subscribe(self._doubt)
+
+    def reconfigure(self, limits: CallerLimits, audit: AuditSettings) -> None:
+        """Applies to the next call. Streams that are open stay open, and count."""
+        self.limits = self.usage.limits = limits
+        self.audit.reconfigure(audit)
+
+    def attach(self, records: Records, policy: Policy) -> None:
+        """The store is open."""
+        self._authenticator.attach(records, policy)
+        records.on_removal, policy.on_loss = self._doubt, self._doubt_objects
+
+    @property
+    def records(self) -> Records:
+        """Raises: Unavailable before `attach`."""
+        return self._authenticator.caches[0]
+
+    @property
+    def policy(self) -> Policy:
+        """Raises: Unavailable before `attach`."""
+        return self._authenticator.caches[1]
+
+    async def review(self, token: str, audience: str) -> User:
+        """The user of a token that came in a request. Raises: Unauthorized."""
+
+        async def find() -> Identity:
+            return self._authenticator.of_token(token, audience)
+
+        identity = await self._found(find)
+        self._authenticator.check_expiry(identity)
+        return identity.user
+
+    def known(self, context: Context) -> Known | None:
+        """The caller, if the connection's last call had the same."""
+        known: Known | None = context.origin().state
+        if (
+            known is not None
+            and known.epoch == self.epoch
+            and known.metadata == context.invocation_metadata()
+        ):
+            return known
+        return None
+
+    async def identify(self, context: Context) -> Known:
+        """Raises: Unauthorized, Unavailable, BadRequest."""
+        metadata, epoch, source = context.invocation_metadata(), self.epoch, context.peer()
+        identity = await self._found(lambda: self._authenticator.identify(context, _token(metadata)))
+        user, rights = impersonated(metadata)
+        is_free = identity.user.is_superuser and not rights and not identity.expires_seconds
+        known = context.origin().state = Known(
+            metadata, epoch, identity, user or identity.user, rights, is_free, source
+        )
+        return known
+
+    async def identify_again(self, before: Known, context: Context) -> Known:
+        """For an open stream. A pod's stream outlasts its token, a person's does not. Raises: ApiError."""
+        try:
+            known = self.known(context) or await self.identify(context)
+        except RetiredToken:
+            raise Unavailable("the cluster's authority was replaced: call again with the new token") from None
+        if known.user != before.user and not known.user.is_superuser:
+            raise Unavailable("the cluster was closed: call again")
+        if known.identity.credential:
+            self._authenticator.check_expiry(known.identity)
+        return known
+
+    def count(self, known: Known) -> None:
+        """Counts a request. Raises: Unauthorized, TooManyRequests."""
+        self._authenticator.check_expiry(known.identity)
+        self.usage.request(known.identity.user, time.monotonic())
+
+    async def _found(self, find: Callable[[], Awaitable[Identity]]) -> Identity:
+        try:
+            return await find()
+        except UnknownCredential:
+            await self._catch_up()
+            return await find()
+
+    async def allows(self, user: User, asked: Attributes) -> bool:
+        """The decision. A right that was granted a moment ago, at any master, counts. Raises: Unavailable."""
+        if user.is_superuser or self.policy.allows(user, asked):
+            return True
+        await self._catch_up()
+        return self.policy.allows(user, asked)
+
+    async def _catch_up(self) -> None:
+        try:
+            async with asyncio.timeout(_CATCH_UP_SECONDS):
+                for cache in self._authenticator.caches:
+                    await cache.catch_up()
+        except (ApiError, StoreUnavailable, TimeoutError) as error:
+            raise Unavailable(
+                "this master cannot check the caller: no majority of masters answers", not_done=True
+            ) from error
+
+    def refused(self, method: str, source: str, error: ApiError) -> None:
+        """Logs and audits a call without valid credentials."""
+        now = time.monotonic()
+        if now - self._refusals_since > _REFUSALS_SECONDS:
+            self._refusals, self._refusals_since = set(), now
+        key = source.rpartition(":")[0], error.message
+        if key not in self._refusals and len(self._refusals) < _REFUSALS_MAX:
+            self._refusals.add(key)
+            log.warning("refused a call", peer=source, method=method, why=error)
+            more = {"annotations": {"reason": error.message}}
+            self.audit.record(method, source, _ANONYMOUS, _ANONYMOUS, _NOTHING, code_of(error).name, more)
+
+    def track(self, task: "asyncio.Task[Any]", stream: OpenStream, epoch: int) -> None:
+        """Adds to `streams`. epoch: in which its checks began; it must not miss a change since."""
+        self.streams[task] = stream
+        if epoch != self.epoch:
+            self._doubts_all = True
+            self._doubted.set()
+
+    def _doubt(self) -> None:
+        """Has every caller checked again."""
+        self._doubts_all = True
+        self._doubt_objects()
+
+    def _doubt_objects(self) -> None:
+        self.epoch += 1
+        self._doubted.set()
+
+    async def run(self) -> None:
+        """Ends the streams of callers that have lost their credential or a right. Endless."""
+        while True:
+            # The timeout is for credentials that expire.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_EXPIRY_SECONDS):
+                    await self._doubted.wait()
+            self._doubted.clear()
+            tasks = [
+                task for task, stream in self.streams.items() if self._doubts_all or stream.rests_on_objects
+            ]
+            self._doubts_all = False
+            await asyncio.gather(*map(self._recheck, tasks))
+            await asyncio.sleep(_RECHECK_SECONDS)
+
+    async def _recheck(self, task: "asyncio.Task[Any]") -> None:
+        if task in self.streams and not await self.streams[task].may_go_on() and task in self.streams:
+            task.cancel()
+
+
+def _token(metadata: Metadata) -> str:
+    """Credentials of an unknown form count as a wrong token, never as none."""
+    found = dict(metadata)
+    text = str(found.get(AUTHORIZATION) or found.get(_ETCD_TOKEN) or "")
+    scheme, _, token = text.partition(" ")
+    return (token.strip() if scheme.lower() == "bearer" else "") or text

@@ -1,0 +1,246 @@
+"""Takes each call of one port through the Gate."""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final, cast
+
+from orchestra.aio.rpc.contract import Aborted, Context, Method, Tls
+from orchestra.aio.rpc.metadata import WARNING
+from orchestra.aio.rpc.status import abort, code_of
+from orchestra.base.errors import ApiError, TooManyRequests, Unauthorized, UsageError
+from orchestra.base.log import get_logger
+from orchestra.pb import trust_v1_pb2 as pb
+from orchestra.security.access.calls import (
+    CALLER,
+    SOURCE,
+    Caller,
+    Denied,
+    Describe,
+    Refuse,
+    any_user,
+    no_credentials,
+)
+from orchestra.security.access.gate import Gate, Known
+from orchestra.security.auth.machines import CONNECT_AGENT
+from orchestra.security.auth.model import AUTHENTICATED, Attributes, User, denial
+
+log = get_logger("access")
+
+# The services that every RpcServer adds, by the start of their paths.
+_BUILT_IN: Final = {"/grpc.health.": no_credentials, "/grpc.reflection.": any_user}
+# The different rights that one stream may ask for.
+_RIGHTS_MAX: Final = 16384
+_WARNING_CHARS_MAX: Final = 4096
+
+
+class PortGuard:
+    """A Guard. rules: by path, for every method but health and reflection."""
+
+    def __init__(self, gate: Gate, rules: Mapping[str, Describe], refuse: Refuse = abort) -> None:
+        self._gate = gate
+        self._rules = rules
+        self._refuse = refuse
+
+    @property
+    def tls(self) -> Tls | None:
+        """See Guard."""
+        return self._gate.keys.server_tls
+
+    @property
+    def is_open(self) -> bool:
+        """See Guard."""
+        return self._gate.keys.trust.stage == pb.OPEN
+
+    def on_renewal(self, renew: Callable[[Tls], None]) -> None:
+        """See Guard."""
+        keys, current = self._gate.keys, self.tls
+
+        def changed() -> None:
+            nonlocal current
+            if keys.server_tls is not current and (current := keys.server_tls) is not None:
+                try:
+                    renew(current)
+                except UsageError as error:
+                    log.warning("this master holds up `orchestra cluster secure`", why=error)
+                    keys.stage_max = pb.OPEN
+
+        keys.subscribe(changed)
+
+    def protect(self, method: Method) -> Method:
+        """See Guard."""
+        gate, path, inner = self._gate, method.path, method.behave
+        describe = (
+            next((rule for start, rule in _BUILT_IN.items() if path.startswith(start)), None)
+            or self._rules[path]
+        )
+        if describe is no_credentials:
+            return replace(method, behave=partial(_unchecked, method))
+        is_stream = method.streams_requests or method.streams_responses
+
+        async def behave(request: Any, context: Context) -> Any:
+            visit, code = None, "CANCELLED"
+            try:
+                known = gate.known(context) or await gate.identify(context)
+                visit = _Visit(gate, known, context, path, is_stream)
+                CALLER.set(visit)
+                if known.is_free:
+                    for asked in describe(request):
+                        visit.note(asked)
+                else:
+                    await visit.admit(describe, request)
+                response = await (visit.stream(method, request) if is_stream else inner(request, context))
+                code = "OK"
+                return response
+            except Aborted as ended:
+                code = ended.args[0].name
+                raise
+            except ApiError as error:
+                # From the checks: methods answer their own errors.
+                code = code_of(error).name
+                if isinstance(error, Unauthorized):
+                    gate.refused(path, context.peer(), error)
+                await self._refuse(context, error)
+            finally:
+                if visit is not None and visit.audited is not None:
+                    visit.record(visit.audited, code)
+
+        return replace(method, behave=behave)
+
+
+async def _unchecked(method: Method, request: Any, context: Context) -> Any:
+    SOURCE.set(context.peer())
+    return await method.behave(request, context)
+
+
+class _Visit(Caller):
+    """One call. audited: the request to record when the call ends."""
+
+    __slots__ = ("_context", "_ended_by", "_gate", "_known", "_more", "_path", "_rights", "audited")
+
+    def __init__(self, gate: Gate, known: Known, context: Context, path: str, is_stream: bool) -> None:
+        self._gate = gate
+        self._known = known
+        self._context = context
+        self._path = path
+        # What a stream rests on.
+        self._rights: set[Attributes] | None = set() if is_stream else None
+        self._ended_by: ApiError | None = None
+        self._more: dict[str, Any] = {}
+        self.audited: Attributes | None = None
+
+    @property
+    def user(self) -> User:
+        return self._known.user
+
+    @property
+    def credential(self) -> str:
+        return "" if self._known.rights else self._known.identity.credential
+
+    async def admit(self, describe: Describe, request: Any) -> None:
+        """Raises: ApiError."""
+        self._gate.count(self._known)
+        await self._check_impersonation()
+        rights = describe(request)
+        if not rights and AUTHENTICATED not in self.user.groups:
+            raise Denied("a join token lets a machine join, and nothing else")
+        for asked in rights:
+            await self.require(asked)
+
+    async def _check_impersonation(self) -> None:
+        for right in self._known.rights:
+            await self._check(self._known.identity.user, right)
+
+    async def _check(self, user: User, asked: Attributes) -> None:
+        if not await self._gate.allows(user, asked):
+            self.audited = None
+            with contextlib.suppress(TooManyRequests):
+                self._gate.denials.request(User(self._known.identity.user.name), time.monotonic())
+                self.record(asked, "PERMISSION_DENIED")
+            raise Denied(denial(user, asked), kind=asked.resource, name=asked.name)
+
+    async def may(self, asked: Attributes) -> bool:
+        return await self._gate.allows(self.user, asked)
+
+    async def require(self, asked: Attributes) -> None:
+        await self._check(self.user, asked)
+        if self._rights is not None and not self.user.is_superuser:
+            if len(self._rights) >= _RIGHTS_MAX:
+                raise TooManyRequests(
+                    f"this stream has made {_RIGHTS_MAX} different requests: open a new one"
+                )
+            self._rights.add(asked)
+        self.note(asked)
+
+    def note(self, asked: Attributes) -> None:
+        """Audits an allowed request: a stream's at once, since it may last for months."""
+        if not self._gate.audit.wants(asked):
+            return
+        if self._rights is not None:
+            self.record(asked, "")
+        elif self.audited is None:
+            self.audited = asked
+
+    def record(self, asked: Attributes, code: str) -> None:
+        known = self._known
+        self._gate.audit.record(
+            self._path, known.source, known.identity.user, known.user, asked, code, self._more
+        )
+
+    async def stream(self, method: Method, request: Any) -> Any:
+        """Serves a stream for as long as its caller may have it. Raises: ApiError."""
+        gate, task = self._gate, cast("asyncio.Task[Any]", asyncio.current_task())
+        release = self.hold()
+        gate.track(task, self, self._known.epoch)
+        try:
+            return await method.behave(request, self._context)
+        except asyncio.CancelledError:
+            if self._ended_by is None:
+                raise
+            task.uncancel()
+            raise self._ended_by from None
+        finally:
+            del gate.streams[task]
+            release()
+
+    @property
+    def rests_on_objects(self) -> bool:
+        """See OpenStream."""
+        is_session = (
+            self.user.node
+            and not self._known.rights
+            and all(each.verb == CONNECT_AGENT.verb for each in self._rights or ())
+        )
+        return not (self._known.is_free or is_session)
+
+    async def may_go_on(self) -> bool:
+        """See OpenStream."""
+        try:
+            known = await self._gate.identify_again(self._known, self._context)
+            await self._check_impersonation()
+            for asked in tuple(self._rights or ()):
+                await self._check(known.user, asked)
+        except ApiError as error:
+            self._ended_by = error
+        return self._ended_by is None
+
+    def hold(self) -> Callable[[], None]:
+        if self._known.is_free:
+            return lambda: None
+        usage, user = self._gate.usage, self._known.identity.user
+        if user.node and self.rests_on_objects:
+            # A node's higher limit is for the streams of its pods, not for watches.
+            user = User(f"{user.name} (watches)")
+        usage.opened(user)
+        return lambda: usage.closed(user)
+
+    def warn(self, text: str) -> None:
+        warning, before = (WARNING, text[:_WARNING_CHARS_MAX].encode()), self._context.trailing_metadata()
+        if warning not in before:
+            self._context.set_trailing_metadata((*before, warning))
+
+    def annotate(self, key: str, value: Any) -> None:
+        self._more[key] = value

@@ -1,0 +1,141 @@
+"""The peer rule: programs of root and of the master's own user need no credentials on the master's machine.
+
+Pods run as those users too, on the same network, and agents open connections on behalf of others. Both carry
+a tag in the resource limit RLIMIT_LOCKS, which a pod cannot raise (see the agent's process_tags.py). A
+connection is trusted only when a process without a tag, outside of any container, is found to hold it.
+"""
+
+import asyncio
+import os
+import pwd
+import socket
+import struct
+from collections import deque
+from collections.abc import Iterator
+from functools import cache
+from itertools import islice
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from orchestra.aio.rpc.contract import Origin
+from orchestra.base.local_sockets import other_end
+from orchestra.security.auth.model import AUTHENTICATED, SUPERUSERS, User
+
+_UNLIMITED: Final = [b"unlimited", b"unlimited"]
+_DESCRIPTORS_IN_LOOP: Final = 128
+_PEER_CREDENTIALS: Final = struct.Struct("=iII")
+
+
+class LocalCallers:
+    """Finds the user behind a connection from this machine. Bound: one search of /proc at a time."""
+
+    def __init__(self) -> None:
+        self._searching = asyncio.Lock()
+        self._found: WeakKeyDictionary[Origin, User | None] = WeakKeyDictionary()
+        # Processes that have connected before are looked at first.
+        self._recent: deque[int] = deque(maxlen=8)
+
+    async def user_of(self, origin: Origin) -> User | None:
+        """None for a caller that needs credentials. Raises: OSError."""
+        if origin not in self._found:
+            async with self._searching:
+                if origin not in self._found:
+                    self._found[origin] = await self._find(origin.socket)
+        return self._found[origin]
+
+    async def _find(self, connected: Any) -> User | None:
+        if connected.family == socket.AF_UNIX:
+            credentials = connected.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
+            pid, uid, _ = _PEER_CREDENTIALS.unpack(credentials)
+            return _user(uid) if uid in (0, os.geteuid()) and _is_ordinary(pid) else None
+        ends = connected.getsockname(), connected.getpeername()
+        return self._ask_last(*ends) or await asyncio.to_thread(self._search, *ends)
+
+    def _ask_last(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
+        """Tries the newest caller without a thread, which waits for a busy loop after each system call."""
+        owner = other_end(own, peer, reads_tables=False)
+        if owner is None or owner.uid != os.geteuid() or not self._recent:
+            return None
+        return _user(owner.uid) if _vouches(self._recent[0], owner.inode, _DESCRIPTORS_IN_LOOP) else None
+
+    def _search(self, own: tuple[Any, ...], peer: tuple[Any, ...]) -> User | None:
+        owner = other_end(own, peer)
+        if owner is None or owner.uid not in (0, os.geteuid()):
+            return None
+        if owner.uid != os.geteuid():
+            # An ordinary user cannot see which of root's processes holds it, so none may be a pod or an
+            # agent.
+            roots = [pid for pid in _processes() if _field(pid, "status", b"Uid:")[1:2] == [b"0"]]
+            is_trusted = bool(roots) and all(_is_ordinary(pid) or not _tag(pid) for pid in roots)
+            return _user(0) if is_trusted else None
+        for pid in self._candidates():
+            if _vouches(pid, owner.inode):
+                if pid not in self._recent:
+                    self._recent.appendleft(pid)
+                return _user(owner.uid)
+        return None
+
+    def _candidates(self) -> Iterator[int]:
+        yield from tuple(self._recent)
+        yield from _processes()
+
+
+def _processes() -> list[int]:
+    """The youngest first, as far as their numbers tell."""
+    return sorted((int(name) for name in os.listdir("/proc") if name.isdecimal()), reverse=True)
+
+
+def _field(pid: int | str, file: str, name: bytes) -> list[bytes]:
+    """The words of a line in a file of /proc; none for a process that has ended."""
+    try:
+        with open(f"/proc/{pid}/{file}", "rb", buffering=0) as opened:
+            return opened.read().partition(b"\n" + name)[2].partition(b"\n")[0].split()
+    except OSError:
+        return []
+
+
+def _tag(pid: int | str) -> list[bytes]:
+    return _field(pid, "limits", b"Max file locks")[:2]
+
+
+def _has_no_tag(pid: int) -> bool:
+    """A limit that the master has too is the machine's own setting."""
+    tag = _tag(pid)
+    return tag == _UNLIMITED or (bool(tag) and tag[0] == tag[1] and tag == _tag("self"))
+
+
+def _is_ordinary(pid: int) -> bool:
+    """NSpid has a number for each PID namespace of a process: those in any container have more."""
+    return _has_no_tag(pid) and len(_field(pid, "status", b"NSpid:")) <= len(
+        _field("self", "status", b"NSpid:")
+    )
+
+
+def _vouches(pid: int, inode: int, descriptors_max: int | None = None) -> bool:
+    """The tag comes first: the descriptors of pods, which may be millions, are never read."""
+    return _has_no_tag(pid) and _holds(pid, f"socket:[{inode}]", descriptors_max) and _is_ordinary(pid)
+
+
+def _holds(pid: int, link: str, descriptors_max: int | None) -> bool:
+    try:
+        with os.scandir(f"/proc/{pid}/fd") as entries:
+            descriptors = [entry.name for entry in islice(entries, descriptors_max)]
+    except OSError:
+        return False
+    for descriptor in reversed(descriptors):
+        try:
+            if os.readlink(f"/proc/{pid}/fd/{descriptor}") == link:
+                return True
+        except OSError:
+            # It was closed meanwhile.
+            continue
+    return False
+
+
+@cache
+def _user(uid: int) -> User:
+    try:
+        name = pwd.getpwuid(uid).pw_name
+    except KeyError:
+        name = str(uid)
+    return User(f"system:local:{name}", (SUPERUSERS, AUTHENTICATED))

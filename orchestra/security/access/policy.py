@@ -1,0 +1,119 @@
+"""Authorization: answers from cached roles, bindings and pods whether a user may do something."""
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from orchestra.base.errors import Forbidden
+from orchestra.objects.kinds import (
+    CLUSTER_ROLE,
+    CLUSTER_ROLE_BINDING,
+    POD,
+    ROLE,
+    ROLE_BINDING,
+    ApiObject,
+    Kind,
+)
+from orchestra.objects.pods.references import config_references
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.pb import rbac
+from orchestra.security.auth.machines import allows_machine
+from orchestra.security.auth.model import Attributes, User
+from orchestra.security.auth.rules import allows, subject_keys, subjects_of
+from orchestra.store.informer import BY_NODE, Informer, Informers
+from orchestra.store.mvcc.model import Range
+from orchestra.store.objects import ObjectStore
+
+_BY_SUBJECT: Final = "subject"
+_RULES_MAX: Final = 2000
+_ROLES_BYTES_MAX: Final = 512 << 10
+
+
+class Policy:
+    """A cache starts when a decision first needs it, so a cluster that only its owner uses has none.
+
+    A cache that is empty or behind can only deny: call `catch_up` and ask again before refusing a caller.
+    """
+
+    def __init__(self, objects: ObjectStore) -> None:
+        self._objects = objects
+        self._informers = Informers(objects)
+        self._caches: dict[Kind, Informer] = {}
+        self.run = self._informers.run
+        # Called when a right may be gone.
+        self.on_loss: Callable[[], None] = lambda: None
+
+    def cache(self, kind: Kind) -> Informer:
+        """The objects of a kind."""
+        cache = self._caches.get(kind)
+        if cache is None:
+            cache = self._caches[kind] = self._informers.of(kind)
+            if kind in (ROLE_BINDING, CLUSTER_ROLE_BINDING):
+                cache.add_index(_BY_SUBJECT, subjects_of)
+
+            def changed(old: ApiObject | None, new: ApiObject | None) -> None:
+                if new is None or (old is not None and kind.group == ROLE.group):
+                    self.on_loss()
+
+            cache.subscribe(changed)
+        return cache
+
+    def cache_roles(self) -> None:
+        """Starts all four caches at once, so that one `catch_up` is enough."""
+        for kind in (CLUSTER_ROLE_BINDING, ROLE_BINDING, CLUSTER_ROLE, ROLE):
+            self.cache(kind)
+
+    async def catch_up(self) -> None:
+        """Waits until the caches have every write so far. Raises: StoreUnavailable, DeadlineExceeded."""
+        revision = (await self._objects.store.range(Range(b"/", count_only=True))).revision
+        for cache in tuple(self._caches.values()):
+            await cache.wait_revision(revision)
+
+    def allows(self, user: User, asked: Attributes) -> bool:
+        """The decision."""
+        return (
+            user.is_superuser
+            or allows_machine(user, asked, self._is_bound)
+            or allows(self.rules_of(user, "" if asked.path else asked.namespace), asked)
+        )
+
+    def rules_of(self, user: User, namespace: str) -> Iterator[rbac.PolicyRule]:
+        """The rules of the user's roles in a namespace; with "", in the whole cluster.
+
+        Raises: Forbidden beyond the bounds, since a namespace's admin could make each decision take seconds.
+        """
+        seen, steps, size = set(), 0, 0
+        for binding in self._bindings(user, namespace):
+            role, rules = self.role_of(binding), ()
+            if role is not None and id(role) not in seen:
+                seen.add(id(role))
+                rules, size = role.rules, size + role.ByteSize()
+            steps += 1 + len(rules)
+            if steps > _RULES_MAX or size > _ROLES_BYTES_MAX:
+                raise Forbidden(
+                    f'the roles of User "{user.name}" here have more than {_RULES_MAX} rules and bindings, '
+                    "or 512 KiB: remove some"
+                )
+            yield from rules
+
+    def _bindings(self, user: User, namespace: str) -> Iterator[ApiObject]:
+        self.cache_roles()
+        for kind, scope in ((CLUSTER_ROLE_BINDING, ""), (ROLE_BINDING, namespace)):
+            for key in subject_keys(user, scope):
+                found = self.cache(kind).by_index(_BY_SUBJECT, key)
+                yield from (binding for binding in found if binding.metadata.namespace == scope)
+
+    def role_of(self, binding: ApiObject) -> ApiObject | None:
+        """The role that a binding grants, if it exists."""
+        kind = ROLE if binding.roleRef.kind == ROLE.kind else CLUSTER_ROLE
+        return self.cache(kind).get(binding.metadata.namespace, binding.roleRef.name)
+
+    def _is_bound(self, node: str, asked: Attributes) -> bool:
+        pods = [
+            pod
+            for pod in self.cache(POD).by_index(BY_NODE, node)
+            if pod.metadata.namespace == asked.namespace
+        ]
+        if asked.resource == POD.plural:
+            return any(pod.metadata.name == asked.name for pod in pods)
+        reference = asked.resource.removesuffix("s"), asked.name
+        return any(reference in config_references(pod) for pod in pods if not mirrored(pod))

@@ -1,0 +1,207 @@
+"""The Trust record and the credentials in the store: every master follows and changes them."""
+
+import asyncio
+from collections.abc import Callable, Collection, Sequence
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.clock import NS_PER_SECOND, Clock
+from orchestra.base.errors import BadRequest, Conflict, OrchestraError
+from orchestra.base.log import get_logger
+from orchestra.objects.lifecycle import copy_of
+from orchestra.pb import trust_v1_pb2 as pb
+from orchestra.security.access import layout
+from orchestra.security.access import trust as trusts
+from orchestra.security.access.keys import MasterKeys
+from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Range, Result, Target
+from orchestra.store.objects.guarded_store import GuardedStore
+
+log = get_logger("access")
+
+_END: Final = prefix_end(layout.PREFIX)
+_RETRY_MS: Final = (50, 2000)
+# Each conflict means that another master has written.
+_TRIES: Final = 64
+
+# The credentials to write, and those to remove.
+CredentialChange = tuple[Sequence[pb.Credential], Sequence[pb.Credential]]
+
+
+class Records:
+    """A cache that reads this master's own copy of the store, so that it works without a majority.
+
+    members: the names of the masters; none on an external etcd cluster.
+    """
+
+    def __init__(
+        self, store: Store, keys: MasterKeys, clock: Clock, members: Callable[[], Collection[str]]
+    ) -> None:
+        self.keys = keys
+        self.members = members
+        self.by_id: dict[str, pb.Credential] = {}
+        self.by_key: dict[bytes, pb.Credential] = {}
+        # Called when a credential is gone.
+        self.on_removal: Callable[[], None] = lambda: None
+        self._store = GuardedStore(store)
+        self._clock = clock
+        self._revision = 0
+        self._advanced = asyncio.Event()
+        self._writing = asyncio.Lock()
+        self._is_registered = False
+
+    def now_seconds(self) -> int:
+        """Unix time."""
+        return self._clock.wall_ns() // NS_PER_SECOND
+
+    async def load(self) -> None:
+        """Fills the cache. Raises: StoreUnavailable."""
+        found = await self._store.unguarded.range(Range(layout.PREFIX, _END, serializable=True))
+        self.by_id.clear()
+        self.by_key.clear()
+        self._take(found.kvs, found.revision)
+        self.on_removal()
+
+    async def follow(self) -> None:
+        """Keeps the cache current after `load`. Endless."""
+        backoff, is_loaded = Backoff(*_RETRY_MS), True
+        while True:
+            try:
+                if not is_loaded:
+                    await self.load()
+                with self._store.unguarded.watch(
+                    layout.PREFIX, _END, start_revision=self._revision + 1
+                ) as watch:
+                    async for batch in watch:
+                        backoff.reset()
+                        self._take([event.kv for event in batch.events], batch.revision)
+            except (Compacted, StoreUnavailable) as error:
+                log.debug("cannot follow the credentials", why=error)
+            is_loaded = False
+            await asyncio.sleep(backoff.next_ms() / 1000)
+
+    def _take(self, kvs: Sequence[KeyValue], revision: int) -> None:
+        for kv in kvs:
+            try:
+                if kv.key == layout.TRUST:
+                    self.keys.adopt(pb.Trust.FromString(kv.value))
+                elif kv.key.startswith(layout.CREDENTIALS):
+                    self._take_credential(kv)
+            except (DecodeError, BadRequest) as error:
+                log.warning("ignored a key that no master has written", key=kv.key, why=error)
+        self._revision = revision
+        self._advanced.set()
+        self._advanced = asyncio.Event()
+
+    def _take_credential(self, kv: KeyValue) -> None:
+        id_ = kv.key.removeprefix(layout.CREDENTIALS).decode(errors="replace")
+        if (old := self.by_id.pop(id_, None)) is not None:
+            self.by_key.pop(old.public_key, None)
+        if not kv.value:
+            self.on_removal()
+            return
+        new = self.by_id[id_] = pb.Credential.FromString(kv.value)
+        if new.public_key:
+            self.by_key[new.public_key] = new
+
+    async def catch_up(self) -> int:
+        """Waits for every change so far; returns the revision of the last. Raises: ApiError."""
+        last = await self._store.get(layout.CHANGES)
+        revision = 0 if last is None else last.mod_revision
+        await self._reach(revision)
+        return revision
+
+    async def ready(self) -> None:
+        """Waits until this master can issue credentials, by the newest record. Raises: ApiError."""
+        await self.catch_up()
+        await self.keys.ready()
+
+    async def _reach(self, revision: int) -> None:
+        while self._revision < revision:
+            await self._advanced.wait()
+
+    async def change_credentials(self, plan: Callable[[], CredentialChange]) -> CredentialChange:
+        """Writes what `plan` makes of the cache, atomically, and returns it. Raises: ApiError."""
+        async with self._writing:
+            for _ in range(_TRIES):
+                unchanged = Compare(layout.CHANGES, Target.MOD, Result.EQUAL, await self.catch_up())
+                written, removed = plan()
+                ops: list[Op] = [Put(_key(each), each.SerializeToString()) for each in written]
+                ops += [DeleteRange(_key(each)) for each in removed]
+                if not ops or await self._commit(unchanged, ops):
+                    return written, removed
+        raise Conflict("other masters keep changing the credentials: try again")
+
+    async def change_trust(self, change: Callable[[pb.Trust, pb.Keyring], None]) -> None:
+        """Has `change` edit copies of the newest record and this master's keyring. Raises: ApiError."""
+        keys = self.keys
+        for _ in range(_TRIES):
+            kv = await self._store.get(layout.TRUST)
+            stored = pb.Trust.FromString(kv.value if kv else b"")
+            keys.adopt(stored)
+            # The master's own copy is the first record, and brings back one that was deleted.
+            trust = copy_of(keys.trust)
+            if keys.path is None and not trust.keyring_version:
+                trust.clear_keyring.SetInParent()
+            change(trust, copy_of(keys.keyring))
+            if trust == stored:
+                return
+            trust.version += 1
+            unchanged = Compare(layout.TRUST, Target.MOD, Result.EQUAL, kv.mod_revision if kv else 0)
+            if await self._commit(unchanged, [Put(layout.TRUST, trust.SerializeToString())]):
+                return
+        raise Conflict("other masters keep changing the cluster's keys: try again")
+
+    async def touch(self) -> None:
+        """Makes a revision that changes nothing. Raises: ApiError."""
+        await self._reach((await self._store.commit((), [Put(layout.CHANGES, b"")])).revision)
+
+    async def _commit(self, unchanged: Compare, ops: Sequence[Op]) -> bool:
+        commit = await self._store.commit([unchanged], [*ops, Put(layout.CHANGES, b"")])
+        if commit.succeeded:
+            await self._reach(commit.revision)
+        return commit.succeeded
+
+    async def maintain(self) -> None:
+        """Does this master's part after each change of the Trust record. Endless."""
+        keys, backoff, logged = self.keys, Backoff(*_RETRY_MS), ""
+        await keys.until(lambda: keys.trust.stage != pb.OPEN)
+        while True:
+            version = keys.trust.version
+            try:
+                await self._do_own_part()
+            except OrchestraError as error:
+                if str(error) != logged:
+                    log.info("cannot confirm the cluster's keys yet", why=(logged := str(error)))
+                await asyncio.sleep(backoff.next_ms() / 1000)
+            else:
+                backoff.reset()
+                await keys.newer_than(version)
+
+    async def _do_own_part(self) -> None:
+        keys = self.keys
+        stage, keyring_version = keys.trust.stage, keys.keyring.version
+        # A master confirms only what is on its disk.
+        await keys.save()
+
+        def change(trust: pb.Trust, keyring: pb.Keyring) -> None:
+            members = self.members()
+            if members and keys.name not in members:
+                return
+            # Once: two masters on etcd with one name would replace each other without end.
+            if not self._is_registered or keys.name not in trust.masters:
+                trusts.register(trust, keys.name, keys.public_key)
+            own = trust.masters[keys.name]
+            if own.public_key == keys.public_key:
+                own.stage, own.keyring_version = min(stage, keys.stage_max), keyring_version
+            trusts.maintain(trust, keyring, members, self.now_seconds())
+
+        await self.change_trust(change)
+        self._is_registered = True
+
+
+def _key(credential: pb.Credential) -> bytes:
+    return layout.CREDENTIALS + credential.id.encode()

@@ -1,0 +1,91 @@
+"""CertificateSigningRequests: who may write what in them, and the masters as their signer."""
+
+from collections.abc import Callable
+from typing import Final
+from weakref import WeakMethod
+
+from orchestra.base.errors import BadRequest
+from orchestra.objects.certificate_requests import applicant_of, client_refusal
+from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST
+from orchestra.objects.strategies.certificate_signing_request import (
+    APPROVED,
+    CLIENT_SIGNER,
+    decisions_of,
+    has_condition,
+)
+from orchestra.pb.certificates import CertificateSigningRequest
+from orchestra.pb.trust_v1_pb2 import Credential
+from orchestra.security.access.calls import CALLER
+from orchestra.security.access.credentials import Credentials
+from orchestra.security.access.records import Records
+from orchestra.security.auth.model import Attributes
+from orchestra.security.pki.certificates import issue_requested, lookup_key
+
+_SECONDS_MAX: Final = 365 * 86400
+
+
+async def review_request(new: CertificateSigningRequest, old: CertificateSigningRequest | None) -> str:
+    """Notes the caller in a new request. Returns why the write is refused, or "". Raises: Denied."""
+    caller, spec = CALLER.get(), new.spec
+    is_ours = spec.signerName == CLIENT_SIGNER
+    if old is None:
+        spec.username, spec.groups[:] = caller.user
+        return client_refusal(applicant_of(spec.request), spec.usages) if is_ours else ""
+    if decisions_of(new) != decisions_of(old):
+        await require_for_signer("approve", spec.signerName)
+    elif new.status != old.status:
+        await require_for_signer("sign", spec.signerName)
+    if is_ours and has_condition(new, APPROVED) and not has_condition(old, APPROVED):
+        # An approver may have the key itself, and would get the rights of any user that it names.
+        applicant = applicant_of(spec.request)
+        for resource, names in (("users", applicant.names), ("groups", applicant.groups)):
+            for name in names:
+                await caller.require(Attributes("impersonate", "", resource, name=name))
+    return ""
+
+
+async def require_for_signer(verb: str, signer: str) -> None:
+    """A role names one signer, or `example.com/*`. Raises: Denied."""
+    caller = CALLER.get()
+    asked = Attributes(verb, CERTIFICATE_SIGNING_REQUEST.group, "signers", name=signer)
+    if not await caller.may(asked._replace(name=f"{signer.partition('/')[0]}/*")):
+        await caller.require(asked)
+
+
+class MasterAuthority:
+    """The controllers' Authority."""
+
+    def __init__(self, records: Records) -> None:
+        self._records = records
+        self._listener: WeakMethod[Callable[[], None]] | None = None
+        records.keys.subscribe(self._changed)
+
+    def notify(self, method: Callable[[], None]) -> None:
+        """Holds the method weakly, so that the caches of a leader's term end with the term."""
+        self._listener = WeakMethod(method)
+
+    def _changed(self) -> None:
+        if self._listener is not None and (method := self._listener()):
+            method()
+
+    def certificates(self) -> bytes:
+        """Those that clients trust, as PEM. An open cluster has none."""
+        keys = self._records.keys
+        return keys.certificate().authorities if keys.trust.keyring_version else b""
+
+    async def sign(self, request: CertificateSigningRequest) -> bytes:
+        """Records the user, so that it can be revoked, and returns its certificate. Raises: ApiError."""
+        try:
+            applicant = applicant_of(request.spec.request)
+        except ValueError as problem:
+            raise BadRequest(f"the request {problem}") from None
+        # A request that was written straight to the store has passed no review.
+        if why := client_refusal(applicant, request.spec.usages):
+            raise BadRequest(why)
+        records, (name,) = self._records, applicant.names
+        await records.ready()
+        seconds = min(request.spec.expirationSeconds or _SECONDS_MAX, _SECONDS_MAX)
+        wanted = Credential(type=Credential.USER, name=name, groups=applicant.groups)
+        ends = await Credentials(records).certify(wanted, lookup_key(applicant.key), seconds)
+        signer, chain = records.keys.signer()
+        return issue_requested(name, applicant.groups, applicant.key, signer, ends) + chain

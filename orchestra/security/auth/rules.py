@@ -1,0 +1,63 @@
+"""What the rules of roles allow. Source: Kubernetes, "Using RBAC Authorization"."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import product
+
+from orchestra.pb import rbac
+from orchestra.security.auth.model import Attributes, User, service_account_user
+
+
+def allows(rules: Iterable[rbac.PolicyRule], asked: Attributes) -> bool:
+    """Whether any rule allows it. A * in the request is only matched by a * in the rule."""
+    return any(_allows(rule, asked) for rule in rules)
+
+
+def _allows(rule: rbac.PolicyRule, asked: Attributes) -> bool:
+    if not _has(rule.verbs, asked.verb):
+        return False
+    if asked.path:
+        return any(
+            asked.path.startswith(url.rstrip("*")) if url.endswith("*") else asked.path == url
+            for url in rule.nonResourceURLs
+        )
+    if not _has(rule.apiGroups, asked.group) or (
+        rule.resourceNames and not (asked.name and asked.name in rule.resourceNames)
+    ):
+        return False
+    if not asked.subresource:
+        return _has(rule.resources, asked.resource)
+    return (
+        _has(rule.resources, f"{asked.resource}/{asked.subresource}")
+        or f"*/{asked.subresource}" in rule.resources
+    )
+
+
+def _has(values: Sequence[str], wanted: str) -> bool:
+    return wanted in values or "*" in values
+
+
+def rights_of(rules: Iterable[rbac.PolicyRule]) -> Iterator[Attributes]:
+    """Each single right that the rules grant. There can be very many."""
+    for rule in rules:
+        for verb, path in product(rule.verbs, rule.nonResourceURLs):
+            yield Attributes(verb, path=path)
+        names = rule.resourceNames or ("",)
+        for group, resource, verb, name in product(rule.apiGroups, rule.resources, rule.verbs, names):
+            whole, _, part = resource.partition("/")
+            yield Attributes(verb, group, whole, name=name, subresource=part)
+
+
+def subjects_of(binding: rbac.RoleBinding | rbac.ClusterRoleBinding) -> list[str]:
+    """The keys under which to index a binding. `subject_keys` gives those of a user."""
+    namespace, keys = binding.metadata.namespace, []
+    for subject in binding.subjects:
+        kind, name = subject.kind, subject.name
+        if kind == "ServiceAccount":
+            kind, name = "User", service_account_user(subject.namespace or namespace, name).name
+        keys.append(f"{namespace}/{kind}/{name}")
+    return keys
+
+
+def subject_keys(user: User, namespace: str) -> list[str]:
+    """The keys of a user's RoleBindings in a namespace; with "", of its ClusterRoleBindings."""
+    return [f"{namespace}/User/{user.name}", *(f"{namespace}/Group/{group}" for group in user.groups)]

@@ -1,0 +1,167 @@
+"""Makes and reads the cluster's certificates, as PEM.
+
+They are valid from 1969 to 9999: no wrong clock and no time switched off locks a machine out. The masters'
+records say who is still let in. Only the certificate for a CertificateSigningRequest has an earlier end.
+"""
+
+import hashlib
+import ipaddress
+import re
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from orchestra.base.errors import BadRequest, UsageError
+from orchestra.security.pki.keys import key_id, load_private, load_public, new_key, point_of
+
+_BEGIN: Final = datetime(1969, 1, 1, tzinfo=UTC)
+# "No expiration". Source: RFC 5280 §4.1.2.5.
+_END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
+_COMMON_NAME_BYTES_MAX: Final = 64
+_HOST_NAME: Final = re.compile(r"(\*\.)?[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
+
+
+class Subject(NamedTuple):
+    """The holder of a certificate. name: its first 64 bytes. is_server: only masters are."""
+
+    name: str
+    public_key: bytes
+    is_server: bool
+
+
+def authority_certificate(public_key: bytes, signer: bytes) -> bytes:
+    """An authority's certificate. signer: its own private key, or that of the authority before it."""
+    return _signed(_builder(_authority_name(public_key), load_public(public_key), is_authority=True), signer)
+
+
+def pinned_authority(pin: bytes) -> bytes:
+    """What TLS needs to trust the authority of a join string. Raises: UsageError.
+
+    An authority's name follows from its key, and TLS does not check the signature of a trusted certificate.
+    """
+    try:
+        return authority_certificate(pin, new_key())
+    except BadRequest:
+        raise UsageError(
+            "the join string has a wrong pin: copy the whole line that `orchestra token create` prints"
+        ) from None
+
+
+def issue(name: str, public_key: bytes, signer: bytes, hosts: Iterable[str] = ()) -> bytes:
+    """A client's certificate; with `hosts`, also a server's for these names and addresses.
+
+    Raises: BadRequest for a key that is none.
+    """
+    builder = _builder(_name(name), load_public(public_key), is_authority=False)
+    usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
+    if names := list(filter(None, map(alternative_name, dict.fromkeys(hosts)))):
+        usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
+        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+    return _signed(builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False), signer)
+
+
+def issue_requested(
+    name: str, groups: Iterable[str], key: CertificatePublicKeyTypes, signer: bytes, ends_seconds: int
+) -> bytes:
+    """A client's certificate that ends at a Unix time. It takes no extension from a request."""
+    organizations = (x509.NameAttribute(NameOID.ORGANIZATION_NAME, group) for group in groups)
+    subject, end = x509.Name([*organizations, *_name(name)]), datetime.fromtimestamp(ends_seconds, UTC)
+    builder = _builder(subject, key, is_authority=False, end=end)
+    usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
+    return _signed(builder.add_extension(usage, critical=False), signer)
+
+
+def lookup_key(key: CertificatePublicKeyTypes) -> bytes:
+    """A key as the masters' records have it: the point of a P-256 key, and a hash of any other."""
+    if isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP256R1):
+        return point_of(key)
+    der = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
+    return hashlib.sha256(der).digest()
+
+
+# Each revocation has a master look at all its callers again.
+@lru_cache(maxsize=8192)
+def subject_of(der: bytes) -> Subject:
+    """Reads a certificate; it does not check the signature. Raises: BadRequest."""
+    try:
+        certificate = x509.load_der_x509_certificate(der)
+        key = certificate.public_key()
+        names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+        is_server = any(
+            isinstance(each.value, x509.ExtendedKeyUsage) and ExtendedKeyUsageOID.SERVER_AUTH in each.value
+            for each in certificate.extensions
+        )
+    except (
+        ValueError,
+        TypeError,
+        UnsupportedAlgorithm,
+        x509.InvalidVersion,
+        x509.DuplicateExtension,
+        x509.UnsupportedGeneralNameType,
+    ):
+        raise BadRequest("the certificate cannot be read") from None
+    if not names:
+        raise BadRequest("the certificate was not made by a master")
+    return Subject(str(names[0].value), lookup_key(key), is_server)
+
+
+def _name(text: str) -> x509.Name:
+    short = text.encode()[:_COMMON_NAME_BYTES_MAX].decode(errors="ignore")
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, short)])
+
+
+def _authority_name(public_key: bytes) -> x509.Name:
+    return _name(f"orchestra authority {key_id(public_key)}")
+
+
+def alternative_name(host: str) -> x509.GeneralName | None:
+    """A host as a certificate lists it; None if it is neither an IP address nor a DNS name."""
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host.strip("[]")))
+    except ValueError:
+        return x509.DNSName(host) if _HOST_NAME.fullmatch(host) else None
+
+
+def _builder(
+    name: x509.Name, key: CertificatePublicKeyTypes, *, is_authority: bool, end: datetime = _END
+) -> x509.CertificateBuilder:
+    usage = x509.KeyUsage(
+        digital_signature=True,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=is_authority,
+        crl_sign=is_authority,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        x509.CertificateBuilder()
+        .subject_name(name)
+        .public_key(key)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(_BEGIN)
+        .not_valid_after(end)
+        .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
+        .add_extension(usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+    )
+
+
+def _signed(builder: x509.CertificateBuilder, signer: bytes) -> bytes:
+    key = load_private(signer)
+    return (
+        builder.issuer_name(_authority_name(point_of(key.public_key())))
+        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()), critical=False)
+        .sign(key, hashes.SHA256())
+        .public_bytes(serialization.Encoding.PEM)
+    )

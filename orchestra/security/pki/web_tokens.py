@@ -1,0 +1,124 @@
+"""Signs and reads the tokens of ServiceAccounts: JSON Web Tokens with Kubernetes' claims."""
+
+import base64
+import json
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
+from joserfc import jws, jwt
+from joserfc.errors import JoseError
+from joserfc.jwk import ECKey
+
+from orchestra.base.addresses import CLUSTER_NAME
+from orchestra.base.errors import Unauthorized
+from orchestra.security.auth.model import service_account_user
+from orchestra.security.pki.keys import load_private
+
+# The issuer, and the audience of tokens for the cluster's own API.
+AUDIENCE: Final = f"https://{CLUSTER_NAME}"
+_ALGORITHM: Final = "ES256"
+_ECDSA: Final = ec.ECDSA(hashes.SHA256())
+_REGISTRY: Final = jws.JWSRegistry(algorithms=[_ALGORITHM])
+
+
+class Claims(NamedTuple):
+    """What a token says.
+
+    key: the id of the signing key. holder: the credential of the node that asked for it.
+    """
+
+    key: str
+    namespace: str
+    account: str
+    account_uid: str
+    audiences: tuple[str, ...]
+    issued_seconds: int
+    expires_seconds: int
+    pod: str = ""
+    pod_uid: str = ""
+    holder: str = ""
+
+
+def sign(claims: Claims, private_key: bytes) -> str:
+    """The token."""
+    bound: dict[str, Any] = {
+        "namespace": claims.namespace,
+        "serviceaccount": {"name": claims.account, "uid": claims.account_uid},
+    }
+    if claims.pod:
+        bound["pod"] = {"name": claims.pod, "uid": claims.pod_uid}
+    content = {
+        "iss": AUDIENCE,
+        "sub": service_account_user(claims.namespace, claims.account).name,
+        "aud": list(claims.audiences),
+        "iat": claims.issued_seconds,
+        "exp": claims.expires_seconds,
+        "kubernetes.io": bound,
+        "orchestra.dev/holder": claims.holder,
+    }
+    # A master signs one for each pod that starts, and joserfc takes longer for its checks than for signing.
+    # Source: RFC 7515 §7.1, RFC 7518 §3.4.
+    signed = _header(claims.key) + b"." + _part(json.dumps(content).encode())
+    r, s = decode_dss_signature(load_private(private_key).sign(signed, _ECDSA))
+    return (signed + b"." + _part(r.to_bytes(32) + s.to_bytes(32))).decode()
+
+
+@lru_cache(maxsize=8)
+def _header(key: str) -> bytes:
+    return _part(json.dumps({"alg": _ALGORITHM, "kid": key}).encode())
+
+
+def _part(data: bytes) -> bytes:
+    return base64.urlsafe_b64encode(data).rstrip(b"=")
+
+
+def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
+    """Checks the signature, and nothing else. keys: by id. Raises: Unauthorized."""
+
+    def key_of(signed: Any) -> ECKey:
+        # Not `keys[…]`: a protobuf map would add the key.
+        return _key(keys.get(signed.headers()["kid"], b""))
+
+    try:
+        found = jwt.decode(token, key_of, registry=_REGISTRY)
+        content, bound = found.claims, found.claims["kubernetes.io"]
+        account, pod = bound["serviceaccount"], bound.get("pod", {})
+        return Claims(
+            found.header["kid"], bound["namespace"], account["name"], account["uid"], tuple(content["aud"]),
+            content["iat"], content["exp"], pod.get("name", ""), pod.get("uid", ""),
+            content["orchestra.dev/holder"],
+        )  # fmt: skip
+    except (JoseError, ValueError, KeyError, TypeError, AttributeError):
+        raise Unauthorized(
+            "the token is damaged, or not from this cluster: get one with `orchestra user create NAME` or "
+            "`orchestra create token SERVICEACCOUNT`"
+        ) from None
+
+
+def issuer_configuration(key_set_url: str) -> dict[str, Any]:
+    """The document of OpenID discovery."""
+    return {
+        "issuer": AUDIENCE,
+        "jwks_uri": key_set_url,
+        "response_types_supported": ["id_token"],
+        "subject_types_supported": ["public"],
+        "id_token_signing_alg_values_supported": [_ALGORITHM],
+    }
+
+
+def key_set(keys: Mapping[str, bytes]) -> dict[str, Any]:
+    """The public halves of the keys, as a JSON Web Key Set. keys: by id."""
+    return {
+        "keys": [
+            _key(keys[id_]).as_dict(private=False, kid=id_, alg=_ALGORITHM, use="sig") for id_ in sorted(keys)
+        ]
+    }
+
+
+@lru_cache(maxsize=8)
+def _key(private_key: bytes) -> ECKey:
+    return ECKey.import_key(private_key)

@@ -1,0 +1,120 @@
+"""The Store protocol: etcd's range, txn, watch, lease and compact over bytes and revisions.
+
+Typed objects, informers and controllers use this protocol only, so they run the same on a single member, a
+Raft group and an etcd cluster. Requests and results are those of orchestra.store.mvcc.model.
+"""
+
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import dataclass
+from types import TracebackType
+from typing import Protocol, Self
+
+from orchestra.base.errors import OrchestraError
+from orchestra.store.mvcc.errors import Compacted, FutureRevision, LeaseNotFound, Refused
+from orchestra.store.mvcc.model import Event, Range, RangeResult, Txn, TxnResult
+
+__all__ = [
+    "Compacted",
+    "FutureRevision",
+    "LeaseNotFound",
+    "NoSpace",
+    "NotProposed",
+    "Refused",
+    "Store",
+    "StoreUnavailable",
+    "Watch",
+    "WatchBatch",
+]
+
+
+class StoreUnavailable(OrchestraError):
+    """The store cannot take the request now (starting, stopping, overloaded); retry."""
+
+
+class NotProposed(StoreUnavailable):
+    """The store is unavailable, and the write was never proposed: it has not taken effect and never will."""
+
+
+class NoSpace(StoreUnavailable):
+    """The store's disk is full: writes are refused until there is space, reads still work."""
+
+
+@dataclass(frozen=True, slots=True)
+class WatchBatch:
+    """The watched events of one or more whole revisions, in order.
+
+    revision: all events up to and including it have been delivered; a batch without events is a bookmark.
+    """
+
+    revision: int
+    events: Sequence[Event]
+
+
+class Watch(Protocol):
+    """An open watch, for one reader.
+
+    Iterating raises Compacted when the next revision has been compacted, StoreUnavailable when the store
+    stops.
+    """
+
+    def __aiter__(self) -> AsyncIterator[WatchBatch]: ...
+
+    async def __anext__(self) -> WatchBatch: ...
+
+    def request_progress(self) -> None:
+        """Requests a batch soon, a bookmark if there are no events."""
+        ...
+
+    def close(self) -> None:
+        """Ends the watch and a waiting iteration; safe to call twice."""
+        ...
+
+    def __enter__(self) -> Self: ...
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None: ...
+
+
+class Store(Protocol):
+    """A revisioned key-value store. Acknowledged writes are durable; reads are linearizable by default."""
+
+    @property
+    def revision(self) -> int:
+        """The newest revision that this process has seen."""
+        ...
+
+    async def range(self, request: Range) -> RangeResult:
+        """Raises: Compacted, FutureRevision, StoreUnavailable."""
+        ...
+
+    async def txn(self, request: Txn) -> TxnResult:
+        """Raises: Refused (LeaseNotFound, DuplicateKey, TooManyOperations, RequestTooLarge, Compacted …),
+        StoreUnavailable, NoSpace. After StoreUnavailable the write may still take effect.
+        """
+        ...
+
+    def watch(
+        self, key: bytes, range_end: bytes = b"", *, start_revision: int = 0, prev_kv: bool = False
+    ) -> Watch:
+        """Watches a range from start_revision on (0: from the next one).
+
+        Bound: a slow reader costs a position in the history, not a queue of events.
+        """
+        ...
+
+    async def lease_grant(self, ttl_seconds: int, lease: int = 0) -> int:
+        """Grants a lease and returns its id (`lease`, if not 0). Its keys are deleted when it expires."""
+        ...
+
+    async def lease_revoke(self, lease: int) -> None:
+        """Raises: LeaseNotFound."""
+        ...
+
+    async def lease_keep_alive(self, lease: int) -> int:
+        """Renews the lease; returns its time to live in seconds. Raises: LeaseNotFound."""
+        ...
+
+    async def compact(self, revision: int) -> None:
+        """Discards history before `revision`. Raises: Compacted, FutureRevision."""
+        ...

@@ -1,0 +1,173 @@
+"""Reads all events of an etcd cluster from a revision on, and resumes when the watch stream breaks."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final, TypeVar
+
+from orchestra.aio.rpc.contract import Call, CallError
+from orchestra.base.log import get_logger
+from orchestra.pb import etcd_rpc_pb2 as rpc
+from orchestra.store.kv.contract import Compacted, StoreUnavailable
+from orchestra.store.kv.etcd import messages
+from orchestra.store.kv.etcd.connection import Connection, Endpoint
+from orchestra.store.kv.etcd.errors import cause
+from orchestra.store.mvcc.model import Event
+
+log = get_logger("store.etcd.watch")
+
+Answer = TypeVar("Answer")
+
+# For opening a stream, until etcd confirms the watch.
+OPEN_SECONDS: Final = 3.0
+
+
+class ChangeStream:
+    """The events of all keys from `next_revision` on, for one reader.
+
+    Resumes without gaps or repeats, at another member if there is one. Cancelling a read loses no event.
+    seen: called with the header of each response.
+    Bound: one response of etcd (about 1.5 MiB of values, and the values that they replaced), and one
+    revision.
+    """
+
+    def __init__(
+        self, connection: Connection, start_revision: int, seen: Callable[[rpc.ResponseHeader], None]
+    ) -> None:
+        self._connection = connection
+        self._next = start_revision
+        self._seen = seen
+        self._call: Call | None = None
+        self._endpoint: Endpoint | None = None
+        self._part: list[Event] = []
+        self._backoff = connection.backoff()
+        self._closed = asyncio.Event()
+        self._broken = False
+        # close() or restart() has ended the call.
+        self._is_cut = False
+
+    @property
+    def next_revision(self) -> int:
+        """Every event before this revision has been returned."""
+        return self._next
+
+    async def open(self) -> None:
+        """Returns once etcd has confirmed the watch. Raises: as read()."""
+        await self._retried(self._opened)
+
+    async def read(self) -> Sequence[Event]:
+        """The events of the next revisions, none split; empty once the stream is closed.
+
+        Raises: Compacted when they are no longer kept; StoreUnavailable when the store is closed.
+        """
+        return await self._retried(self._receive) or ()
+
+    async def _retried(self, step: Callable[[], Awaitable[Answer | None]]) -> Answer | None:
+        """Repeats a step on an open stream until it returns something; opens a new stream when one breaks."""
+        while not self._closed.is_set():
+            self._connection.check_open()
+            try:
+                if self._call is None:
+                    await self._open()
+                done = await step()
+                if done:
+                    self._broken = False
+                    self._backoff.reset()
+                    return done
+            except (CallError, StoreUnavailable, TimeoutError) as error:
+                if self._is_cut or self._connection.closed:
+                    self._drop()
+                else:
+                    await self._pause(error)
+            except asyncio.CancelledError:
+                self._drop()
+                raise
+        return None
+
+    async def _opened(self) -> bool:
+        """The step of open(): _retried() has opened the stream."""
+        return True
+
+    async def _open(self) -> None:
+        endpoint = self._endpoint = await self._connection.reachable_endpoint()
+        self._part = []
+        await endpoint.login.ready(endpoint.auth, OPEN_SECONDS)
+        watch: Any = endpoint.watch.Watch
+        call: Call = watch(metadata=endpoint.login.needs_leader)
+        self._call, self._is_cut = call, False
+        create = rpc.WatchCreateRequest(
+            key=b"\0", range_end=b"\0", start_revision=self._next, prev_kv=True, fragment=True
+        )
+        async with asyncio.timeout(OPEN_SECONDS):
+            await call.write(rpc.WatchRequest(create_request=create))
+            response = await call.read()
+        self._check(response)
+
+    async def _receive(self) -> Sequence[Event]:
+        assert self._call is not None
+        response = await self._call.read()
+        self._check(response)
+        assert isinstance(response, rpc.WatchResponse)
+        self._part += [messages.event(each) for each in response.events if each.kv.mod_revision >= self._next]
+        if not self._part:
+            return ()
+        events, self._part = self._part, []
+        if response.fragment:
+            # The next response may contain more of the last revision.
+            last = events[-1].kv.mod_revision
+            cut = next(at for at, event in enumerate(events) if event.kv.mod_revision == last)
+            events, self._part = events[:cut], events[cut:]
+        if events:
+            self._next = events[-1].kv.mod_revision + 1
+        return events
+
+    def _check(self, response: object) -> None:
+        """Raises: Compacted; StoreUnavailable when etcd has ended the watch for another reason."""
+        if not isinstance(response, rpc.WatchResponse):
+            raise StoreUnavailable("etcd has ended the stream")
+        if response.compact_revision:
+            self._drop()
+            raise Compacted(response.compact_revision)
+        if response.canceled:
+            self._connection.login.rejected(response.cancel_reason)
+            raise StoreUnavailable(
+                f"etcd has canceled the watch: {response.cancel_reason or 'no reason given'}"
+            )
+        self._seen(response.header)
+
+    async def _pause(self, error: Exception) -> None:
+        if self._endpoint is not None:
+            self._connection.failed(self._endpoint)
+        self._drop()
+        wait_ms = self._backoff.next_ms()
+        if not self._broken:
+            why = cause(error) if isinstance(error, CallError) else str(error)
+            address = self._endpoint.address if self._endpoint else ""
+            log.info("the watch stream has broken, resuming it", etcd=address, why=why)
+        self._broken = True
+        try:
+            async with asyncio.timeout(wait_ms / 1000):
+                await self._closed.wait()
+        except TimeoutError:
+            pass
+
+    def _drop(self) -> None:
+        if self._call is not None:
+            self._call.cancel()
+        self._call = None
+        self._part = []
+
+    def restart(self) -> None:
+        """Resumes the stream at another member, if there is one."""
+        if self._endpoint is not None:
+            self._connection.failed(self._endpoint)
+        self._cut()
+
+    def close(self) -> None:
+        """Ends the stream and a waiting read."""
+        self._closed.set()
+        self._cut()
+
+    def _cut(self) -> None:
+        if self._call is not None:
+            self._is_cut = True
+            self._call.cancel()

@@ -1,0 +1,108 @@
+"""Compacts etcd's history, as the leading master: it keeps as much as a member's own store does."""
+
+import asyncio
+from collections import deque
+from typing import Final
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.log import get_logger
+from orchestra.store.kv.contract import Compacted, FutureRevision, StoreUnavailable
+from orchestra.store.kv.etcd.store import EtcdStore
+from orchestra.store.mvcc.retention import Retention
+
+log = get_logger("store.etcd.compactor")
+
+RETRY_MS: Final = 500
+RETRY_MS_MAX: Final = 30_000
+
+
+class CompactionPlanner:
+    """Decides when to compact, from the revisions and bytes that were written since it was made. Pure.
+
+    Bound: remembers a revision for each hundredth of the retained history.
+    """
+
+    def __init__(self, retention: Retention, revision: int) -> None:
+        self._retention = retention
+        self._compacted = 0
+        self._revision = revision
+        self._bytes = 0
+        # (revision, value bytes written up to it), ascending.
+        self._marks: deque[tuple[int, int]] = deque([(revision, 0)])
+
+    def wrote(self, revision: int, value_bytes: int) -> None:
+        """Counts value bytes written up to a revision."""
+        self._revision = revision
+        self._bytes += value_bytes
+        marked, marked_bytes = self._marks[-1]
+        far = revision - marked >= max(self._retention.revisions // 100, 1)
+        if far or self._bytes - marked_bytes >= self._retention.value_bytes // 100:
+            self._marks.append((revision, self._bytes))
+
+    def plan(self) -> int | None:
+        """The revision to compact to, None if none is due.
+
+        Frees a tenth of the revisions or half of the bytes.
+        """
+        keep = self._retention.revisions
+        if self._revision - self._compacted > keep + max(keep // 10, 1):
+            return self._revision - keep
+        limit = self._retention.value_bytes
+        if self._bytes - self._marks[0][1] <= limit:
+            return None
+        fitting = [revision for revision, total in self._marks if self._bytes - total <= limit // 2]
+        return fitting[0] if fitting and fitting[0] > self._compacted else None
+
+    def compacted(self, revision: int) -> None:
+        """Records a compaction."""
+        self._compacted = max(self._compacted, revision)
+        while len(self._marks) > 1 and self._marks[1][0] <= revision:
+            self._marks.popleft()
+
+
+class EtcdCompactor:
+    """Runs on the leading master.
+
+    A deposed leader that still runs it does no harm: all keep the same history.
+    """
+
+    def __init__(self, store: EtcdStore, retention: Retention | None = None) -> None:
+        self._store = store
+        self._planner = CompactionPlanner(retention or Retention(), store.revision)
+
+    async def run(self) -> None:
+        """Compacts whenever enough has been written, until cancelled."""
+        backoff = Backoff(RETRY_MS, RETRY_MS_MAX, rng=self._store.rng)
+        while True:
+            try:
+                await self._follow(backoff)
+            except Compacted:
+                # By another client, which keeps less history.
+                log.info("another client has compacted etcd")
+            except StoreUnavailable as error:
+                log.info("cannot watch etcd, retrying", why=error)
+            await asyncio.sleep(backoff.next_ms() / 1000)
+
+    async def _follow(self, backoff: Backoff) -> None:
+        await self._compact()
+        with self._store.watch(b"\0", b"\0") as watch:
+            async for batch in watch:
+                backoff.reset()
+                self._planner.wrote(batch.revision, sum(len(event.kv.value) for event in batch.events))
+                await self._compact()
+
+    async def _compact(self) -> None:
+        revision = self._planner.plan()
+        if revision is None:
+            return
+        try:
+            await self._store.compact(revision)
+            log.info("compacted etcd's history", revision=revision)
+        except Compacted as error:
+            self._planner.compacted(error.compact_revision)
+        except FutureRevision as error:
+            log.warning("etcd has an older revision than it had before", why=error)
+        except StoreUnavailable as error:
+            log.info("cannot compact etcd's history, retrying", why=error)
+            return
+        self._planner.compacted(revision)

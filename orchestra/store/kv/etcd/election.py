@@ -1,0 +1,271 @@
+"""Leader election among masters on an etcd cluster: a key with a lease, as in etcd's own elections.
+
+The master that creates LEADER_KEY leads until the key is deleted, which happens when its lease expires. The
+leader's writes carry the revision that created the key, so that etcd refuses those of a deposed leader.
+"""
+
+import asyncio
+import json
+from collections.abc import Sequence
+from types import TracebackType
+from typing import Final, Self
+
+from orchestra.aio.backoff import Backoff
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.clock import NS_PER_SECOND, Clock, SystemClock
+from orchestra.base.log import get_logger
+from orchestra.store.kv.contract import Compacted, Refused, StoreUnavailable
+from orchestra.store.kv.election import LEADER_KEY, Leader, decode_leader
+from orchestra.store.kv.etcd.store import EtcdStore
+from orchestra.store.mvcc.errors import LeaseNotFound
+from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult, Result, Target, Txn
+
+log = get_logger("store.etcd.election")
+
+TTL_SECONDS: Final = 5
+RESIGN_SECONDS: Final = 1.0
+RETRY_MS: Final = 50
+RETRY_MS_MAX: Final = 1000
+# The leader stops after this part of the lease's time, as etcd's clock may run faster.
+_SAFE_TENTHS: Final = 9
+
+
+class EtcdTerm:
+    """A LeaderTerm. revision: the one that created its key."""
+
+    __slots__ = ("_over", "guards", "revision")
+
+    def __init__(self, revision: int) -> None:
+        self.revision = revision
+        self.guards: Sequence[Compare] = (Compare(LEADER_KEY, Target.CREATE, Result.EQUAL, revision),)
+        self._over = asyncio.Event()
+
+    @property
+    def is_over(self) -> bool:
+        """Whether it may have ended."""
+        return self._over.is_set()
+
+    def end(self) -> None:
+        """Ends the term."""
+        self._over.set()
+
+    async def over(self) -> None:
+        """See LeaderTerm."""
+        await self._over.wait()
+
+
+class EtcdElection:
+    """A LeaderElection. The master is a candidate while this is open: `async with`, inside that of the store.
+
+    name, address: of this master, for the others. ttl_seconds: how long a leader that died holds the key, at
+    least 2. Closing resigns, so that another master leads at once.
+    """
+
+    def __init__(
+        self,
+        store: EtcdStore,
+        name: str,
+        address: str,
+        *,
+        ttl_seconds: int = TTL_SECONDS,
+        clock: Clock | None = None,
+    ) -> None:
+        self._store = store
+        self._me = Leader(name, address)
+        self._ttl_seconds = max(ttl_seconds, 2)
+        self._clock = clock or SystemClock()
+        self._supervisor = Supervisor("election", rng=store.rng)
+        self._backoff = Backoff(RETRY_MS, RETRY_MS_MAX, rng=store.rng)
+        self._leader: Leader | None = None
+        self._term: EtcdTerm | None = None
+        self._changed = asyncio.Event()
+        self._won = asyncio.Event()
+        self._closed = False
+        self._lease = 0
+        self._renewed_ns = 0
+        self._led = 0
+
+    async def __aenter__(self) -> Self:
+        self._supervisor.start("campaign", self._campaign)
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Leaves the election; a leader resigns. Bound: RESIGN_SECONDS."""
+        self._closed = True
+        self._end_term()
+        self._won.set()
+        await self._supervisor.stop()
+        if self._lease:
+            try:
+                async with asyncio.timeout(RESIGN_SECONDS):
+                    await self._store.lease_revoke(self._lease)
+            except (StoreUnavailable, Refused, TimeoutError) as error:
+                log.info("could not resign: the lease will expire", why=error)
+            self._lease = 0
+        self._set_leader(None)
+
+    @property
+    def leader(self) -> Leader | None:
+        """See LeaderElection."""
+        return self._leader
+
+    async def won(self) -> EtcdTerm:
+        """Waits until this master leads. Raises: StoreUnavailable once closed."""
+        while True:
+            if self._closed:
+                raise StoreUnavailable("the leader election is closed")
+            if self._term is not None:
+                return self._term
+            await self._won.wait()
+
+    async def changed(self) -> None:
+        """See LeaderElection."""
+        await self._changed.wait()
+
+    def _set_leader(self, leader: Leader | None) -> None:
+        if leader != self._leader:
+            self._leader = leader
+            self._changed.set()
+            self._changed = asyncio.Event()
+
+    async def _campaign(self) -> None:
+        while True:
+            try:
+                key, revision = await self._find_key()
+                if key is None:
+                    self._set_leader(None)
+                    await self._create_key(revision)
+                elif self._lease and key.lease == self._lease:
+                    await self._resume(key.create_revision)
+                else:
+                    self._set_leader(_read(key))
+                    await self._wait_changed(revision)
+                self._backoff.reset()
+            except (StoreUnavailable, LeaseNotFound, Compacted) as error:
+                if self._store.closed:
+                    self._closed = True
+                    self._won.set()
+                    return
+                wait_ms = self._backoff.next_ms()
+                log.info("cannot stand for election now", why=error, wait_ms=wait_ms)
+                await asyncio.sleep(wait_ms / 1000)
+
+    async def _find_key(self) -> tuple[KeyValue | None, int]:
+        found = await self._store.range(Range(LEADER_KEY))
+        return (found.kvs[0] if found.kvs else None), found.revision
+
+    async def _create_key(self, revision: int) -> None:
+        """Tries to create the key, and leads if that works."""
+        if self._lease:
+            await self._renew()
+        else:
+            asked_ns = self._clock.monotonic_ns()
+            self._lease = await self._store.lease_grant(self._ttl_seconds)
+            self._renewed_ns = asked_ns
+        # The revision is used as the term's number, since it grows.
+        value = {"name": self._me.name, "address": self._me.address, "term": revision}
+        absent = Compare(LEADER_KEY, Target.CREATE, Result.EQUAL, 0)
+        put = Put(LEADER_KEY, json.dumps(value).encode(), self._lease)
+        # If the answer is lost, the lease of the key tells later whether this master created it.
+        done = await self._store.txn(Txn((absent,), (put,), (Range(LEADER_KEY),)))
+        if done.succeeded:
+            await self._lead(done.revision)
+            return
+        seen = done.responses[0]
+        if isinstance(seen, RangeResult) and seen.kvs:
+            self._set_leader(_read(seen.kvs[0]))
+
+    async def _resume(self, revision: int) -> None:
+        """The key is this master's: either the answer to its creation was lost, or this master ended the term
+        while the lease was still valid. The second is not resumed, as late writes of the ended term would be
+        accepted.
+        """
+        if revision == self._led:
+            lease, self._lease = self._lease, 0
+            await self._store.lease_revoke(lease)
+        else:
+            await self._renew()
+            await self._lead(revision)
+
+    async def _renew(self) -> None:
+        """Renews the lease. Counts its time from before the request, so that it ends here first.
+
+        Raises: LeaseNotFound, StoreUnavailable.
+        """
+        asked_ns = self._clock.monotonic_ns()
+        try:
+            await self._store.lease_keep_alive(self._lease)
+        except LeaseNotFound:
+            self._lease = 0
+            raise
+        self._renewed_ns = asked_ns
+
+    async def _lead(self, revision: int) -> None:
+        """Leads until the lease may have expired, or the key has changed."""
+        self._led = revision
+        term = self._term = EtcdTerm(revision)
+        self._set_leader(self._me)
+        self._won.set()
+        log.info("elected leader", name=self._me.name, revision=revision)
+        tasks = [
+            asyncio.ensure_future(self._keep()),
+            asyncio.ensure_future(self._wait_changed(revision)),
+            asyncio.ensure_future(term.over()),
+        ]
+        try:
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            self._end_term()
+            log.info("stopped leading", name=self._me.name, revision=revision)
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+        for task in done:
+            task.result()
+
+    def _end_term(self) -> None:
+        if self._term is not None:
+            self._term.end()
+            self._term = None
+            self._won = asyncio.Event()
+            self._set_leader(None)
+
+    async def _keep(self) -> None:
+        """Renews the lease; returns when it may have expired by this machine's clock."""
+        ttl_ns = self._ttl_seconds * NS_PER_SECOND
+        while (left_ns := self._renewed_ns + ttl_ns * _SAFE_TENTHS // 10 - self._clock.monotonic_ns()) > 0:
+            due_ns = self._renewed_ns + ttl_ns // 3 - self._clock.monotonic_ns()
+            if due_ns > 0:
+                await asyncio.sleep(due_ns / NS_PER_SECOND)
+                continue
+            try:
+                async with asyncio.timeout(left_ns / NS_PER_SECOND):
+                    await self._renew()
+            except TimeoutError:
+                continue
+            except StoreUnavailable as error:
+                log.warning("the leader's lease could not be renewed", why=error)
+                await asyncio.sleep(min(self._backoff.next_ms() / 1000, left_ns / NS_PER_SECOND))
+                continue
+            except LeaseNotFound:
+                return
+            self._backoff.reset()
+
+    async def _wait_changed(self, revision: int) -> None:
+        """Waits until the key changes after a revision."""
+        with self._store.watch(LEADER_KEY, start_revision=revision + 1) as watch:
+            async for batch in watch:
+                if batch.events:
+                    return
+
+
+def _read(key: KeyValue) -> Leader | None:
+    leader = decode_leader(key.value)
+    if leader is None:
+        log.warning("the leader's key is not readable", value=key.value)
+    return leader

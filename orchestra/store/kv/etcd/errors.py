@@ -1,0 +1,151 @@
+"""Maps etcd's and gRPC's errors to the Store's, and tells which requests certainly had no effect.
+
+etcd's errors differ in their text only. Source: etcd 3.4, etcdserver/api/v3rpc/rpctypes/error.go.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+
+from orchestra.aio.rpc import causes
+from orchestra.aio.rpc.contract import CallError, Code
+from orchestra.store.kv.contract import NoSpace, NotProposed, StoreUnavailable
+from orchestra.store.mvcc.errors import (
+    Compacted,
+    Corrupt,
+    DuplicateKey,
+    EmptyKey,
+    FutureRevision,
+    KeyNotFound,
+    LeaseExists,
+    LeaseNotFound,
+    LeaseTtlTooLarge,
+    Refused,
+    RequestTooLarge,
+    TooManyOperations,
+)
+from orchestra.store.mvcc.model import Op, Put, Range, Txn
+
+COMPACTED = "etcdserver: mvcc: required revision has been compacted"
+FUTURE_REVISION = "etcdserver: mvcc: required revision is a future revision"
+LEASE_NOT_FOUND = "etcdserver: requested lease not found"
+LEASE_EXISTS = "etcdserver: lease already exists"
+
+_REFUSALS: Mapping[str, Callable[[str], Refused]] = {
+    "etcdserver: key is not provided": lambda _: EmptyKey(),
+    "etcdserver: duplicate key given in txn request": lambda _: DuplicateKey(b""),
+    "etcdserver: too many operations in txn request": TooManyOperations,
+    "etcdserver: request is too large": RequestTooLarge,
+    "etcdserver: too large lease TTL": LeaseTtlTooLarge,
+    "etcdserver: key not found": lambda _: KeyNotFound(b""),
+    "etcdserver: corrupt cluster": lambda _: Corrupt(),
+    # etcd's message has no revision or lease: store_error fills in what the request tells.
+    COMPACTED: lambda _: Compacted(0),
+    FUTURE_REVISION: lambda _: FutureRevision(0, 0),
+    LEASE_NOT_FOUND: lambda _: LeaseNotFound(0),
+    LEASE_EXISTS: lambda _: LeaseExists(0),
+}
+_NO_SPACE = "etcdserver: mvcc: database space exceeded"
+# etcd refuses these before it proposes the request.
+_NOT_PROPOSED = frozenset({"etcdserver: no leader", "etcdserver: too many requests"})
+_TOO_LARGE = "larger than max"
+# What an operator can do about a connection that cannot be made, by its cause.
+_ADVICE: Mapping[str, str] = {
+    causes.UNTRUSTED: ": name its authority with --etcd-cafile",
+    causes.NO_CERTIFICATE: ": see --etcd-certfile",
+    causes.NO_TLS: ": leave out https:// and the certificates",
+    causes.HUNG_UP: ": if it speaks TLS, use https:// and --etcd-cafile",
+    causes.ANOTHER_ADDRESS: "",
+}
+# Authentication and authorization errors.
+_ACCESS_REFUSED: Mapping[str, str] = {
+    "etcdserver: user name is empty": "it requires a user: see --etcd-user",
+    "etcdserver: invalid auth token": "it rejects the token that it issued",
+    "etcdserver: authentication failed, invalid user ID or password": "the user or the password is wrong",
+    "etcdserver: permission denied": "the user may not read and write all keys, which Orchestra needs: "
+    "grant that to one of its roles (etcdctl role grant-permission ROLE readwrite --prefix '')",
+}
+# What etcd answers without a quorum, and gRPC when the connection breaks.
+_AWAY = frozenset(
+    {
+        Code.UNAVAILABLE,
+        Code.DEADLINE_EXCEEDED,
+        Code.CANCELLED,
+        Code.UNKNOWN,
+        Code.INTERNAL,
+        Code.DATA_LOSS,
+    }
+)
+
+
+def is_too_large(error: CallError) -> bool:
+    """Whether gRPC's client refused a message for its size."""
+    return error.code == Code.RESOURCE_EXHAUSTED and _TOO_LARGE in error.details.lower()
+
+
+def not_done(error: CallError) -> bool:
+    """Whether the request certainly has no effect, so that it may be retried."""
+    return error.details in _NOT_PROPOSED or not error.sent
+
+
+def is_unavailable(error: CallError) -> bool:
+    """Whether a retry may succeed, at another member or later."""
+    return error.code in _AWAY or error.details in _NOT_PROPOSED
+
+
+def store_error(error: CallError, address: str, request: Txn | Range | None = None) -> Exception:
+    """The Store's error for etcd's. request: to name the refused lease or key."""
+    details = error.details
+    made = _REFUSALS.get(details)
+    if made is not None:
+        return _named(made(details), request)
+    if details == _NO_SPACE:
+        return NoSpace(
+            f"etcd at {address} has used up its quota: compact and defragment it, then disarm its alarm"
+        )
+    if details in _ACCESS_REFUSED:
+        return NotProposed(f"etcd at {address} refuses the request: {_ACCESS_REFUSED[details]}")
+    if failure := _misconfigured(error):
+        return NotProposed(f"cannot connect to etcd at {address}: {failure}")
+    if is_too_large(error):
+        return RequestTooLarge(f"request or response is too large for etcd at {address}: {details}")
+    if is_unavailable(error):
+        unknown = "" if not_done(error) else "; a write may or may not have been applied"
+        return StoreUnavailable(f"etcd at {address} is unavailable: {cause(error)}{unknown}")
+    return Refused(f"etcd at {address} refuses the request: {cause(error)}")
+
+
+def cause(error: CallError) -> str:
+    """Why a call failed, worded for an operator."""
+    details = error.details
+    if details.startswith("etcdserver"):
+        return _ACCESS_REFUSED.get(details, details)
+    return _misconfigured(error) or error.cause
+
+
+def _misconfigured(error: CallError) -> str:
+    """Why the TLS settings prevent a connection, and what to do; "" for every other cause."""
+    found = next((known for known in _ADVICE if error.details.startswith(known)), None)
+    return "" if error.sent or found is None else error.details + _ADVICE[found]
+
+
+def _named(refusal: Refused, request: Txn | Range | None) -> Refused:
+    """The refusal with the first lease or key of the request that may have caused it."""
+    puts = [op for op in _flat([request] if request is not None else []) if isinstance(op, Put)]
+    if isinstance(refusal, LeaseNotFound):
+        return LeaseNotFound(next((put.lease for put in puts if put.lease), 0))
+    if isinstance(refusal, KeyNotFound):
+        return KeyNotFound(next((put.key for put in puts if put.ignore_value or put.ignore_lease), b""))
+    return refusal
+
+
+def requested_revision(request: Txn | Range) -> int:
+    """The highest revision that a request reads at; 0: the newest."""
+    return max((op.revision for op in _flat([request]) if isinstance(op, Range)), default=0)
+
+
+def _flat(ops: Iterable[Op]) -> Iterable[Op]:
+    for op in ops:
+        if isinstance(op, Txn):
+            yield from _flat(op.success)
+            yield from _flat(op.failure)
+        else:
+            yield op

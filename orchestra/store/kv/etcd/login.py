@@ -1,0 +1,70 @@
+"""Authenticates an etcd user.
+
+The token is valid at all members, at each for some minutes after its last use.
+"""
+
+import asyncio
+from typing import TYPE_CHECKING, Final
+
+from orchestra.aio.rpc.contract import CallError, Metadata
+from orchestra.pb import etcd_auth_pb2 as auth
+from orchestra.store.kv.etcd_access import EtcdAccess
+
+if TYPE_CHECKING:
+    from orchestra.pb.etcd_auth_pb2_grpc import AuthAsyncStub
+
+# etcd's errors for a token that is missing, expired, or older than the last change of its users.
+_STALE: Final = (
+    "etcdserver: user name is empty",
+    "etcdserver: invalid auth token",
+    "etcdserver: revision of auth store is old",
+)
+_NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
+# With this metadata, a member without a leader ends the call instead of leaving it open.
+_NEEDS_LEADER: Final[Metadata] = (("hasleader", "true"),)
+
+
+class Login:
+    """Holds the user's token, and gets a new one after etcd has rejected it. Does nothing without a user."""
+
+    def __init__(self, access: EtcdAccess) -> None:
+        self._access = access
+        self._token: Metadata = ()
+        self._due = bool(access.user)
+        self._lock = asyncio.Lock()
+
+    @property
+    def token(self) -> Metadata:
+        """The metadata that authenticates a call."""
+        return self._token
+
+    @property
+    def needs_leader(self) -> Metadata:
+        """`token`, and the demand that the member has a leader."""
+        return _NEEDS_LEADER + self._token
+
+    def rejected(self, details: str) -> bool:
+        """Whether this error means that the token is stale; if so, ready() gets a new one."""
+        if not self._access.user or not any(error in details for error in _STALE):
+            return False
+        self._due = True
+        return True
+
+    async def ready(self, stub: "AuthAsyncStub", seconds: float) -> None:
+        """Logs in if a token is needed. Raises: CallError."""
+        if not self._due:
+            return
+        async with self._lock:
+            if not self._due:
+                return
+            request = auth.AuthenticateRequest(name=self._access.user, password=self._access.password)
+            try:
+                answer = await stub.Authenticate(request, timeout=seconds)
+            except CallError as error:
+                if error.details != _NOT_ENABLED:
+                    raise
+                # No token is needed. Once authentication is enabled, calls are rejected and this runs again.
+                self._token = ()
+            else:
+                self._token = (("token", answer.token),)
+            self._due = False

@@ -1,0 +1,262 @@
+"""Watches of an EtcdStore, served from one watch stream of all keys.
+
+The newest events are kept in memory, and a WatchHub serves watches from them as on a member. A watch that
+needs older events reads them from etcd on a stream of its own until it has caught up.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from itertools import groupby
+from operator import attrgetter
+from types import TracebackType
+from typing import Final, Self
+
+from orchestra.base.log import get_logger
+from orchestra.store.kv.contract import Compacted, WatchBatch
+from orchestra.store.kv.etcd.changes import ChangeStream
+from orchestra.store.kv.watch_hub import BOOKMARK_REVISIONS, WatchHub
+from orchestra.store.mvcc.history import History
+from orchestra.store.mvcc.keyindex import in_range
+from orchestra.store.mvcc.model import Event
+
+log = get_logger("store.etcd.watch")
+
+# The size of the history in memory; older events are read from etcd.
+RECENT_EVENTS: Final = 4096
+RECENT_VALUE_BYTES: Final = 16 * 1024 * 1024
+# How long the watch stream may be behind the revisions of other responses before it moves to another member.
+STALLED_SECONDS: Final = 2.0
+
+OpenStream = Callable[[int], ChangeStream]
+
+
+class RecentHistory:
+    """The newest events, from `compact_revision` to `revision`, without gaps: a WatchSource for the hub."""
+
+    def __init__(self, revision: int) -> None:
+        self.revision = revision
+        self.compact_revision = revision + 1
+        self.history = History()
+
+    def add(self, events: Sequence[Event]) -> None:
+        """Adds the events of whole revisions, ascending; drops the oldest ones beyond the limits."""
+        for revision, changes in groupby(events, key=attrgetter("kv.mod_revision")):
+            self.history.extend(revision, list(changes))
+        self.revision = events[-1].kv.mod_revision
+        if len(self.history) > 2 * RECENT_EVENTS:
+            self._forget(self.history.copy()[-RECENT_EVENTS].kv.mod_revision)
+        if self.history.value_bytes > RECENT_VALUE_BYTES:
+            self._forget(self.history.revision_within(RECENT_VALUE_BYTES // 2))
+
+    def _forget(self, revision: int) -> None:
+        # Events at the revision itself lose their prev_kv, so they are not served either.
+        revision = min(revision, self.revision)
+        self.history.compact(revision)
+        self.compact_revision = max(self.compact_revision, revision + 1)
+
+    def compacted(self, revision: int) -> None:
+        """Compacts the history as etcd did: watches must not get events that etcd no longer has."""
+        revision = min(revision, self.revision + 1)
+        if revision > self.compact_revision:
+            self.history.compact(revision)
+            self.compact_revision = revision
+
+    def jump(self, revision: int) -> None:
+        """Restarts the empty history at another revision."""
+        self.history = History()
+        self.revision = revision
+        self.compact_revision = revision + 1
+
+    def events_since(
+        self, revision: int, key: bytes, range_end: bytes = b"", limit: int = 0
+    ) -> tuple[list[Event], int | None]:
+        """A range's events from `revision` on, about `limit`, and the revision to continue at (None: end)."""
+        return self.history.since(revision, key, range_end, limit)
+
+
+class EtcdWatches:
+    """All watches of a store. newest: returns the newest revision in any response from etcd."""
+
+    def __init__(self, revision: int, newest: Callable[[], int], open_stream: OpenStream) -> None:
+        self.recent = RecentHistory(revision)
+        self.hub = WatchHub(self.recent)
+        self.open_stream = open_stream
+        self._newest = newest
+        self._ahead = asyncio.Event()
+        self._moved = asyncio.Event()
+        self._ready = asyncio.Event()
+        self._stream: ChangeStream | None = None
+        self._awaiting_progress: dict[EtcdWatch, None] = {}
+        self._failure = ""
+        self._open: dict[EtcdWatch, None] = {}
+
+    def watch(self, key: bytes, range_end: bytes, start_revision: int, prev_kv: bool) -> "EtcdWatch":
+        """Opens a watch from a revision on (0: after the newest seen)."""
+        watch = EtcdWatch(self, key, range_end, start_revision or self._newest() + 1, prev_kv)
+        self._open[watch] = None
+        return watch
+
+    def removed(self, watch: "EtcdWatch") -> None:
+        """A watch was closed."""
+        self._open.pop(watch, None)
+        self._awaiting_progress.pop(watch, None)
+
+    def request_progress(self, watch: "EtcdWatch") -> None:
+        """Requests a bookmark for a watch, once the stream has reached the newest known revision."""
+        watch.wanted_revision = self._newest()
+        self._awaiting_progress[watch] = None
+        self._send_progress()
+
+    def saw_newer(self) -> None:
+        """Called when a response had a newer revision."""
+        self._ahead.set()
+
+    async def ready(self) -> None:
+        """Waits until the watch stream is open."""
+        await self._ready.wait()
+
+    async def run(self) -> None:
+        """Reads the watch stream until cancelled. Raises: StoreUnavailable when the store is closed."""
+        while True:
+            stream = self._stream = self.open_stream(self.recent.revision + 1)
+            try:
+                await stream.open()
+                self._ready.set()
+                while events := await stream.read():
+                    self.recent.add(events)
+                    self._advance()
+            except Compacted as error:
+                # Each watch finds out from etcd whether it missed an event.
+                log.warning("the watch stream fell behind etcd's compaction", oldest=error.compact_revision)
+                self.recent.jump(max(self._newest(), error.compact_revision))
+                self._advance()
+            finally:
+                stream.close()
+                self._stream = None
+
+    async def restart_when_stalled(self) -> None:
+        """Restarts the watch stream at another member when it has stalled; until cancelled."""
+        while True:
+            self._ahead.clear()
+            if self._newest() <= self.recent.revision:
+                await self._ahead.wait()
+                continue
+            self._moved.clear()
+            try:
+                async with asyncio.timeout(STALLED_SECONDS):
+                    await self._moved.wait()
+            except TimeoutError:
+                if self._stream is not None:
+                    log.warning("the watch stream has stalled, restarting it", revision=self.recent.revision)
+                    self._stream.restart()
+
+    def _advance(self) -> None:
+        self.hub.advance()
+        self._moved.set()
+        self._send_progress()
+
+    def _send_progress(self) -> None:
+        for watch in [
+            watch for watch in self._awaiting_progress if watch.wanted_revision <= self.hub.revision
+        ]:
+            del self._awaiting_progress[watch]
+            watch.progress()
+
+    def compacted(self, revision: int) -> None:
+        """Called after this store has compacted etcd."""
+        self.recent.compacted(revision)
+
+    def fail(self, reason: str) -> None:
+        """Ends every watch, with StoreUnavailable."""
+        self.hub.fail(reason)
+        for watch in list(self._open):
+            watch.wake()
+
+
+class EtcdWatch:
+    """One watch, for one reader. Bound: a position, and one response of etcd while it catches up."""
+
+    def __init__(self, watches: EtcdWatches, key: bytes, range_end: bytes, start: int, prev_kv: bool) -> None:
+        self.key = key
+        self.range_end = range_end
+        self.prev_kv = prev_kv
+        self.wanted_revision = 0
+        self._watches = watches
+        self._hub_watch = watches.hub.watch(key, range_end, start, prev_kv)
+        self._stream: ChangeStream | None = None
+        self._delivered = start - 1
+        self._closed = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> WatchBatch:
+        while not self._closed:
+            try:
+                batch = await (self._read_live() if self._stream is None else self._catch_up(self._stream))
+            except Compacted:
+                if self._stream is not None:
+                    raise
+                # No longer in memory: read it from etcd.
+                self._stream = self._watches.open_stream(self._hub_watch.next_revision)
+                continue
+            if batch is not None:
+                self._delivered = batch.revision
+                return batch
+        raise StopAsyncIteration
+
+    async def _read_live(self) -> WatchBatch | None:
+        return await anext(self._hub_watch)
+
+    async def _catch_up(self, stream: ChangeStream) -> WatchBatch | None:
+        if stream.next_revision < self._watches.recent.compact_revision:
+            changed = await stream.read()
+            events = [event for event in changed if in_range(event.kv.key, self.key, self.range_end)]
+            if not self.prev_kv:
+                events = [Event(event.type, event.kv) for event in events]
+            revision = stream.next_revision - 1
+            if events or revision - self._delivered >= BOOKMARK_REVISIONS:
+                return WatchBatch(revision, events)
+            return None
+        stream.close()
+        self._stream = None
+        self._hub_watch.close()
+        self._hub_watch = self._watches.hub.watch(
+            self.key, self.range_end, stream.next_revision, self.prev_kv
+        )
+        if self.wanted_revision:
+            self._watches.request_progress(self)
+        return None
+
+    def request_progress(self) -> None:
+        """Requests a batch soon, a bookmark if there are no events."""
+        if not self._closed:
+            self._watches.request_progress(self)
+
+    def progress(self) -> None:
+        """Delivers the requested bookmark, unless the watch is still catching up."""
+        if self._stream is None:
+            self.wanted_revision = 0
+            self._hub_watch.request_progress()
+
+    def wake(self) -> None:
+        """Wakes a reader that is catching up: the store may be closed."""
+        if self._stream is not None:
+            self._stream.restart()
+
+    def close(self) -> None:
+        """Ends the watch and a waiting iteration. Safe to call twice."""
+        if not self._closed:
+            self._closed = True
+            self._watches.removed(self)
+            self._hub_watch.close()
+            if self._stream is not None:
+                self._stream.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()

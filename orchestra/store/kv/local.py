@@ -1,0 +1,187 @@
+"""The Store on a state machine in this process: used by cluster members and by tests.
+
+Reads come from the machine; writes go through a Proposer, which puts them into the log. MemoryStore and a
+member of a Raft group differ in their Proposer only.
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+from orchestra.store.kv.watch_hub import HistoryWatch, WatchHub
+from orchestra.store.mvcc.alarms import AlarmResult
+from orchestra.store.mvcc.checks import check_command_size, check_lease_ttl, check_range, check_txn
+from orchestra.store.mvcc.commands import (
+    AlarmActivate,
+    AlarmDeactivate,
+    Command,
+    Compact,
+    LeaseGrant,
+    LeaseRevoke,
+    encode,
+)
+from orchestra.store.mvcc.errors import EmptyKey
+from orchestra.store.mvcc.leases import Lease
+from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.model import Put, Range, RangeResult, Txn, TxnResult
+
+
+class Proposer(Protocol):
+    """Appends commands to the log: a Raft member, or for tests one that applies them at once."""
+
+    def propose(self, command: bytes, decoded: Command | None = None) -> Awaitable[CommandResult]:
+        """Returns the command's result once it is durable and applied to the machine.
+
+        decoded: the decoded `command`, if the caller has it; saves decoding it again.
+        Raises: Refused by the machine; StoreUnavailable, NoSpace.
+        """
+        ...
+
+    async def read_barrier(self) -> None:
+        """Returns when the machine has applied every write that any member acknowledged before the call.
+
+        Raises: StoreUnavailable.
+        """
+        ...
+
+    def keep_alive(self, lease: int) -> Awaitable[int]:
+        """Renews the lease at the lessor (the leader). Raises: LeaseNotFound, StoreUnavailable."""
+        ...
+
+
+class LocalStore:
+    """The Store contract on a Machine.
+
+    Code that applies commands to the machine calls `applied()` after it.
+    """
+
+    def __init__(self, machine: Machine, proposer: Proposer) -> None:
+        self._machine = machine
+        self._proposer = proposer
+        self._watches = WatchHub(machine)
+
+    @property
+    def revision(self) -> int:
+        """The newest revision applied here."""
+        return self._machine.revision
+
+    @property
+    def machine(self) -> Machine:
+        """The machine, read-only, for what the Store contract does not offer (leases, alarms, hashes)."""
+        return self._machine
+
+    @property
+    def notified_revision(self) -> int:
+        """The newest revision that watches have been notified of; the machine may be ahead for a moment."""
+        return self._watches.revision
+
+    @property
+    def compact_revision(self) -> int:
+        """The oldest revision that can be read; 0 before any compaction."""
+        return self._machine.compact_revision
+
+    async def range(self, request: Range) -> RangeResult:
+        """Raises: Compacted, FutureRevision, EmptyKey, StoreUnavailable."""
+        check_range(request)
+        if not request.serializable:
+            await self._proposer.read_barrier()
+        return self._machine.range(request)
+
+    async def txn(self, request: Txn) -> TxnResult:
+        """Raises: Refused, StoreUnavailable, NoSpace."""
+        check_txn(request)
+        if reads_only(request):
+            await self._proposer.read_barrier()
+            return self._machine.read_txn(request)
+        result = await self._propose(request)
+        assert isinstance(result, TxnResult)
+        return result
+
+    async def put(self, put: Put, command: bytes) -> TxnResult:
+        """Writes one put that the caller has checked and encoded: the fast path of etcd's Put.
+
+        Raises: Refused, StoreUnavailable, NoSpace.
+        """
+        result = await self._proposer.propose(command, Txn((), (put,)))
+        assert isinstance(result, TxnResult)
+        return result
+
+    def watch(
+        self,
+        key: bytes,
+        range_end: bytes = b"",
+        *,
+        start_revision: int = 0,
+        prev_kv: bool = False,
+        ready: Callable[[], None] | None = None,
+    ) -> HistoryWatch:
+        """Watches a range from start_revision on (0: from the next one). Raises: EmptyKey.
+
+        ready: called when there is a batch to `take`, for readers that do not iterate.
+        """
+        if not key:
+            raise EmptyKey
+        return self._watches.watch(key, range_end, start_revision, prev_kv, ready)
+
+    async def lease_grant(self, ttl_seconds: int, lease: int = 0) -> int:
+        """Grants a lease, returns its id.
+
+        Raises: LeaseExists, LeaseTtlTooLarge, StoreUnavailable, NoSpace.
+        """
+        check_lease_ttl(ttl_seconds)
+        result = await self._propose(LeaseGrant(lease, ttl_seconds))
+        assert isinstance(result, Lease)
+        return result.lease
+
+    async def lease_revoke(self, lease: int) -> None:
+        """Raises: LeaseNotFound, StoreUnavailable, NoSpace."""
+        await self._propose(LeaseRevoke(lease))
+
+    async def lease_keep_alive(self, lease: int) -> int:
+        """Renews the lease; returns its time to live in seconds. Raises: LeaseNotFound."""
+        return await self._proposer.keep_alive(lease)
+
+    async def compact(self, revision: int) -> None:
+        """Raises: Compacted, FutureRevision, StoreUnavailable, NoSpace."""
+        await self._propose(Compact(revision))
+
+    async def alarm(self, command: AlarmActivate | AlarmDeactivate) -> AlarmResult:
+        """Activates or deactivates an alarm. Raises: StoreUnavailable, NoSpace."""
+        result = await self._propose(command)
+        assert isinstance(result, AlarmResult)
+        return result
+
+    async def read_barrier(self) -> None:
+        """Returns when every write acknowledged before the call, by any member, is applied here.
+
+        Raises: StoreUnavailable.
+        """
+        await self._proposer.read_barrier()
+
+    async def _propose(self, command: Command) -> CommandResult:
+        data = encode(command)
+        check_command_size(data)
+        return await self._proposer.propose(data, command)
+
+    # Called by the code that applies commands.
+
+    def applied(self) -> None:
+        """Notifies the watches that the machine has applied commands."""
+        self._watches.advance()
+
+    def replace(self, machine: Machine) -> None:
+        """Replaces the machine by a newer one: a snapshot was installed."""
+        self._machine = machine
+        self._watches.replace(machine)
+
+    def fail(self, reason: str) -> None:
+        """Ends every watch with StoreUnavailable."""
+        self._watches.fail(reason)
+
+
+def reads_only(txn: Txn) -> bool:
+    """Whether a transaction has no write in either branch, nested ones included."""
+    return all(
+        isinstance(op, Range) or (isinstance(op, Txn) and reads_only(op))
+        for branch in (txn.success, txn.failure)
+        for op in branch
+    )

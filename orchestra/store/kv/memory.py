@@ -1,0 +1,80 @@
+"""The Store for fast tests: a member's machine, watches and leases, without the log.
+
+Writes are applied at once and lost with the process; everything else is the code that members run.
+"""
+
+from orchestra.base.clock import Clock, SystemClock
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.kv.lessor import Lessor
+from orchestra.store.kv.local import LocalStore
+from orchestra.store.mvcc.commands import Command, LeaseGrant, LeaseRevoke, decode, encode
+from orchestra.store.mvcc.leases import Lease
+from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.retention import Retention, plan_compaction
+
+
+class MemoryStore(LocalStore):
+    """A Store in memory. Leases expire in `expire_due()` (move the clock first), or by themselves in `run()`.
+
+    machine: the initial state, for instance from a backup; None for an empty store."""
+
+    def __init__(
+        self,
+        *,
+        clock: Clock | None = None,
+        retention: Retention | None = None,
+        machine: Machine | None = None,
+    ) -> None:
+        machine = machine or Machine()
+        self._log = _ImmediateLog(self, machine, clock or SystemClock(), retention or Retention())
+        super().__init__(machine, self._log)
+
+    async def expire_due(self) -> int:
+        """Ends the leases that have expired by the clock; returns their number."""
+        return await self._log.leases.expire_due()
+
+    async def run(self) -> None:
+        """Ends leases as they expire, until cancelled, as a member does."""
+        await self._log.leases.run()
+
+    async def close(self) -> None:
+        """Closes the store and its watches."""
+        self._log.closed = True
+        self.fail("the store is closed")
+
+
+class _ImmediateLog:
+    """A Proposer that applies commands at once."""
+
+    def __init__(self, store: LocalStore, machine: Machine, clock: Clock, retention: Retention) -> None:
+        self.closed = False
+        self.leases = Lessor(machine, clock, self.propose)
+        self._store = store
+        self._machine = machine
+        self._retention = retention
+
+    async def propose(self, command: bytes, decoded: Command | None = None) -> CommandResult:
+        """Applies the command. Raises: Refused, StoreUnavailable once closed."""
+        await self.read_barrier()
+        decoded = decode(command)
+        result = self._machine.apply(self._machine.applied_index + 1, decoded)
+        if isinstance(decoded, LeaseGrant):
+            assert isinstance(result, Lease)
+            self.leases.granted(result)
+        elif isinstance(decoded, LeaseRevoke):
+            self.leases.revoked(decoded.lease)
+        self._store.applied()
+        compact = plan_compaction(self._machine, self._retention)
+        if compact is not None:
+            self._machine.apply(self._machine.applied_index + 1, encode(compact))
+        return result
+
+    async def read_barrier(self) -> None:
+        """Raises: StoreUnavailable once closed."""
+        if self.closed:
+            raise StoreUnavailable("the store is closed")
+
+    async def keep_alive(self, lease: int) -> int:
+        """Renews the lease. Raises: LeaseNotFound."""
+        await self.read_barrier()
+        return await self.leases.keep_alive(lease)

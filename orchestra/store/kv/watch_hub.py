@@ -1,0 +1,357 @@
+"""Watches of keys on a machine's history, for LocalStore and, on a history of recent changes, for EtcdStore.
+
+A watch is a position in the history, not a queue: events that slow readers have yet to read are held once.
+A write costs a look-up by its key and by each length of watched prefix; other watches cost nothing.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from types import TracebackType
+from typing import Protocol, Self
+
+from orchestra.store.kv.contract import Compacted, StoreUnavailable, WatchBatch
+from orchestra.store.mvcc.history import History
+from orchestra.store.mvcc.keyindex import in_range, prefix_end
+from orchestra.store.mvcc.model import Event
+
+BATCH_EVENTS = 1024
+BOOKMARK_REVISIONS = 1024
+SHARED_BATCHES = 64
+SHARED_EVENTS = 256
+
+
+class WatchSource(Protocol):
+    """A history to watch: events up to `revision`, kept from `compact_revision` on. A Machine is one."""
+
+    @property
+    def revision(self) -> int: ...
+
+    @property
+    def compact_revision(self) -> int: ...
+
+    @property
+    def history(self) -> History: ...
+
+    def events_since(
+        self, revision: int, key: bytes, range_end: bytes = b"", limit: int = 0
+    ) -> tuple[list[Event], int | None]:
+        """A range's events from `revision` on, about `limit`, and the revision to continue at (None: end)."""
+        ...
+
+
+class HistoryWatch:
+    """One watch. `_next`: every matching event before this revision has been delivered.
+
+    `_pending`: there is something to deliver from `_next` on; the history is read only then.
+    A task that serves many watches passes `ready` instead of iterating: it is called when `take` has a batch,
+    and again only after that batch was taken.
+    """
+
+    __slots__ = (
+        "_behind",
+        "_closed",
+        "_delivered",
+        "_failure",
+        "_hub",
+        "_next",
+        "_pending",
+        "_progress_requested",
+        "_ready",
+        "_waiter",
+        "key",
+        "prev_kv",
+        "range_end",
+    )
+
+    def __init__(
+        self,
+        hub: "WatchHub",
+        key: bytes,
+        range_end: bytes,
+        prev_kv: bool,
+        start: int,
+        ready: Callable[[], None] | None = None,
+    ) -> None:
+        self.key = key
+        self.range_end = range_end
+        self.prev_kv = prev_kv
+        self._hub = hub
+        self._ready = ready
+        self._next = start
+        # The revision of the last batch.
+        self._delivered = start - 1
+        self._pending = start <= hub.revision
+        self._progress_requested = False
+        self._behind = False
+        self._waiter: asyncio.Future[None] | None = None
+        self._closed = False
+        self._failure: str | None = None
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> WatchBatch:
+        if self._behind:
+            # Catching up on a long history must not starve other tasks.
+            await asyncio.sleep(0)
+        while True:
+            batch = self.take()
+            if batch is not None:
+                return batch
+            if self._waiter is not None:
+                raise RuntimeError("a watch has one reader")
+            self._waiter = asyncio.get_running_loop().create_future()
+            try:
+                await self._waiter
+            finally:
+                self._waiter = None
+
+    def take(self) -> WatchBatch | None:
+        """The next batch, without waiting; None if there is none. `pending` tells whether more follows.
+
+        Raises: Compacted, StoreUnavailable; StopAsyncIteration once closed.
+        """
+        if self._closed:
+            raise StopAsyncIteration
+        if self._failure is not None:
+            raise StoreUnavailable(self._failure)
+        if not self._pending:
+            return self._progress()
+        machine = self._hub.machine
+        if self._next < machine.compact_revision:
+            raise Compacted(machine.compact_revision)
+        batch, following = self._hub.batch(self._next, self.key, self.range_end, self.prev_kv)
+        self._pending = self._behind = following is not None
+        self._progress_requested = False
+        self._delivered = batch.revision
+        self._next = batch.revision + 1
+        return batch
+
+    def _progress(self) -> WatchBatch | None:
+        """The bookmark requested of a watch that starts at a future revision.
+
+        Its revision is never below the watch's start: a reader that resumes here may have read up to there
+        from another member, which is ahead of this one.
+        """
+        if not self._progress_requested:
+            return None
+        self._progress_requested = False
+        return WatchBatch(max(self._hub.revision, self._delivered), ())
+
+    def changed(self, revision: int) -> None:
+        """There is a matching event at this revision. Called by the hub."""
+        if not self._pending:
+            if revision < self._next:
+                return
+            self._pending = True
+            self._next = revision
+            self._wake()
+
+    def catch_up(self, revision: int) -> None:
+        """There is no matching event up to this revision: delivers a bookmark."""
+        if not self._pending and self._next <= revision + 1:
+            self._next = revision + 1
+            self._pending = True
+            self._wake()
+
+    def request_progress(self) -> None:
+        """Requests a batch soon, a bookmark if there are no events."""
+        if not self._pending and self._next > self._hub.revision + 1:
+            self._progress_requested = True
+            self._wake()
+        else:
+            self.catch_up(self._hub.revision)
+
+    @property
+    def next_revision(self) -> int:
+        """Every matching event before this revision has been delivered."""
+        return self._next
+
+    @property
+    def delivered_revision(self) -> int:
+        """The revision of the last batch."""
+        return self._delivered
+
+    @property
+    def pending(self) -> bool:
+        """Whether `take` has a batch or an error."""
+        return self._pending or self._progress_requested or self._failure is not None
+
+    def fail(self, reason: str) -> None:
+        """Ends the watch with StoreUnavailable."""
+        self._failure = reason
+        self._wake()
+
+    def close(self) -> None:
+        """Ends the watch; safe to call twice."""
+        if not self._closed:
+            self._closed = True
+            self._hub.remove(self)
+            self._wake()
+
+    def _wake(self) -> None:
+        if self._ready is not None:
+            self._ready()
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+
+class WatchHub:
+    """All watches on one machine. `advance` wakes those that match newly applied events."""
+
+    def __init__(self, machine: WatchSource) -> None:
+        self.machine = machine
+        # The revision up to which watches were notified; the machine may be ahead until `advance`.
+        self.revision = machine.revision
+        self._bookmarked = machine.revision
+        self._failure: str | None = None
+        # Batches read at the machine's revision, shared by watches of the same range and position.
+        self._batches_at = 0
+        self._batches: dict[tuple[int, bytes, bytes, bool], tuple[WatchBatch, int | None]] = {}
+        # Sets in insertion order, so that watches wake in the order they were opened in every run.
+        self._keys: dict[bytes, dict[HistoryWatch, None]] = {}
+        self._prefixes: dict[bytes, dict[HistoryWatch, None]] = {}
+        self._prefix_lengths: dict[int, int] = {}
+        self._ranges: dict[HistoryWatch, None] = {}
+        # The common prefix of all watched keys; None: to be computed.
+        self._common: bytes | None = None
+
+    def __len__(self) -> int:
+        return sum(map(len, self._keys.values())) + sum(map(len, self._prefixes.values())) + len(self._ranges)
+
+    def watch(
+        self,
+        key: bytes,
+        range_end: bytes,
+        start_revision: int,
+        prev_kv: bool,
+        ready: Callable[[], None] | None = None,
+    ) -> HistoryWatch:
+        """Opens a watch from a revision on (0: from the next one)."""
+        watch = HistoryWatch(self, key, range_end, prev_kv, start_revision or self.revision + 1, ready)
+        if self._failure is not None:
+            watch.fail(self._failure)
+        self._common = None
+        if not range_end:
+            self._keys.setdefault(key, {})[watch] = None
+        elif range_end == prefix_end(key):
+            self._prefixes.setdefault(key, {})[watch] = None
+            self._prefix_lengths[len(key)] = self._prefix_lengths.get(len(key), 0) + 1
+        else:
+            self._ranges[watch] = None
+        return watch
+
+    def batch(self, start: int, key: bytes, range_end: bytes, prev_kv: bool) -> tuple[WatchBatch, int | None]:
+        """The next batch of a range from a revision on, and the revision to continue at (None: end).
+
+        Watches that ask for the same until the next write get the same batch: the first one reads the
+        history, the others cost a look-up.
+        """
+        machine = self.machine
+        if self._batches_at != machine.revision or len(self._batches) >= SHARED_BATCHES:
+            self._batches.clear()
+            self._batches_at = machine.revision
+        wanted = (start, key, range_end, prev_kv)
+        found = self._batches.get(wanted)
+        if found is None:
+            events, following = machine.events_since(start, key, range_end, BATCH_EVENTS)
+            if not prev_kv:
+                events = [event if event.prev_kv is None else Event(event.type, event.kv) for event in events]
+            revision = machine.revision if following is None else following - 1
+            found = WatchBatch(revision, events), following
+            if len(events) <= SHARED_EVENTS:
+                self._batches[wanted] = found
+        return found
+
+    def remove(self, watch: HistoryWatch) -> None:
+        """Forgets a watch."""
+        self._common = None
+        if not watch.range_end:
+            self._drop(self._keys, watch)
+        elif watch.range_end == prefix_end(watch.key):
+            self._drop(self._prefixes, watch)
+            length = len(watch.key)
+            self._prefix_lengths[length] -= 1
+            if not self._prefix_lengths[length]:
+                del self._prefix_lengths[length]
+        else:
+            del self._ranges[watch]
+
+    def _drop(self, watches: dict[bytes, dict[HistoryWatch, None]], watch: HistoryWatch) -> None:
+        del watches[watch.key][watch]
+        if not watches[watch.key]:
+            del watches[watch.key]
+
+    def advance(self) -> None:
+        """Wakes the watches that match events applied since the last call."""
+        machine = self.machine
+        if machine.revision == self.revision:
+            return
+        since, self.revision = self.revision, machine.revision
+        if machine.compact_revision > since + 1:
+            # Some of these events are compacted already. Each watch reads the history, or raises Compacted.
+            for watch in self._all():
+                start = max(since + 1, watch.next_revision)
+                if start <= self.revision:
+                    watch.changed(start)
+        elif self._keys or self._prefixes or self._ranges:
+            common = self._common = self._common_prefix() if self._common is None else self._common
+            for event in machine.history.after(since):
+                if event.kv.key.startswith(common):
+                    self._notify(event)
+            if self.revision - self._bookmarked >= BOOKMARK_REVISIONS:
+                self._bookmark()
+
+    def _common_prefix(self) -> bytes:
+        """The common prefix of all watched keys: one comparison rules out most unwatched events."""
+        if self._ranges:
+            return b""
+        watched = (*self._keys, *self._prefixes)
+        first, last = min(watched), max(watched)
+        same = 0
+        while same < min(len(first), len(last)) and first[same] == last[same]:
+            same += 1
+        return first[:same]
+
+    def _notify(self, event: Event) -> None:
+        key, revision = event.kv.key, event.kv.mod_revision
+        for watch in self._keys.get(key, ()):
+            watch.changed(revision)
+        for length in self._prefix_lengths:
+            for watch in self._prefixes.get(key[:length], ()):
+                watch.changed(revision)
+        for watch in self._ranges:
+            if in_range(key, watch.key, watch.range_end):
+                watch.changed(revision)
+
+    def _bookmark(self) -> None:
+        """Bookmarks watches without events for long, before their position in the history is compacted."""
+        self._bookmarked = self.revision
+        for watch in self._all():
+            if watch.delivered_revision <= self.revision - BOOKMARK_REVISIONS:
+                watch.catch_up(self.revision)
+
+    def _all(self) -> Iterable[HistoryWatch]:
+        for watches in (*self._keys.values(), *self._prefixes.values()):
+            yield from watches
+        yield from self._ranges
+
+    def replace(self, machine: WatchSource) -> None:
+        """Replaces the machine by a newer one: a snapshot was installed."""
+        self.machine = machine
+        self._batches.clear()
+        self.advance()
+
+    def fail(self, reason: str) -> None:
+        """Ends every watch, also those opened later, with StoreUnavailable."""
+        self._failure = reason
+        for watch in self._all():
+            watch.fail(reason)

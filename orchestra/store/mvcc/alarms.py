@@ -1,0 +1,70 @@
+"""Alarms: NOSPACE and CORRUPT make the whole cluster refuse writes while a member has that problem.
+
+Source: etcd's alarm store and its capped and corrupt appliers.
+"""
+
+from collections.abc import Sequence
+
+from orchestra.base.records import record
+from orchestra.store.mvcc.commands import Command, Compact, LeaseGrant, LeaseRevoke
+from orchestra.store.mvcc.errors import Corrupt, SpaceExceeded
+from orchestra.store.mvcc.model import AlarmMember, AlarmType, Put, Txn
+
+
+@record
+class AlarmResult:
+    """The alarms that the command has raised or ended. revision: the store's."""
+
+    revision: int
+    alarms: Sequence[AlarmMember]
+
+
+class Alarms:
+    """The raised alarms, as part of the machine's state."""
+
+    __slots__ = ("_raised",)
+
+    def __init__(self) -> None:
+        self._raised: set[AlarmMember] = set()
+
+    def __len__(self) -> int:
+        return len(self._raised)
+
+    def raised(self, alarm: AlarmType = AlarmType.NONE) -> list[AlarmMember]:
+        """The alarms of a type (NONE: all), sorted by type and member."""
+        found = [each for each in self._raised if alarm in (AlarmType.NONE, each.alarm)]
+        return sorted(found, key=lambda each: (each.alarm, each.member))
+
+    def activate(self, alarm: AlarmMember) -> Sequence[AlarmMember]:
+        """Raises the alarm, if it is not raised yet; returns it."""
+        self._raised.add(alarm)
+        return (alarm,)
+
+    def deactivate(self, alarm: AlarmMember) -> Sequence[AlarmMember]:
+        """Ends the alarm; returns it, or nothing if it was not raised."""
+        if alarm not in self._raised:
+            return ()
+        self._raised.discard(alarm)
+        return (alarm,)
+
+    def check(self, command: Command) -> None:
+        """Raises: SpaceExceeded, Corrupt, if a raised alarm forbids the command.
+
+        Lease expiry is never forbidden: the store does it by itself, and it frees space.
+        """
+        types = {each.alarm for each in self._raised}
+        if AlarmType.CORRUPT in types and isinstance(command, Txn | Compact | LeaseGrant | LeaseRevoke):
+            raise Corrupt
+        if AlarmType.NOSPACE in types and (
+            isinstance(command, LeaseGrant) or (isinstance(command, Txn) and _puts(command))
+        ):
+            raise SpaceExceeded
+
+
+def _puts(txn: Txn) -> bool:
+    """Whether there is a put in either branch, nested transactions included."""
+    return any(
+        isinstance(op, Put) or (isinstance(op, Txn) and _puts(op))
+        for branch in (txn.success, txn.failure)
+        for op in branch
+    )

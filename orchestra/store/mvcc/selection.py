@@ -1,0 +1,71 @@
+"""Applies a range request's options to the keys in the range: filters, then sorting, then the limit.
+
+Source: etcd's Range of its v3 applier (server/etcdserver/txn/range.go).
+"""
+
+from collections.abc import Iterable
+from itertools import islice
+from operator import attrgetter
+
+from orchestra.store.mvcc.model import KeyValue, Range, RangeResult, SortOrder, SortTarget
+
+_SORT_KEYS = tuple(map(attrgetter, ("key", "version", "create_revision", "mod_revision", "value")))
+
+
+def answer(request: Range, kvs: Iterable[KeyValue], count: int, revision: int) -> RangeResult:
+    """The result of a request whose range contains `kvs`, `count` in number, ascending by key.
+
+    Sorting is stable. Cost: without filters and sorting, only the returned keys are read.
+    """
+    if request.count_only:
+        return RangeResult(revision, (), count)
+    limit = request.limit if request.limit > 0 else count
+    if _has_filters(request):
+        kvs = _filtered(request, kvs)
+    elif not _needs_sorting(request):
+        taken = list(kvs if limit >= count else islice(kvs, limit))
+        return RangeResult(revision, _apply_keys_only(request, taken), count, limit < count)
+    elif request.sort_order == SortOrder.NONE:
+        # Without a sort order, etcd sorts the first limit + 1 keys only.
+        kvs = islice(kvs, limit + 1)
+    taken = list(kvs)
+    if _needs_sorting(request):
+        descending = request.sort_order == SortOrder.DESCEND
+        taken.sort(key=_SORT_KEYS[request.sort_target], reverse=descending)
+    more = limit < len(taken)
+    if more:
+        del taken[limit:]
+    return RangeResult(revision, _apply_keys_only(request, taken), count, more)
+
+
+def _has_filters(request: Range) -> bool:
+    return bool(
+        request.min_mod_revision
+        or request.max_mod_revision
+        or request.min_create_revision
+        or request.max_create_revision
+    )
+
+
+def _needs_sorting(request: Range) -> bool:
+    """Whether the request needs another order than ascending by key."""
+    return request.sort_target != SortTarget.KEY or request.sort_order == SortOrder.DESCEND
+
+
+def _filtered(request: Range, kvs: Iterable[KeyValue]) -> Iterable[KeyValue]:
+    min_mod, max_mod = request.min_mod_revision, request.max_mod_revision
+    min_create, max_create = request.min_create_revision, request.max_create_revision
+    return [
+        kv
+        for kv in kvs
+        if (not min_mod or kv.mod_revision >= min_mod)
+        and (not max_mod or kv.mod_revision <= max_mod)
+        and (not min_create or kv.create_revision >= min_create)
+        and (not max_create or kv.create_revision <= max_create)
+    ]
+
+
+def _apply_keys_only(request: Range, kvs: list[KeyValue]) -> list[KeyValue]:
+    if not request.keys_only:
+        return kvs
+    return [KeyValue(kv.key, b"", kv.create_revision, kv.mod_revision, kv.version, kv.lease) for kv in kvs]

@@ -1,0 +1,144 @@
+"""The progress of each follower, as its leader tracks it."""
+
+from collections import deque
+from collections.abc import Iterator
+from enum import Enum
+
+from orchestra.store.raft.model import SnapshotMark
+
+
+class ProgressState(Enum):
+    """How the leader sends entries, as in etcd's raft.
+
+    PROBE: one message at a time, until it knows the last entry that both logs have. REPLICATE: without
+    waiting for answers. SNAPSHOT: the entries that the follower needs were dropped; it gets a snapshot first.
+    """
+
+    PROBE = "probe"
+    REPLICATE = "replicate"
+    SNAPSHOT = "snapshot"
+
+
+class Sending:
+    """A snapshot that is sent to a follower. window: chunks without an answer."""
+
+    __slots__ = (
+        "ahead",
+        "attempts",
+        "chunks",
+        "confirmed",
+        "done",
+        "mark",
+        "quiet_ticks",
+        "sequence",
+        "stream",
+        "window",
+    )
+
+    def __init__(self, mark: SnapshotMark, chunks: Iterator[bytes], stream: int) -> None:
+        """chunks: of the snapshot."""
+        self.mark = mark
+        self.chunks = chunks
+        self.stream = stream
+        self.sequence = 0
+        self.confirmed = 0
+        self.ahead: bytes | None = None
+        self.done = False
+        self.window: deque[tuple[int, bytes, bool]] = deque()
+        self.quiet_ticks = 0
+        self.attempts = 0
+
+
+class Progress:
+    """match: the last entry that the follower is known to have. next: the next entry to send.
+
+    active: the leader has heard from it since its last quorum check (thesis §6.2). was_active: the same for
+    the time before that check. must_send: send a message even without new entries, to learn what it has.
+    """
+
+    __slots__ = (
+        "_bytes",
+        "_inflight",
+        "active",
+        "commit_sent",
+        "match",
+        "must_send",
+        "next",
+        "paused",
+        "refusals",
+        "sending",
+        "snapshot_after_tick",
+        "state",
+        "was_active",
+    )
+
+    def __init__(self, next_index: int) -> None:
+        """next_index: the first to try (paper §5.3)."""
+        self.match = 0
+        self.next = next_index
+        self.state = ProgressState.PROBE
+        self.active = True
+        self.was_active = False
+        self.paused = False
+        self.must_send = False
+        self.commit_sent = 0
+        self.sending: Sending | None = None
+        self.snapshot_after_tick = 0
+        self.refusals = 0
+        self._inflight: deque[tuple[int, int]] = deque()
+        self._bytes = 0
+
+    @property
+    def heard_lately(self) -> bool:
+        """Whether the leader has heard from it, now or before the last quorum check."""
+        return self.active or self.was_active
+
+    def probe(self) -> None:
+        """Sends one message at a time, from the last match on."""
+        self._become(ProgressState.PROBE)
+        self.next = self.match + 1
+
+    def replicate(self) -> None:
+        """Sends without waiting."""
+        self._become(ProgressState.REPLICATE)
+        self.next = self.match + 1
+
+    def want_snapshot(self) -> None:
+        """Waits until the follower has a snapshot."""
+        self._become(ProgressState.SNAPSHOT)
+
+    def _become(self, state: ProgressState) -> None:
+        self.state = state
+        self.paused = self.must_send = False
+        self.sending = None
+        self._inflight.clear()
+        self._bytes = 0
+
+    def matched(self, index: int) -> bool:
+        """The follower has all entries up to `index`. Whether `match` has changed."""
+        self.next = max(self.next, index + 1)
+        if index <= self.match:
+            return False
+        self.match = index
+        return True
+
+    # Flow control: thesis §10.2.1 (pipelining).
+
+    def sent(self, last: int, size: int) -> None:
+        """A message up to entry `last` was sent."""
+        self._inflight.append((last, size))
+        self._bytes += size
+
+    def arrived(self, index: int) -> None:
+        """Messages up to `index` were answered."""
+        while self._inflight and self._inflight[0][0] <= index:
+            self._bytes -= self._inflight.popleft()[1]
+
+    def forget_oldest(self) -> None:
+        """Allows one more message, as an unanswered one may be lost."""
+        if self._inflight:
+            self._bytes -= self._inflight.popleft()[1]
+
+    def is_full(self, messages_max: int, bytes_max: int) -> bool:
+        """Whether no more may be sent before an answer."""
+        return len(self._inflight) >= messages_max or self._bytes >= bytes_max

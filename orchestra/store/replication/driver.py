@@ -1,0 +1,337 @@
+"""The loop that moves entries through a member: persist, sync, send, apply, advance."""
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Protocol, TypeVar
+
+from orchestra.base.errors import OrchestraError
+from orchestra.base.log import get_logger
+from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.snapshot import snapshot
+from orchestra.store.persistence.errors import DiskFull
+from orchestra.store.raft.core import RaftCore
+from orchestra.store.raft.errors import NotCaughtUp
+from orchestra.store.raft.model import Configuration, Entry, EntryKind, Ready, Role, SnapshotMark
+from orchestra.store.replication.applier import SLICE_ENTRIES, Applier
+from orchestra.store.replication.datadir import DataDirectory
+from orchestra.store.replication.forwarding import Forwarding
+from orchestra.store.replication.incoming import IncomingSnapshot
+from orchestra.store.replication.io import IoThread
+from orchestra.store.replication.leader_placement import LeaderPlacement
+from orchestra.store.replication.links import Links
+from orchestra.store.replication.log_writer import LogWriter
+from orchestra.store.replication.messages import (
+    Answer,
+    Ask,
+    Echo,
+    PeerMessage,
+    Probe,
+    Propose,
+    ProposeRefused,
+)
+from orchestra.store.replication.replicated_log import ReplicatedLog
+from orchestra.store.replication.settings import MemberSettings
+from orchestra.store.replication.ticking import Ticking
+from orchestra.store.replication.trimming import Trimming
+
+INBOX_MAX = 16384
+
+T = TypeVar("T")
+log = get_logger("cluster.driver")
+
+
+class MemberRemoved(OrchestraError):
+    """The member was removed from the cluster."""
+
+
+class DriverEvents(Protocol):
+    """What the driver calls, synchronously."""
+
+    def updated(self) -> None:
+        """Role, term, leader or configuration may have changed, or whether the log can be written."""
+        ...
+
+    def applied(self, entries: Sequence[Entry]) -> None:
+        """The machine has applied these entries."""
+        ...
+
+    def installed(self, mark: SnapshotMark) -> None:
+        """A snapshot from the leader has replaced the machine."""
+        ...
+
+    def asked(self, ask: Ask) -> None:
+        """Another member sends a request to the leader."""
+        ...
+
+
+class Driver:
+    """Runs `run` in one task. All other methods may be called at any time."""
+
+    def __init__(
+        self,
+        directory: DataDirectory,
+        core: RaftCore,
+        applier: Applier,
+        requests: ReplicatedLog,
+        links: Links,
+        settings: MemberSettings,
+        log_io: IoThread,
+        events: DriverEvents,
+    ) -> None:
+        self.core = core
+        self._directory = directory
+        self._applier = applier
+        self._requests = requests
+        self._proposals = requests.proposals
+        self._reads = requests.reads
+        self._wakeup = requests.wakeup
+        self._links = links
+        self._resend_seconds = settings.resend_ms / 1000
+        self._events = events
+        self._loop = asyncio.get_running_loop()
+        self.writer = LogWriter(
+            core, directory.journal, log_io, self._proposals, settings.retry_full_ms, events.updated
+        )
+        self._forwarding = Forwarding(core, self._proposals, links.send, lambda: applier.term)
+        self._incoming = IncomingSnapshot(directory, log_io)
+        self._placement = LeaderPlacement(core.node)
+        self._trimming = Trimming(applier.machine.applied_index, settings)
+        self._ticking = Ticking(settings.tick_ms / 1000, self._wakeup.wake)
+        self._inbox: list[PeerMessage] = []
+        self._calls: list[Callable[[], None]] = []
+        # All other messages are Raft's own.
+        self._handlers: Mapping[type, Callable[[Any], None]] = {
+            Propose: self._forwarding.take,
+            ProposeRefused: lambda refused: self._proposals.busy(refused.sequences, self._loop.time()),
+            Ask: events.asked,
+            Answer: lambda message: requests.leader.answered(message.answer),
+        }
+        self._stopping = False
+        # Whether the log has had a configuration with this member: a new one may not have received it yet.
+        self._belonged = directory.mark.index > 0 and core.node in directory.mark.configuration.everyone
+
+    async def run(self) -> None:
+        """Until `stop`. Raises: StorageError, MemberRemoved."""
+        core, links = self.core, self._links
+        restored = False
+        self._take_in()
+        while not self._stopping:
+            while (ready := core.ready()) is not None:
+                links.send(ready.send_now)
+                if ready.chunks:
+                    ready = await self._take_snapshot(ready)
+                if await self._persist(ready):
+                    links.send(ready.send_after_sync)
+                    self._requests.batching.seen(len(self._proposals))
+                    await self._apply(ready)
+                    core.advance(ready)
+                    self._follow_up(ready)
+                if self._stopping:
+                    break
+                self._take_in()
+            else:
+                if not restored:
+                    # All committed entries are applied, which works on a full disk too.
+                    restored = True
+                    if core.configuration.all_voters == {core.node}:
+                        core.campaign()
+                        continue
+                await self._wakeup.wait()
+                self._take_in()
+
+    def stop(self) -> None:
+        """Ends `run` soon."""
+        self._stopping = True
+        self.writer.stop()
+        self._requests.batching.end()
+        self._ticking.stop()
+        self._wakeup.wake()
+
+    def abort(self) -> None:
+        """Removes a half received snapshot. Blocks; call it after `run` has returned."""
+        self._incoming.abort()
+
+    # Messages, ticks and calls.
+
+    def receive(self, messages: Sequence[PeerMessage]) -> None:
+        """Takes messages from the transport. Bound: INBOX_MAX; more are dropped, and Raft sends
+        them again.
+        """
+        for message in messages:
+            # Probes measure the network. In the inbox they would wait for the disk.
+            if type(message) is Probe:
+                self._probed(message)
+            elif type(message) is Echo:
+                self._placement.echoed(message, self._loop.time())
+            elif len(self._inbox) < INBOX_MAX:
+                self._inbox.append(message)
+        self._wakeup.wake()
+
+    def lost(self, peer: int) -> None:
+        """The link to or from a peer has closed."""
+        self._calls.append(partial(self._lost, peer))
+        self._wakeup.wake()
+
+    def _lost(self, peer: int) -> None:
+        self.core.suspect(peer)
+        self.core.unreachable(peer)
+
+    def restored(self, peer: int) -> None:
+        """The link is open again: sends again what may have been lost with it."""
+        self._calls.append(partial(self._restored, peer))
+        self._wakeup.wake()
+
+    def _restored(self, peer: int) -> None:
+        self.core.reachable(peer)
+        if peer == self.core.leader:
+            self._forwarding.resend(self._loop.time())
+            self._requests.leader.leader_is(peer)
+
+    async def request(self, do: Callable[[RaftCore], T]) -> T:
+        """Calls a function with the core, between two steps of the loop. Raises: whatever it raises."""
+        done: asyncio.Future[T] = self._loop.create_future()
+
+        def call() -> None:
+            if done.done():
+                return
+            try:
+                done.set_result(do(self.core))
+            except OrchestraError as error:
+                done.set_exception(error)
+
+        self._calls.append(call)
+        self._wakeup.wake()
+        return await done
+
+    def _take_in(self) -> None:
+        # Messages before the tick: after a pause, the leader's heartbeat may be among them.
+        inbox, self._inbox = self._inbox, []
+        handlers, step = self._handlers, self.core.step
+        for message in inbox:
+            handlers.get(type(message), step)(message)
+        if self._ticking.due:
+            self._ticking.due = False
+            self._tick()
+        if self._calls:
+            calls, self._calls = self._calls, []
+            for call in calls:
+                call()
+        core = self.core
+        self._links.follow(core.configuration)
+        self._events.updated()
+        self._ticking.run(not (core.role is Role.LEADER and core.configuration.everyone == {core.node}))
+        if self._proposals.unsent:
+            self._send_proposals()
+        if self._reads.to_ask:
+            self._reads.ask(core)
+
+    def _probed(self, probe: Probe) -> None:
+        voters = self.core.configuration.voters
+        self._links.send((self._placement.probed(probe, self._loop.time(), voters),))
+
+    def _tick(self) -> None:
+        self.core.tick()
+        self._links.tick()
+        self._reads.ask_again(self.core)
+        self._forwarding.resend(self._loop.time() - self._resend_seconds)
+        self._place_leader()
+
+    def _place_leader(self) -> None:
+        core, placement, now = self.core, self._placement, self._loop.time()
+        leads, voters = core.role is Role.LEADER, core.configuration.voters
+        self._links.send(placement.probes(now, voters, leads=leads))
+        successor = placement.successor(now, voters) if leads else 0
+        if successor:
+            placement.transferred(now)
+            log.info("transferring leadership to a member with lower latency", member=f"{successor:x}")
+            try:
+                core.transfer_leadership(successor)
+            except NotCaughtUp as error:
+                log.info("could not transfer leadership", member=f"{successor:x}", why=error)
+
+    def _send_proposals(self) -> None:
+        proposals, batching = self._proposals, self._requests.batching
+        if self.core.role is not Role.LEADER:
+            # The leader batches them.
+            batching.end()
+        elif batching.should_wait(proposals.unsent, len(proposals), proposals.waiting_bytes):
+            return
+        self._forwarding.send()
+
+    # The steps.
+
+    async def _persist(self, ready: Ready) -> bool:
+        """Makes a Ready durable. False: its entries were refused instead, because the disk is full."""
+        if ready.entries or (ready.install is None and ready.hard_state is not None):
+            return await self.writer.write(ready)
+        return True
+
+    async def _take_snapshot(self, ready: Ready) -> Ready:
+        """Writes chunks of the leader's snapshot, and installs it once complete. Returns the Ready to go on
+        with.
+        """
+        try:
+            await self._incoming.take(ready.chunks)
+            if ready.install is None:
+                return ready
+            machine = await self._incoming.install(ready.install, ready.hard_state)
+        except DiskFull as error:
+            log.warning("the disk is too full for the leader's snapshot: it will be sent again", why=error)
+            await self._incoming.discard()
+            return self.core.abandon_incoming()
+        self._applier.replace(machine, ready.install)
+        self._trimming.jumped(ready.install.index)
+        self._belonged = self._belonged or self.core.node in ready.install.configuration.everyone
+        self._reads.applied(ready.install.index)
+        self._events.installed(ready.install)
+        return ready
+
+    async def _apply(self, ready: Ready) -> None:
+        entries = ready.committed
+        for at in range(0, len(entries), SLICE_ENTRIES):
+            if at:
+                await asyncio.sleep(0)
+            part = entries[at : at + SLICE_ENTRIES]
+            self._applier.apply(part)
+            self._reads.applied(part[-1].index)
+        if entries:
+            self._trimming.applied(entries)
+            self._events.applied(entries)
+
+    def _follow_up(self, ready: Ready) -> None:
+        """Answers reads, sends snapshots, and trims the log."""
+        if ready.reads:
+            self._reads.answered(ready.reads, self._applier.machine.applied_index)
+        for node in ready.snapshots_wanted:
+            mark, machine = self.state()
+            self.core.offer_snapshot(node, mark, snapshot(machine))
+        if ready.committed:
+            for entry in ready.committed:
+                if entry.kind is EntryKind.CONFIGURATION:
+                    self._check_membership(self.core.configuration_at(entry.index))
+            trim_to = self._trimming.due(self._needed())
+            if trim_to:
+                self.core.compact(trim_to)
+
+    def _needed(self) -> int | None:
+        """The last entry that all followers have; None without followers."""
+        core = self.core
+        if core.configuration.everyone == {core.node}:
+            return None
+        return min((each.match for each in core.progress()), default=core.applied)
+
+    def _check_membership(self, configuration: Configuration) -> None:
+        if self.core.node in configuration.everyone:
+            self._belonged = True
+        elif self._belonged:
+            raise MemberRemoved(
+                f"member {self._directory.identity.name!r} has been removed from the cluster. To add it "
+                f"again, move {self._directory.path} away and add it as a new member"
+            )
+
+    def state(self) -> tuple[SnapshotMark, Machine]:
+        """The machine, and the mark of what it has applied."""
+        machine = self._applier.machine
+        index = machine.applied_index
+        return SnapshotMark(index, self._applier.term, self.core.configuration_at(index)), machine

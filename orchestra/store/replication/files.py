@@ -1,0 +1,53 @@
+"""The open data directory of a member, and the threads that read and write it."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Self
+
+from orchestra.store.persistence.disk import Disk
+from orchestra.store.replication.bootstrap import Bootstrap
+from orchestra.store.replication.datadir import DataDirectory
+from orchestra.store.replication.io import IoThread
+
+
+@dataclass(frozen=True, slots=True)
+class MemberFiles:
+    """log_io: the thread of the log. snapshot_io: the thread that writes snapshots of this member."""
+
+    directory: DataDirectory
+    disk: Disk
+    log_io: IoThread
+    snapshot_io: IoThread
+
+    @classmethod
+    async def open(
+        cls,
+        disk: Disk,
+        path: Path,
+        name: str,
+        segment_bytes: int,
+        bootstrap: Bootstrap | None,
+        start_io: Callable[[str], IoThread],
+    ) -> Self:
+        """See `DataDirectory.open`. Raises: StorageError."""
+        log_io = start_io("member-log")
+        opened: list[DataDirectory] = []
+        try:
+            await log_io.run(
+                lambda: opened.append(DataDirectory.open(disk, path, name, segment_bytes, bootstrap))
+            )
+        except BaseException:
+            log_io.close()
+            # If the caller was cancelled, the thread may have opened and locked the directory.
+            for directory in opened:
+                directory.close()
+            raise
+        return cls(opened[0], disk, log_io, start_io("member-snapshots"))
+
+    async def close(self, before: Callable[[], None]) -> None:
+        """before: runs on the log's thread first."""
+        self.snapshot_io.close()
+        await self.log_io.run(before)
+        await self.log_io.run(self.directory.close)
+        self.log_io.close()

@@ -1,0 +1,105 @@
+"""Moves leadership to the member with the lowest latency to a majority.
+
+A member's quorum latency is the round-trip time to the nearest peers that form a majority with it. While it
+leads, every write and every linearizable read takes at least that long.
+
+The leader measures its own. If it is high the other members measure theirs too, and the leader transfers its
+leadership to one whose latency is much lower.
+"""
+
+from collections import deque
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+from orchestra.store.replication.messages import Echo, Probe
+
+PROBE_SECONDS: Final = 1.0
+# The shortest of the last samples counts: a busy machine delays single ones.
+SAMPLES: Final = 5
+# With a lower latency a leader keeps its leadership: a sync of the disk takes as long.
+HIGH_SECONDS: Final = 0.05
+# The successor's latency is lower by this factor at least.
+FACTOR: Final = 2
+# How long a member leads at least before it transfers; doubled with each transfer.
+REST_SECONDS: Final = 10.0
+REST_SECONDS_MAX: Final = 3600.0
+
+
+class LeaderPlacement:
+    """One member's measurements, and its decisions while it leads. Pure: time and messages are passed in.
+
+    Times are in seconds of one monotonic clock. Bound: SAMPLES samples of each peer.
+    """
+
+    def __init__(self, own: int) -> None:
+        self._own = own
+        self._round_trips: dict[int, deque[float]] = {}
+        # Each peer's own quorum latency, and when it was received.
+        self._peers: dict[int, tuple[float, float]] = {}
+        self._probe_at = 0.0
+        self._wanted_until = 0.0
+        self._leads_since: float | None = None
+        self._rest = REST_SECONDS
+
+    def quorum_latency(self, voters: Collection[int]) -> float:
+        """This member's. 0 if it is not known yet, or if this member is a majority by itself."""
+        times = sorted(
+            min(self._round_trips[peer]) for peer in voters if len(self._round_trips.get(peer, ())) == SAMPLES
+        )
+        # This member is one of the majority.
+        needed = len(voters) // 2
+        return times[needed - 1] if 0 < needed <= len(times) else 0.0
+
+    def probes(self, now: float, voters: Collection[int], *, leads: bool) -> Sequence[Probe]:
+        """The probes to send now. Called at every tick."""
+        if not leads:
+            self._leads_since = None
+        elif self._leads_since is None:
+            self._leads_since = now
+        if now < self._probe_at or not (leads or now < self._wanted_until) or self._own not in voters:
+            return ()
+        self._probe_at = now + PROBE_SECONDS
+        peers = sorted(set(voters) - {self._own})
+        self._round_trips = {peer: times for peer, times in self._round_trips.items() if peer in peers}
+        self._peers = {peer: latency for peer, latency in self._peers.items() if peer in peers}
+        latency = _us(self.quorum_latency(voters))
+        return [Probe(self._own, peer, _us(now), latency) for peer in peers]
+
+    def probed(self, probe: Probe, now: float, voters: Collection[int]) -> Echo:
+        """Answers a peer's probe. If that peer's latency is high, this member starts to measure its own."""
+        if probe.latency_us >= _us(HIGH_SECONDS):
+            self._wanted_until = now + 3 * PROBE_SECONDS
+        return Echo(self._own, probe.frm, probe.sent_us, _us(self.quorum_latency(voters)))
+
+    def echoed(self, echo: Echo, now: float) -> None:
+        """Takes the answer to a probe."""
+        times = self._round_trips.setdefault(echo.frm, deque(maxlen=SAMPLES))
+        times.append(max(now - echo.sent_us / 1_000_000, 0.0))
+        if echo.latency_us:
+            self._peers[echo.frm] = echo.latency_us / 1_000_000, now
+
+    def successor(self, now: float, voters: Collection[int]) -> int:
+        """The member that this leader should transfer its leadership to, 0 for none."""
+        own = self.quorum_latency(voters)
+        if own < HIGH_SECONDS or self._leads_since is None or now - self._leads_since < self._rest:
+            return 0
+        fresh = now - 3 * PROBE_SECONDS
+        candidates = [
+            (latency, peer)
+            for peer, (latency, received_at) in self._peers.items()
+            if peer in voters and received_at >= fresh and latency * FACTOR <= own
+        ]
+        return min(candidates, default=(0.0, 0))[1]
+
+    def transferred(self, now: float) -> None:
+        """Called when a transfer was tried: the next one has to wait longer."""
+        self._leads_since = now
+        self._rest = min(self._rest * 2, REST_SECONDS_MAX)
+
+    def round_trips(self) -> Mapping[int, float]:
+        """The shortest recent round trip to each peer."""
+        return {peer: min(times) for peer, times in self._round_trips.items() if times}
+
+
+def _us(seconds: float) -> int:
+    return round(seconds * 1_000_000)

@@ -1,0 +1,456 @@
+"""A member of the replicated store, alone or in a group.
+
+A write is answered when a majority has stored it and this member has applied it. The driver moves entries:
+
+    persist → sync → send → apply → advance        (driver.py)
+"""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from types import TracebackType
+from typing import Self
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.clock import Clock, SystemClock
+from orchestra.base.log import get_logger
+from orchestra.pb import raft_v1_pb2 as pb
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.kv.local import LocalStore
+from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.snapshot import snapshot
+from orchestra.store.persistence.disk import Disk, SystemDisk
+from orchestra.store.persistence.errors import StorageError
+from orchestra.store.raft.membership import CAUGHT_UP_ENTRIES
+from orchestra.store.raft.model import Entry, SnapshotMark
+from orchestra.store.replication.applier import Applier
+from orchestra.store.replication.backup import backup_parts
+from orchestra.store.replication.bootstrap import Bootstrap
+from orchestra.store.replication.conditions import DISK_FULL, Condition, catching_up
+from orchestra.store.replication.driver import Driver, MemberRemoved
+from orchestra.store.replication.election import MemberElection
+from orchestra.store.replication.files import MemberFiles
+from orchestra.store.replication.io import IoThread, SystemIoThread
+from orchestra.store.replication.leader_service import LeaderService
+from orchestra.store.replication.links import Links
+from orchestra.store.replication.membership import (
+    ChangeUnderWay,
+    MemberInfo,
+    MemberNotFound,
+    Membership,
+    UnhealthyCluster,
+    decode,
+    encode_member,
+)
+from orchestra.store.replication.messages import Ask
+from orchestra.store.replication.reconfiguration import Reconfiguration
+from orchestra.store.replication.replicated_log import ReplicatedLog
+from orchestra.store.replication.restart import restored_core
+from orchestra.store.replication.role import RoleTracker
+from orchestra.store.replication.settings import MemberSettings
+from orchestra.store.replication.snapshots import SnapshotTaker
+from orchestra.store.replication.status import MemberStatus
+from orchestra.store.replication.tasks import MemberTasks
+from orchestra.store.replication.transport import NoTransport, Transport
+
+# A member that is closed waits this long for another one to take over and for its last writes.
+CLOSE_SECONDS = 1.0
+
+log = get_logger("cluster.member")
+
+
+class Member:
+    """A running member. `async with await Member.open(data_dir) as member: member.store`."""
+
+    def __init__(
+        self,
+        files: MemberFiles,
+        clock: Clock,
+        settings: MemberSettings,
+        transport: Transport,
+        rng: random.Random,
+    ) -> None:
+        """Use `open`."""
+        directory = files.directory
+        self._files = files
+        self._transport = transport
+        self._rng = rng
+        self._id = own = int(directory.identity.member_id, 16)
+        self.api_address = ""
+        self._serving = asyncio.Event()
+        self._closed = False
+        self._tasks = MemberTasks(self._fail)
+
+        tick_seconds = settings.tick_ms / 1000
+        self.core = restored_core(directory, settings, rng)
+        links = Links(own, transport, 5 * settings.election_ticks * tick_seconds)
+        self._requests = ReplicatedLog(
+            self.core, settings, rng, directory.machine.applied_index, self._answer, self._renew, links.send
+        )
+        self.store = LocalStore(directory.machine, self._requests)
+        self._applier = Applier(
+            own,
+            directory.machine,
+            directory.mark,
+            self.store,
+            self._requests.proposals,
+            lambda: self._role.housekeeping,
+        )
+        self._role = RoleTracker(
+            self.core, self._applier, self._requests, self._tasks, clock, settings.retention, rng
+        )
+        self._driver = Driver(
+            directory, self.core, self._applier, self._requests, links, settings, files.log_io, self
+        )
+        self._reconfiguration = Reconfiguration(self._driver, settings)
+        self._leader_service = LeaderService(
+            self.core,
+            self._reconfiguration,
+            lambda: self._role.housekeeping,
+            self._requests.read_barrier,
+            links.send,
+            settings.propose_timeout_ms / 1000,
+        )
+        self.snapshots = SnapshotTaker(
+            directory, settings, files.log_io, files.snapshot_io, self._driver.state
+        )
+        self.election = MemberElection(self, self._tasks.watch, rng)
+        self._tasks.start(self._driver.run())
+        self._tasks.start(self.snapshots.run())
+        transport.start(self._driver.receive, self._driver.lost, self._driver.restored)
+
+    async def _answer(self, request: pb.Ask) -> pb.Answer:
+        return await self._leader_service.answer(request)
+
+    def _renew(self, lease: int) -> Awaitable[int]:
+        return self._leader_service.keep_alive(lease)
+
+    @classmethod
+    async def open(
+        cls,
+        data_dir: Path | str,
+        name: str = "m1",
+        *,
+        clock: Clock | None = None,
+        disk: Disk | None = None,
+        start_io: Callable[[str], IoThread] = SystemIoThread,
+        settings: MemberSettings | None = None,
+        bootstrap: Bootstrap | None = None,
+        transport: Transport | None = None,
+        rng: random.Random | None = None,
+    ) -> Self:
+        """Opens the data directory and starts the member. The only member of a cluster serves on return.
+
+        bootstrap: how to make a new data directory; None for that of a cluster of one.
+        Raises: StorageError, which names the file and what to do.
+        """
+        settings = settings or MemberSettings()
+        path = Path(data_dir)
+        files = await MemberFiles.open(
+            disk or SystemDisk(), path, name, settings.segment_bytes, bootstrap, start_io
+        )
+        member = cls(
+            files, clock or SystemClock(), settings, transport or NoTransport(), rng or random.Random()
+        )
+        if member.is_alone:
+            await member._wait_serving()
+        directory = files.directory
+        log.info(
+            "opened the store",
+            path=path,
+            revision=member.machine.revision,
+            keys=len(member.machine),
+            snapshot=directory.mark.index,
+            log=len(directory.entries),
+        )
+        directory.entries.clear()
+        return member
+
+    async def _wait_serving(self) -> None:
+        failure, serving = self._tasks.failure, asyncio.ensure_future(self._serving.wait())
+        try:
+            await asyncio.wait((serving, failure), return_when=asyncio.FIRST_COMPLETED)
+            if failure.done():
+                raise failure.result()
+        except BaseException:
+            await self.close()
+            raise
+        finally:
+            serving.cancel()
+
+    # State.
+
+    @property
+    def machine(self) -> Machine:
+        """The store's state machine. Read only."""
+        return self._applier.machine
+
+    @property
+    def name(self) -> str:
+        """The name in the data directory."""
+        return self._files.directory.identity.name
+
+    @property
+    def member_id(self) -> str:
+        """16 hexadecimal digits. Never changes."""
+        return self._files.directory.identity.member_id
+
+    @property
+    def cluster_id(self) -> str:
+        """32 hexadecimal digits, the same for all members. Never changes."""
+        return self._files.directory.identity.cluster_id
+
+    @property
+    def disk_bytes_written(self) -> int:
+        """Since `open`."""
+        return self._files.disk.bytes_written
+
+    @property
+    def term(self) -> int:
+        """Raft's term."""
+        return self.core.term
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether this is the only voting member."""
+        return self.core.configuration.all_voters == {self._id}
+
+    @property
+    def leader(self) -> int:
+        """The id of the leader, 0 if this member knows of none."""
+        leader = self.core.leader
+        return 0 if leader == self._id and self._is_cut_off else leader
+
+    @property
+    def leader_name(self) -> str:
+        """The name of the leader, "" if this member knows of none."""
+        leader = self.core.leader
+        if leader == self._id:
+            return "" if self._is_cut_off else self.name
+        return next((member.name for member in self.membership() if member.id == leader), "")
+
+    @property
+    def leading_term(self) -> int:
+        """The term that this member leads, once it has applied all earlier entries; else 0."""
+        housekeeping = self._role.housekeeping
+        return housekeeping.term if housekeeping is not None and not self._is_cut_off else 0
+
+    @property
+    def _is_cut_off(self) -> bool:
+        """Whether this member waits for disk space and sends nothing, so that another one can be elected.
+
+        It must not call itself the leader then: agents would stay with it.
+        """
+        return self._driver.writer.is_blocked and not self.is_alone
+
+    def membership(self) -> Membership:
+        """The members of the cluster, as far as this member knows."""
+        return decode(self.core.configuration, committed=self.core.configuration_at(self.core.commit))
+
+    def active(self) -> Sequence[int] | None:
+        """The members that the leader has heard from lately, itself included; None on any other member."""
+        if self._role.housekeeping is None:
+            return None
+        return (self._id, *(each.node for each in self.core.progress() if each.active))
+
+    def condition(self) -> Condition | None:
+        """The problem that keeps this member from working, None if there is none."""
+        disk_full = self._driver.writer.disk_full
+        return Condition(DISK_FULL, disk_full) if disk_full else None
+
+    def lagging(self) -> Mapping[int, Condition]:
+        """The active members that are far behind this leader; empty on any other member."""
+        last = self.core.last_index
+        return {
+            each.node: catching_up(last - each.match)
+            for each in self.core.progress()
+            if each.active and last - each.match > CAUGHT_UP_ENTRIES
+        }
+
+    def status(self) -> MemberStatus:
+        """The status that etcd's API reports."""
+        core = self.core
+        errors = [] if core.leader else ["etcdserver: no leader"]
+        if self._driver.writer.is_blocked:
+            errors.append("no space left on the disk of the log")
+        return MemberStatus(
+            id=self._id,
+            cluster=int(self.cluster_id[:16], 16),
+            name=self.name,
+            term=core.term,
+            leader=core.leader,
+            role=core.role,
+            raft_index=core.commit,
+            applied_index=self.machine.applied_index,
+            is_learner=self._id in core.configuration.learners,
+            errors=tuple(errors),
+            state_bytes=self._files.directory.snapshot_bytes + self.snapshots.log_bytes,
+        )
+
+    async def failed(self) -> None:
+        """Waits until the member fails. Raises: StorageError, MemberRemoved."""
+        raise await asyncio.shield(self._tasks.failure)
+
+    # Requests to the leader.
+
+    async def propose_once(self, command: bytes) -> CommandResult:
+        """See `ReplicatedLog`."""
+        return await self._requests.propose_once(command)
+
+    async def lease_remaining(self, lease: int) -> int:
+        """See `ReplicatedLog`."""
+        return await self._requests.lease_remaining(lease)
+
+    async def add_member(self, name: str, peer_addresses: Sequence[str], learner: bool) -> MemberInfo:
+        """Returns the new member. Raises: MembershipRefused, StoreUnavailable."""
+        id_ = self._rng.randrange(1, 1 << 63)
+        info = pb.MemberInfo(id=id_, name=name, peer_addresses=peer_addresses)
+        await self._requests.leader.ask(pb.Ask(member_add=pb.MemberAdd(member=info, learner=learner)))
+        return MemberInfo(id_, name, tuple(peer_addresses), is_learner=learner, is_voter=not learner)
+
+    async def remove_member(self, id: int) -> None:
+        """Raises: MembershipRefused, StoreUnavailable."""
+        await self._requests.leader.ask(pb.Ask(member_remove=id))
+
+    async def update_member(self, info: MemberInfo) -> None:
+        """Replaces a member's name and addresses. Raises: MembershipRefused, StoreUnavailable."""
+        await self._requests.leader.ask(pb.Ask(member_update=encode_member(info)))
+
+    async def promote_member(self, id: int) -> None:
+        """Makes a learner a voting member. Raises: MembershipRefused, StoreUnavailable."""
+        await self._requests.leader.ask(pb.Ask(member_promote=id))
+
+    async def move_leader(self, to: int = 0) -> None:
+        """Transfers leadership to a member, or (0) to the one with the newest log.
+
+        Raises: CannotLead, StoreUnavailable.
+        """
+        await self._requests.leader.ask(pb.Ask(move_leader=to))
+
+    async def publish(self, api_address: str, etcd_address: str) -> None:
+        """Writes this member's addresses to the membership, and retries until that is done.
+
+        Raises: StoreUnavailable when the member closes.
+        """
+        self.api_address = api_address
+        self.election.notify()
+        backoff = Backoff(100, 2000, rng=self._rng)
+        while True:
+            own = next((each for each in self.membership() if each.id == self._id), None)
+            wanted = replace(
+                own or MemberInfo(self._id, self.name),
+                name=self.name,
+                api_address=api_address,
+                etcd_address=etcd_address,
+                started=True,
+            )
+            if own == wanted:
+                return
+            try:
+                await self.update_member(wanted)
+            except (StoreUnavailable, ChangeUnderWay, MemberNotFound, UnhealthyCluster) as error:
+                self._requests.proposals.check_open()
+                log.debug("could not publish this member's addresses", why=error)
+                await asyncio.sleep(backoff.next_ms() / 1000)
+
+    async def snapshot_chunks(self) -> AsyncIterator[bytes]:
+        """The bytes of a backup, with every write answered before the call. Raises: StoreUnavailable."""
+        await self._requests.read_barrier()
+        mark, machine = self._driver.state()
+        for part in backup_parts(self._files.directory.identity, mark, snapshot(machine)):
+            yield part
+            await asyncio.sleep(0)
+
+    # DriverEvents.
+
+    def updated(self) -> None:
+        """See DriverEvents."""
+        is_blocked = self._driver.writer.is_blocked
+        if is_blocked:
+            # It can still serve reads.
+            self._serving.set()
+        if self._role.update(is_blocked):
+            self._reconfiguration.notify()
+            self.election.update()
+
+    def applied(self, entries: Sequence[Entry]) -> None:
+        """See DriverEvents."""
+        if self._role.applied():
+            self._serving.set()
+            self.election.notify()
+        self._reconfiguration.notify()
+        self.election.update()
+        if self._role.housekeeping is not None:
+            self._role.housekeeping.compact()
+        self.snapshots.consider(self.machine.applied_index)
+
+    def installed(self, mark: SnapshotMark) -> None:
+        """See DriverEvents."""
+        self.snapshots.installed(mark.index)
+        self.election.update()
+
+    def asked(self, ask: Ask) -> None:
+        """See DriverEvents."""
+        self._leader_service.asked(ask)
+
+    # The end.
+
+    def _fail(self, error: BaseException) -> None:
+        expected = isinstance(error, StorageError | MemberRemoved)
+        log.error("the member has failed", cause=None if expected else error, why=error)
+        reason = f"the store has failed: {error}"
+        self._driver.stop()
+        self._leader_service.stop()
+        self._requests.fail(reason)
+        self.store.fail(reason)
+        self.election.fail(reason)
+
+    async def close(self) -> None:
+        """Transfers leadership, finishes pending writes and stops. Safe to call twice."""
+        if self._closed:
+            return
+        self._closed = True
+        try:
+            if not self._tasks.failure.done():
+                await self._finish_writes()
+        finally:
+            await self._stop()
+
+    async def _finish_writes(self) -> None:
+        proposals = self._requests.proposals
+        try:
+            async with asyncio.timeout(None if self.is_alone else CLOSE_SECONDS):
+                if self._role.housekeeping is not None:
+                    await self._role.housekeeping.lessor.checkpoint()
+                proposals.close("the store is stopping")
+                if self._role.housekeeping is not None and not self.is_alone:
+                    await self._reconfiguration.step_down()
+                await proposals.drained()
+        except StoreUnavailable as error:
+            log.info("could not write the remaining time of leases", why=error)
+        except TimeoutError:
+            log.info("stopped with writes pending: no majority of masters answers")
+
+    async def _stop(self) -> None:
+        reason = "the store has stopped"
+        self._driver.stop()
+        self.snapshots.stop()
+        self._role.stop()
+        self._requests.leader.fail(reason)
+        await self._leader_service.close()
+        await self.election.close(reason)
+        await self._tasks.wait()
+        self._requests.fail(reason)
+        self.store.fail(reason)
+        await self._transport.close()
+        await self._files.close(self._driver.abort)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.close()

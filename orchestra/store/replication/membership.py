@@ -1,0 +1,300 @@
+"""The members of the cluster, and plans to change them. Pure.
+
+Raft's configuration has the ids of voters and learners; its context has a Membership with names and
+addresses.
+"""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from orchestra.base.errors import OrchestraError
+from orchestra.pb import raft_v1_pb2 as pb
+from orchestra.store.raft.model import Configuration
+
+LEARNERS_MAX = 1
+
+
+@dataclass(frozen=True, slots=True)
+class MemberInfo:
+    """One member. name: may be empty until it has started.
+
+    started: it has run, and must never start again with an empty disk.
+    """
+
+    id: int
+    name: str
+    peer_addresses: Sequence[str] = ()
+    api_address: str = ""
+    etcd_address: str = ""
+    started: bool = False
+    is_learner: bool = False
+    is_voter: bool = True
+
+
+Membership = tuple[MemberInfo, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class MembershipChange:
+    """The arguments of `RaftCore.change`."""
+
+    voters: frozenset[int]
+    learners: frozenset[int]
+    context: bytes
+
+
+class MembershipRefused(OrchestraError):
+    """The change was not made."""
+
+
+class MemberNotFound(MembershipRefused):
+    """No member has this id."""
+
+
+class MemberExists(MembershipRefused):
+    """A member has this id or name already."""
+
+
+class PeerAddressExists(MembershipRefused):
+    """Another member has this peer address."""
+
+
+class NotALearner(MembershipRefused):
+    """Only a learner can be promoted."""
+
+
+class LearnerNotReady(MembershipRefused):
+    """The learner lacks too much of the log."""
+
+
+class TooManyLearners(MembershipRefused):
+    """There are LEARNERS_MAX learners already."""
+
+
+class UnhealthyCluster(MembershipRefused):
+    """After the change no majority of voters would be active."""
+
+
+class ChangeUnderWay(MembershipRefused):
+    """Another change is not finished."""
+
+
+class InvalidMember(MembershipRefused):
+    """An address is not valid."""
+
+
+class CannotLead(MembershipRefused):
+    """The chosen member is unknown, has no vote, or lacks too much of the log."""
+
+
+REFUSALS: Mapping[str, type[MembershipRefused]] = {
+    kind.__name__: kind
+    for kind in (
+        MemberNotFound,
+        MemberExists,
+        PeerAddressExists,
+        NotALearner,
+        LearnerNotReady,
+        TooManyLearners,
+        UnhealthyCluster,
+        ChangeUnderWay,
+        InvalidMember,
+        CannotLead,
+    )
+}
+
+
+# Encoding.
+
+
+def encode_member(member: MemberInfo) -> pb.MemberInfo:
+    """For the wire, and for the context of a configuration."""
+    return pb.MemberInfo(
+        id=member.id,
+        name=member.name,
+        peer_addresses=member.peer_addresses,
+        api_address=member.api_address,
+        etcd_address=member.etcd_address,
+        started=member.started,
+    )
+
+
+def decode_member(encoded: pb.MemberInfo, *, is_learner: bool = False, is_voter: bool = True) -> MemberInfo:
+    """The inverse of `encode_member`."""
+    return MemberInfo(
+        id=encoded.id,
+        name=encoded.name,
+        peer_addresses=tuple(encoded.peer_addresses),
+        api_address=encoded.api_address,
+        etcd_address=encoded.etcd_address,
+        started=encoded.started,
+        is_learner=is_learner,
+        is_voter=is_voter,
+    )
+
+
+def encode(members: Iterable[MemberInfo]) -> bytes:
+    """A configuration's context."""
+    ordered = sorted(members, key=lambda member: member.id)
+    return pb.Membership(members=map(encode_member, ordered)).SerializeToString(deterministic=True)
+
+
+def decode(configuration: Configuration, *, committed: Configuration | None = None) -> Membership:
+    """All members of a configuration, ordered by id. One that the context lacks has an id only.
+
+    committed: the newest committed configuration. A member promoted since then counts as a learner: if the
+    leader dies, the promotion may be lost.
+    """
+    learners = configuration.learners
+    if committed is not None:
+        learners |= configuration.all_voters - (committed.outgoing or committed.voters)
+    infos = {member.id: member for member in pb.Membership.FromString(configuration.context).members}
+    return tuple(
+        decode_member(
+            infos.get(id_, pb.MemberInfo(id=id_)),
+            is_learner=id_ in learners,
+            is_voter=id_ in configuration.all_voters,
+        )
+        for id_ in sorted(configuration.everyone)
+    )
+
+
+def addresses(configuration: Configuration, but: int) -> dict[int, Sequence[str]]:
+    """The peer addresses of all members but one."""
+    members = pb.Membership.FromString(configuration.context).members
+    return {member.id: tuple(member.peer_addresses) for member in members if member.id != but}
+
+
+# Plans. `active`: the members that the leader has heard from lately, itself included.
+
+
+def plan_add(
+    configuration: Configuration, member: MemberInfo, *, learner: bool, active: Collection[int]
+) -> MembershipChange:
+    """Adds a member. Adding the same one again changes nothing, and is not refused.
+
+    Raises: MemberExists, PeerAddressExists, TooManyLearners, UnhealthyCluster, ChangeUnderWay, InvalidMember.
+    """
+    members = decode(configuration)
+    if found := _find(members, member.id):
+        if found.peer_addresses == tuple(member.peer_addresses) and found.name == member.name:
+            return _same(configuration)
+        raise MemberExists(f"member {member.id:016x} exists already")
+    _check_settled(configuration)
+    _check_addresses(members, member)
+    if member.name and any(other.name == member.name for other in members):
+        raise MemberExists(f"a member named {member.name!r} exists already: remove it first")
+    voters, learners = configuration.voters, configuration.learners
+    if learner:
+        if len(learners) >= LEARNERS_MAX:
+            raise TooManyLearners(
+                f"{_named(members, min(learners))} is still a learner: promote or remove it first"
+            )
+        learners |= {member.id}
+    else:
+        voters |= {member.id}
+        _check_health(
+            voters, active, "a new member is not running yet: add it as a learner, and promote it later"
+        )
+    return MembershipChange(voters, learners, encode((*members, member)))
+
+
+def plan_remove(configuration: Configuration, member: int, *, active: Collection[int]) -> MembershipChange:
+    """Removes a member. Raises: MemberNotFound, UnhealthyCluster, ChangeUnderWay."""
+    members = decode(configuration)
+    if not _find(members, member):
+        raise _not_found(member)
+    _check_settled(configuration)
+    voters = configuration.voters - {member}
+    if not voters:
+        raise UnhealthyCluster("the only voting member cannot be removed")
+    if member in configuration.voters:
+        _check_health(voters, active, "start the others, or remove one that is lost")
+    rest = (other for other in members if other.id != member)
+    return MembershipChange(voters, configuration.learners - {member}, encode(rest))
+
+
+def plan_promote(
+    configuration: Configuration, member: int, *, caught_up: bool, active: Collection[int]
+) -> MembershipChange:
+    """Makes a learner a voter. Raises: MemberNotFound, NotALearner, LearnerNotReady, UnhealthyCluster,
+    ChangeUnderWay.
+    """
+    members = decode(configuration)
+    if not _find(members, member):
+        raise _not_found(member)
+    if member not in configuration.learners:
+        raise NotALearner(f"{_named(members, member)} is a voting member already")
+    _check_settled(configuration)
+    if not caught_up:
+        raise LearnerNotReady(
+            f"{_named(members, member)} lacks too much of the log: check that it runs, and try again"
+        )
+    voters = configuration.voters | {member}
+    _check_health(voters, active, "start the others first")
+    return MembershipChange(voters, configuration.learners - {member}, configuration.context)
+
+
+def plan_update(configuration: Configuration, member: MemberInfo) -> MembershipChange:
+    """Replaces a member's name and addresses. Raises: MemberNotFound, PeerAddressExists,
+    ChangeUnderWay, InvalidMember.
+    """
+    members = decode(configuration)
+    found = _find(members, member.id)
+    if not found:
+        raise _not_found(member.id)
+    if member.name and any(other.name == member.name and other.id != member.id for other in members):
+        raise MemberExists(f"another member is named {member.name!r}")
+    _check_addresses(members, member)
+    updated = replace(member, is_learner=found.is_learner, is_voter=found.is_voter)
+    if encode_member(updated) == encode_member(found):
+        return _same(configuration)
+    _check_settled(configuration)
+    others = (other for other in members if other.id != member.id)
+    return MembershipChange(configuration.voters, configuration.learners, encode((*others, updated)))
+
+
+def changes(configuration: Configuration, change: MembershipChange) -> bool:
+    """Whether it differs from the configuration."""
+    return change != _same(configuration)
+
+
+def _same(configuration: Configuration) -> MembershipChange:
+    return MembershipChange(configuration.voters, configuration.learners, configuration.context)
+
+
+def _find(members: Membership, id_: int) -> MemberInfo | None:
+    return next((member for member in members if member.id == id_), None)
+
+
+def _named(members: Membership, id_: int) -> str:
+    found = _find(members, id_)
+    return f"member {found.name!r} ({id_:016x})" if found and found.name else f"member {id_:016x}"
+
+
+def _not_found(member: int) -> MemberNotFound:
+    return MemberNotFound(f"there is no member {member:016x}")
+
+
+def _check_settled(configuration: Configuration) -> None:
+    if configuration.is_joint:
+        raise ChangeUnderWay("another membership change is in progress: try again in a moment")
+
+
+def _check_addresses(members: Membership, member: MemberInfo) -> None:
+    for address in member.peer_addresses:
+        host, colon, port = address.rpartition(":")
+        if not (host and colon and port.isdigit() and 0 < int(port) < 65536):
+            raise InvalidMember(f"peer address {address!r} is not of the form host:port")
+    for other in members:
+        if other.id != member.id and set(other.peer_addresses) & set(member.peer_addresses):
+            raise PeerAddressExists(f"{_named(members, other.id)} has that peer address already")
+
+
+def _check_health(voters: frozenset[int], active: Collection[int], remedy: str) -> None:
+    running, needed = len(voters.intersection(active)), len(voters) // 2 + 1
+    if running < needed:
+        raise UnhealthyCluster(
+            f"only {running} of {len(voters)} voting members would be running afterwards, and {needed} are "
+            f"needed: {remedy}"
+        )

@@ -1,0 +1,98 @@
+"""StatefulSets on a small cluster: their rules, their claims, and names that are taken."""
+
+from typing import Any
+
+import pytest
+
+from orchestra.base.errors import Invalid
+from orchestra.objects.kinds import CONTROLLER_REVISION, PERSISTENT_VOLUME_CLAIM, POD, STATEFUL_SET
+from orchestra.objects.pods.fencing import AT_MOST_ONE
+from orchestra.pb import apps, meta
+from tests.unit.control.controllers.cluster import World
+from tests.unit.store.samples import sample
+
+
+def database(**spec: Any) -> apps.StatefulSet:
+    made = sample(STATEFUL_SET, "db")
+    made.spec.volumeClaimTemplates.append(sample(PERSISTENT_VOLUME_CLAIM, "data"))
+    made.spec.template.spec.containers[0].volumeMounts.add(name="data", mountPath="/data")
+    made.spec.MergeFrom(apps.StatefulSetSpec(**spec))
+    return made
+
+
+async def has_pods(world: World, count: int) -> None:
+    await world.until(
+        STATEFUL_SET, "default", "db", lambda s: s.status.replicas == s.status.readyReplicas == count
+    )
+
+
+async def uids(world: World) -> list[str]:
+    kinds = (POD, PERSISTENT_VOLUME_CLAIM, CONTROLLER_REVISION)
+    return [obj.metadata.uid for kind in kinds for obj in (await world.objects.list(kind)).items]
+
+
+@pytest.mark.parametrize(("deletes", "kept"), [("", "01"), ("whenScaled", "0"), ("whenDeleted", "")])
+async def test_claims_go_only_as_the_policy_says(world: World, deletes: str, kept: str) -> None:
+    policy = dict.fromkeys(deletes.split(), "Delete")
+    await world.objects.create(database(replicas=2, persistentVolumeClaimRetentionPolicy=policy))
+    await has_pods(world, 2)
+    await world.objects.mutate(STATEFUL_SET, "default", "db", lambda s: setattr(s.spec, "replicas", 1))
+    await has_pods(world, 1)
+    await world.objects.delete(STATEFUL_SET, "default", "db")
+    await world.gone(POD, "default", "db-0")
+    await world.settle()
+    claims = world.informers.of(PERSISTENT_VOLUME_CLAIM)
+    await world.until_all(lambda: {c.metadata.name for c in claims.list()} == {f"data-db-{n}" for n in kept})
+
+
+async def test_a_new_set_adopts_what_the_old_one_left(world: World) -> None:
+    made = database(persistentVolumeClaimRetentionPolicy={"whenDeleted": "Delete"})
+    await world.objects.create(made)
+    await has_pods(world, 1)
+    before = await uids(world)
+    await world.objects.delete(STATEFUL_SET, "default", "db", meta.DeleteOptions(propagationPolicy="Orphan"))
+    await world.gone(STATEFUL_SET, "default", "db")
+    await world.settle()
+    await world.objects.create(database())
+    await has_pods(world, 1)
+    assert await uids(world) == before
+
+
+async def test_a_set_waits_for_a_name_that_is_taken(world: World) -> None:
+    await world.objects.create(sample(POD, "db-0"))
+    await world.until(POD, "default", "db-0", lambda _: True)
+    await world.objects.create(database())
+    found = await world.until(STATEFUL_SET, "default", "db", lambda s: bool(s.status.conditions))
+    assert found.status.conditions[0].message == 'pod "db-0" exists and does not belong to the set'
+    await world.objects.delete(POD, "default", "db-0")
+    await has_pods(world, 1)
+
+
+async def test_what_cannot_change(world: World) -> None:
+    await world.objects.create(database())
+    await has_pods(world, 1)
+    with pytest.raises(Invalid, match="StatefulSet's template"):
+        await world.objects.mutate(POD, "default", "db-0", lambda p: p.metadata.ClearField("annotations"))
+    with pytest.raises(Invalid, match="serviceName"):
+        await world.objects.mutate(
+            STATEFUL_SET, "default", "db", lambda s: setattr(s.spec, "serviceName", "a")
+        )
+
+
+@pytest.mark.parametrize(
+    ("spec", "problem"),
+    [
+        ({"ordinals": {"start": -1}}, "ordinals.start"),
+        ({"podManagementPolicy": "parallel"}, "podManagementPolicy"),
+        ({"serviceName": "a.b"}, "serviceName"),
+        ({"persistentVolumeClaimRetentionPolicy": {"whenScaled": "delete"}}, "whenScaled"),
+        ({"updateStrategy": {"rollingUpdate": {"partition": -1}}}, "partition"),
+        ({"updateStrategy": {"rollingUpdate": {"maxUnavailable": {"strVal": "half"}}}}, "maxUnavailable"),
+        ({"updateStrategy": {"type": "OnDelete", "rollingUpdate": {"partition": 1}}}, "only allowed"),
+        ({"volumeClaimTemplates": [sample(PERSISTENT_VOLUME_CLAIM, "data")]}, "Duplicate"),
+        ({"template": {"metadata": {"annotations": {AT_MOST_ONE: "yes"}}}}, "pinned"),
+    ],
+)
+async def test_a_bad_spec_is_refused(world: World, spec: dict[str, Any], problem: str) -> None:
+    with pytest.raises(Invalid, match=problem):
+        await world.objects.create(database(**spec))

@@ -1,0 +1,65 @@
+"""The parts of workload controllers on a store in memory, without a controller."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.clock import SystemClock
+from orchestra.control.controllers.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.plans.replicas import wanted_replicas
+from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.workloads.backoff import PodBackoff
+from orchestra.control.controllers.workloads.dependents import Dependents
+from orchestra.control.controllers.workloads.pods import PodControl
+from orchestra.control.controllers.writes import OwnWrites
+from orchestra.objects.kinds import POD, REPLICA_SET
+from orchestra.pb import apps, core
+from orchestra.store.informer import Informers
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.objects import ObjectStore
+from tests.unit.control.controllers.cluster import RecordedEvents, replica_set
+
+
+class Parts:
+    """The parts for ReplicaSets, and one ReplicaSet `owner`."""
+
+    def __init__(self) -> None:
+        self.store = MemoryStore()
+        self.objects = ObjectStore(self.store, clock=SystemClock())
+        self.informers = Informers(self.objects)
+        self.events = RecordedEvents()
+        context = ControllerContext(
+            self.objects,
+            self.informers,
+            Liveness(),
+            lambda component: self.events,
+            SystemClock(),
+            ControllerSettings(),
+        )
+        self.queue: WorkQueue[Key] = WorkQueue()
+        self.writes: OwnWrites[Key] = OwnWrites(self.objects)
+        self.dependents = Dependents(context, REPLICA_SET, POD, self.queue, self.writes)
+        self.backoff = PodBackoff(context, self.dependents, wanted_replicas, self.events)
+        self.control = PodControl(context, self.dependents, self.writes, None, self.events)
+        self.owner = apps.ReplicaSet()
+
+    async def delete(self, obj: core.Pod | apps.ReplicaSet) -> None:
+        """Deletes an object, and waits until the caches show it."""
+        kind = POD if isinstance(obj, core.Pod) else REPLICA_SET
+        await self.objects.delete(kind, *key_of(obj))
+        await self.informers.of(kind).wait_revision(self.store.revision)
+
+
+@asynccontextmanager
+async def running_parts() -> AsyncIterator[Parts]:
+    """Parts with running informers."""
+    parts = Parts()
+    async with Supervisor("test") as supervisor:
+        supervisor.start("informers", parts.informers.run)
+        await parts.objects.ensure_namespaces()
+        parts.owner = await parts.objects.create(replica_set("web", 1))
+        await parts.informers.wait_synced()
+        yield parts
+    await parts.store.close()

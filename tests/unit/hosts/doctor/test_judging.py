@@ -1,0 +1,152 @@
+"""What the doctor makes of facts."""
+
+from ipaddress import IPv4Network
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from orchestra.base.errors import OrchestraError
+from orchestra.hosts.doctor import cluster
+from orchestra.hosts.doctor.facts import Facts, Offset, parse_facts
+from orchestra.hosts.doctor.firewalls import firewalls_of
+from orchestra.hosts.doctor.group import Path, Peer, blocked_findings, group_findings, paths_to_try
+from orchestra.hosts.doctor.host import host_findings
+from orchestra.hosts.doctor.purpose import TUNNEL, Purpose
+from orchestra.hosts.fleet.checks import obstacles
+from orchestra.hosts.services.layout import AGENT, MASTER
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb import core
+
+BOTH, NODE = Purpose(), Purpose(frozenset([AGENT]))
+
+
+def read(lines: str = "", clock: int = 0, asked: float = 0, answered: float = 0) -> Facts:
+    healthy = "uname Linux pi aarch64\nprogram nft\ncontrollers cpu memory pids"
+    return parse_facts(f"Welcome!\nclock {clock}\n{healthy}\n{lines}\nend yes", asked, answered)
+
+
+def peer(number: int, purpose: Purpose = BOTH, **facts) -> Peer:
+    return Peer(f"pi{number}", f"10.0.0.{number}", Facts(**facts), purpose)
+
+
+@pytest.mark.parametrize(
+    ("lines", "name", "value"),
+    [
+        ("libc musl libc (x86_64) Version 1.2.5", "libc_version", (1, 2, 5)),
+        ("libc glibc 2.36", "libc", "glibc"),
+        ("python 3.9.2 /usr/bin/python3\npython 3.12.1 /my own/python", "python", "/my own/python"),
+        ("ssh 10.0.0.9 5 10.0.0.1 22\naddress 10.1.0.1", "address", "10.0.0.1"),
+        ("ssh ::1 5 ::1 22\naddress 10.1.0.1", "address", "10.1.0.1"),
+        ("ssh fe80::1%eth0 5 fe80::2%eth0 22\naddress 10.1.0.1", "address", "10.1.0.1"),
+        (
+            "route Iface\nroute eth0 0001A8C0 00000000 1 0 0 0 00FFFFFF",
+            "networks",
+            (IPv4Network("192.168.1.0/24"),),
+        ),
+    ],
+)
+def test_facts(lines: str, name: str, value: object) -> None:
+    assert getattr(read(lines), name) == value
+
+
+@pytest.mark.parametrize("output", ["Please login as the user pi", "end yes"])
+def test_a_strange_answer_is_an_error(output: str) -> None:
+    with pytest.raises(OrchestraError):
+        parse_facts(output, 0, 0)
+
+
+@pytest.mark.parametrize(
+    ("lines", "purpose", "words"),
+    [
+        ("elf" + " 00" * 18 + " 28 00", NODE, "programs are armv7l"),
+        ("no_module vxlan", NODE, "linux-modules-extra"),
+        ("no_module vxlan", Purpose(flags={AGENT: {"network": "host"}}), ""),
+        ("port tcp 00:1B9E", BOTH, "TCP port 7070"),
+        ("port tcp 00:1B9E", NODE, ""),
+        ("port tcp 00:1B9E", Purpose(installed=frozenset([MASTER])), ""),
+        ("port tcp 00:1B9E", Purpose(flags={MASTER: {"listen": "[::]:8080"}}), ""),
+        ("time CanNTP=yes\ntime NTP=no\ntime NTPSynchronized=no", BOTH, "set-ntp"),
+        ("time NTP=no\ntime NTPSynchronized=yes", BOTH, ""),
+        ("disk 4096 999999 999999 0 0 btrfs,rw / /var/lib/orchestra", BOTH, ""),
+        ("iptables -A FORWARD -j REJECT --reject-with icmp-host-prohibited", NODE, "iptables -I FORWARD"),
+        ("iptables :FORWARD DROP\niptables -A FORWARD -i orch+ -j ACCEPT", NODE, ""),
+    ],
+)
+def test_what_is_a_fault_depends_on_the_purpose(lines: str, purpose: Purpose, words: str) -> None:
+    assert [words in str(each) for each in host_findings(read(lines), purpose)] == [True] * bool(words)
+
+
+def test_firewalld_rejects_by_its_last_rule() -> None:
+    lines = [
+        "table inet firewalld {",
+        "chain filter_FORWARD {",
+        "type filter hook forward priority 10; policy accept;",
+    ]
+    assert not firewalls_of([*lines, "ct state invalid drop"], [])
+    assert firewalls_of([*lines, "reject with icmpx admin-prohibited"], [])[0].owner == "firewalld"
+
+
+@given(st.lists(st.tuples(st.floats(0, 100), st.floats(0, 100)), min_size=1, max_size=6))
+def test_slow_answers_do_not_make_a_clock_wrong(delays) -> None:
+    clocks = [read("", int(there), 0, there + back).clock for there, back in delays]
+    assert not list(group_findings([peer(at, clock=clock) for at, clock in enumerate(clocks)]))
+
+
+@pytest.mark.parametrize(
+    ("seconds", "wrong"),
+    [([0, 60, 0], [1]), ([-60, 0], [0]), ([60, 60], []), ([60, 60, 0], [2]), ([60], [0])],
+)
+def test_the_clock_that_differs_from_most_is_wrong(seconds: list[int], wrong: list[int]) -> None:
+    peers = [peer(at, clock=Offset(each, each + 1)) for at, each in enumerate(seconds)]
+    assert [at for at, _ in group_findings(peers)] == wrong
+
+
+def test_paths_grow_with_the_hosts_and_reach_each() -> None:
+    paths = paths_to_try([peer(at, BOTH if at < 3 else NODE) for at in range(200)])
+    assert len(paths) < 5 * 200
+    tunnels = [path for path in paths if path.port == TUNNEL]
+    assert {path.source for path in tunnels} == {path.target for path in tunnels} == set(range(200))
+
+
+@pytest.mark.parametrize(
+    ("network", "flag", "is_fatal"),
+    [("10.0.0.0/24", "", False), ("10.0.0.0/24", "vxlan", True), ("10.0.0.2/32", "", True)],
+)
+def test_a_blocked_tunnel_is_fatal_where_it_is_used(network: str, flag: str, is_fatal: bool) -> None:
+    peers = [peer(1, Purpose(flags={AGENT: {"network": flag}})), peer(2, networks=(IPv4Network(network),))]
+    assert [(at, each.is_fatal) for at, each in blocked_findings(peers, [Path(0, 1, TUNNEL)])] == [
+        (1, is_fatal)
+    ]
+
+
+def test_masters() -> None:
+    members = [api.ClusterMember(name=f"m{at}", started=True, active=True, leader=not at) for at in range(3)]
+    assert not list(cluster.master_findings(members))
+    members[2].active = False
+    leaderless, away, even = cluster.master_findings(members[1:])
+    assert (leaderless.is_fatal, away.is_fatal, even.is_fatal) == (True, False, False)
+    assert "member remove m2" in away.remedy
+
+
+def test_nodes_with_one_fault_share_a_finding() -> None:
+    nodes = [core.Node(metadata={"name": f"n{at}"}) for at in range(9)]
+    for node in nodes[1:]:
+        node.status.nodeInfo.machineID = "same"
+        node.status.conditions.add(type="Ready", status="True")
+        node.status.conditions.add(type="DiskPressure", status="True")
+    assert [(each.problem, each.is_fatal) for each in cluster.node_findings(nodes)] == [
+        ("node n0 is not ready", False),
+        ("disk space is short on n1, n2, n3, n4 and 4 more", False),
+    ]
+    nodes[1].status.nodeInfo.bootID = "another"
+    assert "one machine id" in list(cluster.node_findings(nodes))[-1].problem
+
+
+@pytest.mark.parametrize(
+    ("arch", "version", "faults"),
+    [("aarch64", (3, 9), 0), ("armv7l", (3, 9), 1), ("armv7l", (), 1), ("armv7l", (3, 11), 0)],
+)
+def test_python_is_a_fault_only_where_none_can_be_brought(arch: str, version: tuple, faults: int) -> None:
+    host = peer(1, user_arch=arch, python_version=version, libc="glibc", libc_version=(2, 31))
+    assert [each.remedy for each in obstacles(host)] == ["install Python 3.11 or newer on the host"] * faults

@@ -1,0 +1,18 @@
+"""A cache of the test's own, and a pip that asks no index."""
+
+import pytest
+
+from orchestra.images.workplace import workplace
+
+
+@pytest.fixture
+def said():
+    return []
+
+
+@pytest.fixture
+def place(tmp_path_factory, monkeypatch, said):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path_factory.mktemp("cache")))
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    with workplace(said.append) as made:
+        yield made

@@ -1,0 +1,42 @@
+"""Which backup is due, and which ones go."""
+
+import pytest
+
+from orchestra.master.backups.plan import SKEW_SECONDS, Backup, backups_among, due_time, expired, stored_for
+from orchestra.objects.schedules import parse_schedule
+
+OWN, OTHER, HOUR = "a" * 12, "b" * 12, 3600
+STORED = [*(Backup(hour * HOUR, OWN) for hour in (1, 2, 3, 99)), Backup(1, OTHER), Backup(4 * HOUR, OTHER)]
+
+
+@pytest.mark.parametrize(
+    ("last", "now", "due"),
+    [
+        pytest.param(0, HOUR + 5, 0, id="the first"),
+        pytest.param(HOUR, 2 * HOUR - 1, None, id="not yet"),
+        pytest.param(HOUR, 2 * HOUR, 2 * HOUR, id="on time"),
+        pytest.param(HOUR, 50 * HOUR + 9, 50 * HOUR, id="one for many missed"),
+        pytest.param(2 * HOUR, 2 * HOUR - 30, None, id="a leader whose clock is behind"),
+        pytest.param(99 * HOUR, HOUR, HOUR - SKEW_SECONDS, id="a clock that was far ahead"),
+    ],
+)
+def test_due_time(last, now, due):
+    assert due_time(parse_schedule("@hourly"), last, now) == due
+
+
+@pytest.mark.parametrize(("keep", "hours"), [(0, []), (1, [3, 2, 1]), (3, [1]), (4, [])])
+def test_only_older_backups_of_the_series_expire(keep, hours):
+    good = Backup(4 * HOUR, OWN)
+    for stored in (STORED, [*STORED, good]):
+        assert expired(good, stored, keep) == [Backup(hour * HOUR, OWN) for hour in hours]
+
+
+def test_an_interrupted_attempt_counts_for_its_own_time_only():
+    assert stored_for(3 * HOUR, Backup(3 * HOUR + 9, OWN), STORED) == Backup(3 * HOUR, OWN)
+    assert stored_for(4 * HOUR, Backup(4 * HOUR, OWN), STORED) is None
+
+
+def test_other_files_are_no_backups():
+    name = f"orchestra-{OWN}-19700101T010000Z.snapshot"
+    others = (f"{name}.keys", f"old/{name}", name.replace("0101", "1399"), "backup.snapshot")
+    assert [each.name for each in backups_among(dict.fromkeys((name, *others), 1))] == [name]
