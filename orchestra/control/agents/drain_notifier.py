@@ -34,7 +34,7 @@ class DrainNotifier:
                 session.outbox.send(agent.MasterMessage(drained=agent.Drained(uid=uid)))
 
     def pod_stopping(self, pod: ApiObject, *, until_deadline: bool, slice_due: bool) -> None:
-        """See Drains.pod_stopping."""
+        """Begins the drain of a pod that is being deleted. `Drains.pod_stopping` explains the flags."""
         now_ns = self._clock.monotonic_ns()
         self.notify(
             self.drains.pod_stopping(

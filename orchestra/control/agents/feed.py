@@ -168,7 +168,10 @@ class Feed:
             self._pod_stopping(new, is_first_sight=old is None)
 
     def _pod_stopping(self, pod: ApiObject, *, is_first_sight: bool) -> None:
-        """is_first_sight: the pod was already being deleted when this master began to lead."""
+        """Tells the report writer and the DrainNotifier that a pod is being deleted.
+
+        `is_first_sight` means that the pod was already being deleted when this master began to lead.
+        """
         session = self._sessions.get(pod.spec.nodeName)
         slice_due = self._is_slice_due(pod)
         if session is not None:

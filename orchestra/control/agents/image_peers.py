@@ -1,4 +1,7 @@
-"""Which connected nodes serve which of the masters' images. It is in the leader's memory only."""
+"""Tracks which connected nodes serve which of the masters' images, so that nodes can pull from each other.
+
+The table lives only in the leader's memory. The agents' reports fill it.
+"""
 
 import ipaddress
 import random
@@ -14,7 +17,10 @@ _SECRET: Final = re.compile(r"[0-9a-f]{32}")
 
 
 class ImagePeers:
-    """Bound: SHARED_MAX images for each node."""
+    """The nodes that offer each image, with the URLs at which they serve it.
+
+    Bound: SHARED_MAX images for each node.
+    """
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -23,7 +29,7 @@ class ImagePeers:
         self._urls: dict[str, dict[str, str]] = {}
 
     def take(self, node: str, report: agent.ImageReport) -> None:
-        """Replaces what the node has reported before."""
+        """Records the images that a node serves, in place of those that it reported before."""
         self.forget(node)
         if url := _url(report):
             self._shared[node] = {each for each in report.shared[:SHARED_MAX] if len(each) <= NAME_CHARS_MAX}
@@ -31,20 +37,23 @@ class ImagePeers:
                 self._urls.setdefault(image, {})[node] = url
 
     def forget(self, node: str) -> None:
-        """The node serves nothing."""
+        """Removes a node from the table, so that no other node is sent to it."""
         for image in self._shared.pop(node, ()):
             del self._urls[image][node]
             if not self._urls[image]:
                 del self._urls[image]
 
     def find(self, image: str) -> list[str]:
-        """The URLs of a few nodes, at random so that they share the load."""
+        """Returns the URLs of a few nodes that serve an image, chosen at random to share the load."""
         urls = list(self._urls.get(image, {}).values())
         return self._rng.sample(urls, min(len(urls), _PEERS))
 
 
 def _url(report: agent.ImageReport) -> str:
-    """Made of checked parts: a node must not have others request a path of its choice."""
+    """Returns the URL at which a node serves images, or "" if its report is invalid.
+
+    The URL is built from checked parts, because a node must not make others request a path of its choice.
+    """
     if not _SECRET.fullmatch(report.secret) or not 0 < report.port < 1 << 16 or "%" in report.address:
         return ""
     try:

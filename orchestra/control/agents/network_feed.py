@@ -1,4 +1,7 @@
-"""Sends every agent the cluster's ranges, and where the pods of each node are."""
+"""Sends every agent the cluster's address ranges, and each node's address and pod ranges.
+
+An agent needs them to route traffic to the pods of other nodes.
+"""
 
 from collections.abc import Callable, Hashable
 from typing import Final
@@ -36,17 +39,18 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
 
 
 class NetworkFeed:
-    """Makes an order only when its content changes. orders: the current ones, for a new session."""
+    """Turns changes of Nodes and ServiceCIDRs into orders, and sends one only if its content changed."""
 
     def __init__(self, informers: Informers, sessions: Sessions) -> None:
         self._cidrs = informers.of(SERVICE_CIDR)
         self._nodes = informers.of(NODE)
         self._sessions = sessions
         self.informers = (self._cidrs, self._nodes)
+        # The current orders, which a newly connected agent receives.
         self.orders: dict[Hashable, bytes] = {}
 
     def subscribe(self) -> list[Callable[[], None]]:
-        """Follows the informers. Returns the functions that end that."""
+        """Subscribes to the informers, and returns the functions that unsubscribe."""
         return [self._cidrs.subscribe(self._cidr_changed), self._nodes.subscribe(self._node_changed)]
 
     def explain_wait(self, name: str, why: str) -> None:

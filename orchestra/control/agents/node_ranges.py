@@ -25,7 +25,7 @@ from orchestra.store.objects.guarded_store import GuardedStore
 
 log = get_logger("agents")
 
-# Holds the ranges that were given last.
+# This key holds the ranges that were assigned last.
 LAST_KEY: Final = b"/registry/ranges/podcidrs"
 
 
@@ -49,7 +49,7 @@ class NodeRanges:
         self._taken: dict[str, list[Network]] = {}
         self._old_agents: set[str] = set()
         self._turn = asyncio.Lock()
-        # Set and replaced when a waiting node may get its ranges.
+        # This event is set, and replaced by a new one, when a waiting node may get its ranges.
         self._changed = asyncio.Event()
         self._nodes.subscribe(self._node_changed)
         self._cidrs.subscribe(lambda old, new: self._wake())
@@ -105,7 +105,10 @@ class NodeRanges:
         return why
 
     async def assign_later(self, register: agent.Register, waits: Callable[[str], None]) -> None:
-        """Tries again whenever it may work, until it does. waits: gets the reason after each try."""
+        """Repeats `assign` after each relevant change until the node has its ranges.
+
+        `waits` is called with the reason after each attempt that fails.
+        """
         while True:
             changed = self._changed
             if not (why := await self.assign(register)):
@@ -114,7 +117,10 @@ class NodeRanges:
             await changed.wait()
 
     def _choose(self, node: core.Node, wished: Sequence[Network], last: dict[int, Network]) -> str:
-        """Sets the Node's ranges and advances `last`, by IP version. Returns why it cannot."""
+        """Sets the Node's ranges and returns "", or returns the reason why it cannot.
+
+        `last` holds the range that was assigned last for each IP version, and is updated in place.
+        """
         default = self._cidrs.get("", KUBERNETES)
         if default is None:
             return "the masters have not settled the cluster's pod range yet"

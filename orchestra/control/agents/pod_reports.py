@@ -53,7 +53,7 @@ class PodReportWriter:
         *,
         is_restricted: bool = False,
     ) -> None:
-        """is_restricted: the agent has only a node's rights."""
+        """Creates the writer for one node. `is_restricted` means that its agent has only a node's rights."""
         self._is_restricted = is_restricted
         self._objects = objects
         self._pods = pods

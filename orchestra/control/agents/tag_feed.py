@@ -9,17 +9,18 @@ from orchestra.store.kv.contract import Store
 
 
 class TagFeed:
-    """snapshot: an encoded order for each tag, for agents that have been away."""
+    """Follows the tags in the store, and sends each change to all agents."""
 
     def __init__(self, store: Store, sessions: Sessions) -> None:
         self._store, self._sessions = store, sessions
+        # An encoded order for each tag. An agent that has been away catches up from these.
         self.snapshot: dict[Hashable, bytes] = {}
 
     async def run(self) -> None:
         """Follows the store until it is cancelled."""
         async for key, record in image_records.follow(self._store, image_records.TAGS):
             if record is None:
-                # Nodes keep what they have under this name.
+                # A deleted tag is not announced: nodes keep the image that they have under this name.
                 self.snapshot.pop(key, None)
                 continue
             tag = agent.ImageTag(name=f"{record.repository}:{record.name}", digest=record.digest)

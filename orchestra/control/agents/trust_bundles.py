@@ -24,24 +24,27 @@ def _named_by(pod: ApiObject) -> Iterable[str]:
 
 
 class TrustBundles:
-    """Its owner calls `changed` for each change in `informer`."""
+    """Builds a ConfigMap with the certificates that each clusterTrustBundle projection selects.
+
+    The owner of this object must call `changed` for each change in `informer`.
+    """
 
     def __init__(self, informers: Informers) -> None:
         self.informer = informers.of(CLUSTER_TRUST_BUNDLE)
         self.informer.add_index(_BY_SIGNER, lambda bundle: (bundle.spec.signerName,))
         self._pods = informers.of(POD)
         self._pods.add_index(_BY_BUNDLE, _named_by)
-        # By the ConfigMap's name: the pods of a workload all ask for the same.
+        # The data is cached by the ConfigMap's name, because all pods of a workload ask for the same.
         self._cached: dict[str, dict[str, str]] = {}
 
     def changed(self, bundle: ApiObject) -> list[ApiObject]:
-        """Returns the pods that it may concern."""
+        """Clears the cache, and returns the pods that a change of this bundle may affect."""
         self._cached.clear()
         names = filter(None, (bundle.metadata.name, bundle.spec.signerName))
         return [pod for name in names for pod in self._pods.by_index(_BY_BUNDLE, name)]
 
     def configs_of(self, pod: ApiObject) -> Iterator[core.ConfigMap]:
-        """One for each projection."""
+        """Yields a ConfigMap for each distinct clusterTrustBundle projection of a pod."""
         for name, wanted in {config_name(each): each for each in projected_bundles(pod)}.items():
             namespace = pod.metadata.namespace
             if name not in self._cached:

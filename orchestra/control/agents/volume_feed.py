@@ -24,7 +24,7 @@ class VolumeFeed:
         self.informers = (self._caches.claims, self._caches.volumes)
 
     def subscribe(self) -> list[Callable[[], None]]:
-        """Follows the informers. Returns what ends that."""
+        """Subscribes to the informers, and returns the functions that unsubscribe."""
         return [
             *(informer.subscribe(self._changed) for informer in self.informers),
             self._caches.pods.subscribe(self._pod_changed),
@@ -67,12 +67,12 @@ class VolumeFeed:
 
 
 def _uses(pod: core.Pod | None) -> set[tuple[str, str]]:
-    """Its node, with each of its claims."""
+    """Returns a pair of the pod's node and the claim's key for each claim of a scheduled pod."""
     if pod is None or not pod.spec.volumes or not pod.spec.nodeName:
         return set()
     return {(pod.spec.nodeName, key) for key in claim_keys(pod)}
 
 
 def _key(obj: ApiObject) -> Hashable:
-    """By name, as agents keep them."""
+    """Returns the key of an object's order. It goes by name, because agents keep the objects by name."""
     return kind_of(obj).number, obj.metadata.namespace, obj.metadata.name

@@ -1,4 +1,7 @@
-"""Writes what an agent has done about the volumes that its node holds. It can change nothing else of them."""
+"""Records on each PersistentVolume what the agent that holds it has done: provided it, or erased it.
+
+An agent can change nothing else of a volume.
+"""
 
 import asyncio
 from functools import partial
@@ -18,7 +21,10 @@ log = get_logger("agents")
 
 
 def apply_report(node: str, report: agent.VolumeReport, volume: storage.PersistentVolume) -> bool:
-    """Changes the volume, unless the report is outdated or not that node's to make."""
+    """Writes a report into the volume's annotations, in place.
+
+    Returns False and changes nothing if the report is outdated, or if this node has no right to make it.
+    """
     annotations = volume.metadata.annotations
     if report.erased and volumes.is_to_erase(volume) and node in volumes.holders(volume):
         annotations[volumes.ERASED_ON] = ",".join(
@@ -33,7 +39,10 @@ def apply_report(node: str, report: agent.VolumeReport, volume: storage.Persiste
 
 
 class VolumeReportWriter:
-    """Writes one session's VolumeReports. Bound: one for each volume that the node holds."""
+    """Writes the VolumeReports of one agent's session to the store.
+
+    Bound: one waiting report for each volume that the node holds.
+    """
 
     def __init__(self, objects: ObjectStore, informers: Informers, recorder: Recorder, node: str) -> None:
         self._objects = objects

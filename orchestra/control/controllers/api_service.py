@@ -17,7 +17,7 @@ ApiEndpoints = Callable[[], Awaitable[Sequence[tuple[str, int]]]]
 
 _LABELS = {"component": "apiserver", "provider": "kubernetes"}
 _PORT_NAME, _PORT = "https", 443
-# No object changes when a master comes or goes.
+# The controller polls, because no object changes when a master comes or goes.
 _AGAIN = Outcome(NS_PER_SECOND)
 
 
@@ -47,7 +47,7 @@ class ApiServiceReconciler:
             informer.subscribe(self._changed)
 
     def all_keys(self) -> list[Key]:
-        """The only key."""
+        """Returns the key of the Service `kubernetes`, which is this controller's only key."""
         return [API_SERVICE]
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -55,7 +55,7 @@ class ApiServiceReconciler:
             self.queue.add(API_SERVICE)
 
     async def reconcile(self, key: Key) -> Outcome:
-        """Writes only what differs."""
+        """Creates or corrects the Service and its Endpoints, so that they list the running masters."""
         services, endpoints, cidrs, namespaces = self.informers
         masters = await self._masters()
         await self._writes.seen(key, services, endpoints)
@@ -68,7 +68,7 @@ class ApiServiceReconciler:
             spec = core.ServiceSpec(clusterIP=address, ports=[port])
             await self._writes.create(key, core.Service(metadata=_metadata(), spec=spec))
         elif service.spec.selector or not _LABELS.items() <= dict(service.metadata.labels).items():
-            # A user's own: version 0.3.0 left the name free.
+            # This Service is a user's own and stays as it is: version 0.3.0 did not reserve the name.
             return DONE
         elif service.spec.clusterIP != address:
             await self._writes.delete(key, service)

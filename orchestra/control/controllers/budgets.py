@@ -18,7 +18,10 @@ from orchestra.pb import core
 
 
 class BudgetsReconciler:
-    """Counts each budget's pods. An eviction counts for itself, so a late status never lets one through."""
+    """Counts the pods of each budget, and writes the counts to its status.
+
+    An eviction counts the pods again by itself, so an outdated status never lets one through.
+    """
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)

@@ -17,7 +17,7 @@ from orchestra.pb import core, meta
 from orchestra.pb.certificates import CertificateSigningRequest
 
 ROOT_CA: Final = "kube-root-ca.crt"
-# A request stays so long after its creation and its last condition.
+# A request is deleted this long after its creation or its last condition, whichever is later.
 _KEPT_NS: Final = 86400 * NS_PER_SECOND
 
 
@@ -25,20 +25,23 @@ class Authority(Protocol):
     """The cluster's certificate authority."""
 
     def notify(self, method: Callable[[], None]) -> None:
-        """Calls a bound method whenever the certificates may be others, in place of the one before."""
+        """Registers a bound method to be called when the certificates may have changed.
+
+        It replaces the method that was registered before.
+        """
         ...
 
     def certificates(self) -> bytes:
-        """Those that clients trust, as PEM. An open cluster has none."""
+        """Returns the certificates that clients trust, as PEM. An open cluster has none."""
         ...
 
     async def sign(self, request: CertificateSigningRequest) -> bytes:
-        """A client's certificate. Repeating the call is safe. Raises: ApiError."""
+        """Issues a client certificate for a request. Repeating the call is safe. Raises: ApiError."""
         ...
 
 
 class SigningReconciler:
-    """Its keys are the names of CertificateSigningRequests."""
+    """Signs approved CertificateSigningRequests, and deletes old ones. Its keys are their names."""
 
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
@@ -119,7 +122,7 @@ class RootCaReconciler:
             self.queue.add(metadata.namespace or metadata.name)
 
     async def reconcile(self, key: str) -> Outcome:
-        """Creates the ConfigMap, or puts its data back."""
+        """Creates the namespace's ConfigMap, or restores its data if that differs."""
         namespace, pem = self._namespaces.get("", key), self._authority.certificates()
         if not pem or namespace is None or namespace.metadata.HasField("deletionTimestamp"):
             return DONE

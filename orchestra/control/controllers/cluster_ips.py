@@ -1,7 +1,7 @@
 """The repair controller: makes Services and IPAddresses agree.
 
-A Service's write keeps them so. They differ after a master of version 0.3.0 has written or deleted a Service,
-and after a user has deleted an IPAddress.
+Normally the write of a Service keeps its IPAddresses in step. The two differ after a master of version 0.3.0
+has written or deleted a Service, and after a user has deleted an IPAddress.
 """
 
 from orchestra.aio.workqueue import WorkQueue
@@ -23,7 +23,7 @@ def _holder(record: ApiObject) -> list[str]:
 
 
 class ClusterIpsReconciler:
-    """Its keys are those of Services."""
+    """Repairs the cluster IPs of Services and their IPAddress objects. Its keys are those of Services."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -39,7 +39,7 @@ class ClusterIpsReconciler:
         self.informers = (self._services, self._records, self._cidrs)
 
     def all_keys(self) -> list[Key]:
-        """Every Service. The informer's handler queues deleted ones whose addresses are left."""
+        """Returns every Service. A deleted one is queued by the handler of its leftover IPAddresses."""
         return [key_of(service) for service in self._services.list()]
 
     def _record_changed(self, old: ApiObject, new: ApiObject) -> None:
@@ -51,13 +51,13 @@ class ClusterIpsReconciler:
             self.queue.add(key)
 
     async def reconcile(self, key: Key) -> Outcome:
-        """Gives the Service what it lacks, and frees what it does not use."""
+        """Gives the Service the addresses that it lacks, and frees those that it does not use."""
         service, records = self._services.get(*key), self._records.by_index(_BY_HOLDER, "/".join(key))
         before = addresses_of(service)
         agree = set(before) == {record.metadata.name for record in records}
         if (agree and (service is None or is_complete(service))) or self._cidrs.get("", KUBERNETES) is None:
             return DONE
-        # One cache may only be ahead of the other, so the stored Service decides.
+        # The caches may differ only because one is ahead of the other, so the stored Service decides.
         try:
             live = await unless_gone(self._objects.repair_cluster_ips(*key))
         except Forbidden as error:

@@ -1,4 +1,4 @@
-"""The CronJob controller."""
+"""The CronJob controller: starts Jobs on a schedule. `plans/cron_jobs.py` decides what is due."""
 
 from collections.abc import Sequence
 
@@ -25,7 +25,7 @@ class CronJobsReconciler:
         self._recorder = context.recorder("cronjob-controller")
         self._crons, self._jobs = context.informers.of(CRON_JOB), context.informers.of(JOB)
         self.informers = (self._crons, self._jobs)
-        # The last notice of each CronJob, so that it is one event.
+        # The last notice of each CronJob, kept so that the same notice is recorded as an event only once.
         self._notices: dict[Key, cron_jobs.Notice] = {}
         self._crons.subscribe(lambda old, new: self.queue.add(key_of(new or old)))
         self._jobs.subscribe(self._job_changed)
@@ -54,7 +54,7 @@ class CronJobsReconciler:
         ]
         await self._write_status(cron, owned)
         plan = cron_jobs.plan(cron, owned, self._clock.wall_ns() // NS_PER_SECOND)
-        # Before the writes: the next time comes although this one's Job is refused.
+        # The timer is set before the writes, so that the next run is on time even if this Job is refused.
         if (wait_ns := until_date(plan.next_time, self._clock.wall_ns()).requeue_after_ns) is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
         for job in (*cron_jobs.beyond_history(cron, owned), *plan.replace):
@@ -81,7 +81,7 @@ class CronJobsReconciler:
             live.status.lastScheduleTime.seconds = time
             live.status.active.extend(cron_jobs.status_of(live, [job]).active)
 
-        # At once: a user may delete the Job before the next reconcile sees it.
+        # The status records the Job at once, because a user may delete it before the next reconcile.
         await unless_gone(self._writes.mutate(key, cron, note, subresource="status"))
 
     async def _write_status(self, cron: batch.CronJob, owned: Sequence[batch.Job]) -> None:

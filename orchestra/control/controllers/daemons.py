@@ -76,7 +76,7 @@ class DaemonSetReconciler:
                     self._ended(rollout, new if new is not None else pod)
 
     def _ended(self, rollout: DaemonRollout, pod: core.Pod) -> None:
-        """Counts a pod for its node's back-off, unless it was outdated or had to leave."""
+        """Counts a pod's early end towards its node's back-off, unless it was outdated or had to leave."""
         daemon, node = rollout.daemon, self._nodes.get("", node_of(pod))
         if node is None or not daemon.is_current(pod) or not daemon.may_start_on(node):
             return
@@ -107,7 +107,7 @@ class DaemonSetReconciler:
         return until(rollout.next_ns(), self._clock.monotonic_ns(), cooldown_ns=cooldown_for(len(rollout)))
 
     def _rollout(self, owner: apps.DaemonSet, revision: str) -> DaemonRollout:
-        """The rollout of the owner's present spec. In a new one every node is stale."""
+        """Returns the rollout of the DaemonSet's present spec. A new rollout plans every node again."""
         key, metadata = key_of(owner), owner.metadata
         known = self._rollouts.get(key)
         if known is not None and known.daemon.revision == revision:

@@ -14,7 +14,7 @@ from orchestra.store.volume_caches import VolumeCaches
 
 
 class EphemeralVolumesReconciler:
-    """Its keys are those of pods."""
+    """Creates the missing claims of each pod's ephemeral volumes. Its keys are those of pods."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)

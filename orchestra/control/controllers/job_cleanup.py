@@ -1,4 +1,8 @@
-"""What Jobs leave behind: finalizers on pods that no Job will count, and finished Jobs past their time."""
+"""The two controllers that clean up after Jobs.
+
+One removes the finalizer from pods that no Job will count. The other deletes finished Jobs whose time to live
+is over.
+"""
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import NS_PER_SECOND
@@ -53,7 +57,7 @@ class StrayPodsReconciler:
                 self._pod_changed(None, pod)
 
     async def reconcile(self, key: Key) -> Outcome:
-        """Lets one pod go."""
+        """Removes the tracking finalizer from one pod, if no Job will count it."""
         pod = self._pods.get(*key)
         if pod is None:
             return DONE
@@ -105,12 +109,15 @@ class ExpiredJobsReconciler:
             return until_date(expiry, now_ns)
         if self._is_needed(job):
             return Outcome(_RECORD_WAIT_NS)
-        # Only as it was read: its time may have been extended.
+        # The deletion fails if the Job has changed, because its time to live may have been extended.
         await unless_gone(self._objects.delete(JOB, *key, delete_options(job, unchanged=True)))
         return DONE
 
     def _is_needed(self, job: batch.Job) -> bool:
-        """Whether its CronJob has yet to note it, and would otherwise run its time again."""
+        """Whether the Job must stay until its CronJob's status has recorded it.
+
+        If the Job were deleted earlier, the CronJob would start another one for the same scheduled time.
+        """
         owner = controller_of(job.metadata)
         cron = self._crons.get(job.metadata.namespace, owner.name) if owner is not None else None
         if owner is None or cron is None or cron.metadata.uid != owner.uid:

@@ -1,4 +1,4 @@
-"""The Job controller."""
+"""The Job controller: runs pods until a Job's work is done. `plans/jobs.py` decides each step."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -30,7 +30,8 @@ from orchestra.objects.kinds import JOB, POD
 from orchestra.pb import batch, core
 from orchestra.store.informer import BY_CONTROLLER
 
-# The index of pods that run or are not counted yet, by their Job's uid: counted ones cost a step nothing.
+# This index lists, by their Job's uid, the pods that still run or are not counted yet. A step reads only
+# these, so pods that were counted cost it nothing.
 _UNSETTLED = "unsettled"
 
 
@@ -49,13 +50,11 @@ def _matters(old: core.Pod | None, new: core.Pod | None) -> bool:
 
 @dataclass(slots=True)
 class _Memory:
-    """What this leader knows of a running Job.
-
-    names: of pods whose create was tried and that the cache has not shown, each with its generateName.
-    """
+    """What this leader remembers of a running Job, beyond what the store has."""
 
     uid: str
     streak: Streak
+    # The generateName of each pod, by name, whose create was tried but that the cache has not shown yet.
     names: dict[str, str] = field(default_factory=dict)
 
 
@@ -100,21 +99,21 @@ class JobsReconciler:
         step = plan(job, pods.owned, memory.streak, now_ns // NS_PER_SECOND)
         memory.streak = step.streak
         self._name(key[0], step.create, memory)
-        # Before the writes: a deadline holds although creates are refused.
+        # The timer is set before the writes, so that a deadline holds even if creates are refused.
         if (wait_ns := until_date(min(step.times, default=None), now_ns).requeue_after_ns) is not None:
             self.queue.add_after(key, wait_ns / NS_PER_SECOND)
         await self._carry_out(job, step)
         return Outcome(cooldown_ns=cooldown_for(len(own)))
 
     async def _claim(self, job: batch.Job, pods: Claim[core.Pod]) -> bool:
-        """Adopts, releases, and gives every active pod the finalizer. Returns whether there was any to do."""
+        """Adopts and releases pods, and gives active ones the finalizer. Returns whether it did any."""
         bare = [*pods.adopt] or [pod for pod in pods.owned if is_active(pod) and not is_tracked(pod)]
         await self._dependents.claim(job, pods)
         await all_of([partial(self._writes.mutate, key_of(job), pod, job_pods.track) for pod in bare])
         return bool(bare or pods.release)
 
     def _memory(self, job: batch.Job) -> _Memory:
-        """A new leader takes the back-off from the pods that are left."""
+        """Returns the memory of a Job. A new leader rebuilds the back-off from the pods that still exist."""
         key, uid = key_of(job), job.metadata.uid
         if key not in self._memories or self._memories[key].uid != uid:
             endings = (job_pods.ending_of(job, pod) for pod in self._pods.by_index(BY_CONTROLLER, uid))

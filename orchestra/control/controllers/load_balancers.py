@@ -15,7 +15,7 @@ from orchestra.objects.network.ranges import KUBERNETES, Address, Span, parse_po
 from orchestra.pb import core
 
 _BY_ADDRESS, _BY_WISH = "outer address", "wished address"
-# Each choice must see the writes for all Services.
+# All writes are tracked under this one key, because each choice must see the writes for all Services.
 _POOL = "pool"
 _NO_POOL = "The cluster has no addresses for load balancers: start a master with --load-balancer-pool"
 
@@ -33,7 +33,7 @@ def _mentioned(service: core.Service | None) -> set[str]:
 
 
 class LoadBalancersReconciler:
-    """Runs with one worker."""
+    """Assigns pool addresses to Services. It runs with one worker, so that no address is given twice."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -80,7 +80,11 @@ class LoadBalancersReconciler:
             self.queue.add(key)
 
     def _user_of(self, service: core.Service, address: Address) -> str:
-        """Only another status takes an address from the Service that has it. The later writer gives way."""
+        """Returns a description of what else uses an address, or "" if the Service may have it.
+
+        A Service that has the address already loses it only to another Service that has it in its status too.
+        Of those two, the one that was written later gives way.
+        """
         text, has_it = str(address), address in ingress_of(service)
         for other in self._services.by_index(_BY_ADDRESS, text):
             is_earlier = int(other.metadata.resourceVersion) < int(service.metadata.resourceVersion)
@@ -112,7 +116,7 @@ class LoadBalancersReconciler:
             status.ClearField("loadBalancer")
             for address in addresses:
                 status.loadBalancer.ingress.add(ip=str(address), ipMode="VIP")
-            # With its resourceVersion: the Service may have another type by now.
+            # The write carries the resourceVersion, because the Service may have another type by now.
             await self._writes.update(_POOL, core.Service(metadata=service.metadata, status=status), "status")
             for address in (each for each in addresses if each not in held):
                 self._last[address.version] = address

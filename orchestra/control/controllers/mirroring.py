@@ -1,6 +1,7 @@
-"""The Endpoints controller: fills those of Services with a selector, and mirrors the others into slices.
+"""The Endpoints controller: keeps a Service's Endpoints object and its EndpointSlices in step.
 
-It fills them from the slices and has its own queue, so that agents never wait for it.
+For a Service with a selector, it fills the Endpoints from the slices. For any other Service, it mirrors the
+Endpoints into slices. It has a queue of its own, so that agents never wait for it.
 """
 
 from orchestra.aio.workqueue import WorkQueue
@@ -17,8 +18,8 @@ from orchestra.control.controllers.writes import OwnWrites, unless_gone
 from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE, ApiObject
 from orchestra.pb import core, discovery
 
-# Each change rewrites all addresses of an Endpoints, so a large one rests this many times as long as slices
-# do.
+# Each change rewrites all addresses of an Endpoints object, so its cooldown is this many times that of the
+# slices.
 _COOLDOWN_FACTOR = 20
 _COOLDOWN_NS_MIN = 50_000_000
 
@@ -28,7 +29,7 @@ def _is_mirror(found: discovery.EndpointSlice) -> bool:
 
 
 class MirroringReconciler:
-    """Its keys are those of Services."""
+    """Fills or mirrors the Endpoints of each Service. Its keys are those of Services."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -44,7 +45,7 @@ class MirroringReconciler:
         self.informers = (self._services, self._endpoints, self._slices)
 
     def all_keys(self) -> list[Key]:
-        """Every Service and Endpoints. Mirrors without either go to the garbage collector."""
+        """Returns every Service and Endpoints. The garbage collector deletes mirrors that have neither."""
         return [key_of(obj) for obj in (*self._services.list(), *self._endpoints.list())]
 
     def _slice_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -53,7 +54,7 @@ class MirroringReconciler:
                 self.queue.add((found.metadata.namespace, found.metadata.labels.get(SERVICE_NAME_LABEL, "")))
 
     async def reconcile(self, key: Key) -> Outcome:
-        """Writes the form that follows from the other."""
+        """Derives one Service's Endpoints from its slices, or its slices from its Endpoints."""
         await self._writes.seen(key, self._endpoints, self._slices)
         service, found = self._services.get(*key), self._endpoints.get(*key)
         slices = self._slices.by_index(BY_SERVICE, "/".join(key))

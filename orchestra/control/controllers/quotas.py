@@ -20,7 +20,10 @@ _WEIGHT = 10
 
 
 class QuotasReconciler:
-    """Counts new quotas, and gives back what deleted objects used. Writes charge their quotas themselves."""
+    """Counts the use of new quotas, and gives back what deleted objects used.
+
+    It does not charge for new objects: each write does that in its own transaction.
+    """
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -35,7 +38,7 @@ class QuotasReconciler:
         return [key_of(quota) for quota in self._quotas.list()]
 
     def _cache(self, kind: Kind) -> Informer:
-        """A kind is followed once a quota names it."""
+        """Returns the informer of a kind, and subscribes to it the first time that a quota names the kind."""
         cache = self._context.informers.of(kind)
         if kind not in self._followed:
             self._followed.add(kind)
@@ -51,7 +54,8 @@ class QuotasReconciler:
     async def reconcile(self, key: Key) -> Outcome:
         """Writes the quota's status if it has changed.
 
-        No charge is lost: the caches have those up to the quota's revision, and a later one fails the write.
+        No charge is lost. The caches include all charges up to the quota's revision, and a later charge makes
+        this write fail.
         """
         quota = self._quotas.get(*key)
         if quota is None:

@@ -1,4 +1,4 @@
-"""The reboot controller: drains a node, has its agent reboot the machine, and waits for its work's return."""
+"""The reboot controller: drains a node, has its agent reboot it, and waits until its pods are back."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
@@ -32,16 +32,18 @@ from orchestra.store.objects.evicting import BY_API
 _ALL: Final[Key] = ("", "")
 _BY_UID: Final = "reboot-uid"
 _CAUSE: Final = replace(BY_API, message="the node reboots")
-# No event tells of a master's return, or of a window that opens.
+# The controller polls, because no event announces that a master is back or that a reboot window opens.
 _BUSY_NS: Final = NS_PER_SECOND
 _WINDOW_NS: Final = 30 * NS_PER_SECOND
 _COOLDOWN_NS: Final = 50_000_000
 
 
 class RebootsReconciler:
-    """masters: how many run, and the addresses of the others. order: tells a node's agent, if connected.
+    """Carries out the steps of `plans/reboots.py`.
 
-    is_automatic: whether nodes may reboot unasked at a time, in seconds since the epoch.
+    `masters` returns how many masters run, and the addresses of those that do not. `order` tells a node's
+    agent to reboot, if it is connected. `is_automatic` tells whether nodes may reboot without a request at a
+    given time, in seconds since the epoch.
     """
 
     def __init__(
@@ -68,7 +70,7 @@ class RebootsReconciler:
         self.informers = (self._nodes, self._pods, self._daemon_sets, *self._owners)
 
     def all_keys(self) -> list[Key]:
-        """The one key."""
+        """Returns the single key that stands for all nodes."""
         return [_ALL]
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
@@ -127,7 +129,7 @@ class RebootsReconciler:
             self._order(name_of(step.node), reboot)
 
     async def _evict(self, pod: core.Pod) -> str:
-        """Why a budget refuses; "" if none does."""
+        """Evicts a pod. Returns the reason if a disruption budget refuses, and otherwise ""."""
         try:
             evicted = await unless_gone(self._objects.evict(*key_of(pod), delete_options(pod), _CAUSE))
         except TooManyRequests as error:

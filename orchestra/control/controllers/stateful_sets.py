@@ -1,4 +1,4 @@
-"""The StatefulSet controller."""
+"""The StatefulSet controller: runs pods with stable names and claims, as `plans/stateful_sets.py` decides."""
 
 from dataclasses import replace
 from functools import partial
@@ -54,7 +54,7 @@ class StatefulSetReconciler:
         return [key_of(owner) for owner in self._sets.list()]
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """A set may wait for the name of a pod that is not its own."""
+        """Queues the set that may be waiting for a deleted pod's name, even if the pod was not its own."""
         if old is not None and new is None:
             key = old.metadata.namespace, split_ordinal(old.metadata.name)[0]
             if self._sets.get(*key) is not None:
@@ -86,7 +86,10 @@ class StatefulSetReconciler:
     def _unhindered(
         self, owner: apps.StatefulSet, actions: PodActions
     ) -> tuple[PodActions, ReplicaFailure | None]:
-        """The actions without the pods that wait for another object's end, and why one of them waits."""
+        """Drops from the actions the new pods that must wait until an old pod or claim is gone.
+
+        Returns the remaining actions, and the reason why one of those pods waits.
+        """
         create, why = [], ""
         for pod in actions.create:
             name = pod.metadata.name

@@ -13,7 +13,7 @@ from orchestra.objects.volume_copies import REPLICATED_CLASS, REPLICATED_PARAMET
 from orchestra.objects.volume_matching import default_class
 from orchestra.pb import meta, storage
 
-# The parameters of each.
+# The parameters of each built-in class, by its name.
 BUILT_IN: Final[Mapping[str, Mapping[str, str]]] = {
     volumes.LOCAL_CLASS: {},
     REPLICATED_CLASS: REPLICATED_PARAMETERS,
@@ -21,7 +21,7 @@ BUILT_IN: Final[Mapping[str, Mapping[str, str]]] = {
 
 
 class StorageClassesReconciler:
-    """Its keys are names of classes."""
+    """Creates each built-in StorageClass that is missing. Its keys are the names of the classes."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)

@@ -28,13 +28,14 @@ log = get_logger("controllers.copies")
 WORKERS: Final = 24
 REPLICAS_AT_ONCE: Final = 4
 
-# Has agents run commands. Raises: BadRequest with an agent's own error, or another ApiError.
+# A function that has agents run commands. It raises BadRequest with an agent's own error, or another
+# ApiError.
 RunCommands = Callable[[Commands], Awaitable[CopyResult]]
 
 
 @dataclass(slots=True)
 class _Memory:
-    """What a leader knows of a volume beyond the store. The next leader does without."""
+    """What a leader remembers of a volume beyond the store. A new leader can start without it."""
 
     troubles: dict[str, Trouble] = field(default_factory=dict)
     copied_ns: int | None = None
@@ -42,7 +43,7 @@ class _Memory:
 
 
 def _basis(volume: storage.PersistentVolume | None) -> object:
-    """What a step relies on."""
+    """Returns the parts of a volume that a planned step depends on. If they change, the step is void."""
     if volume is None or volumes.is_to_erase(volume):
         return None
     annotations = volume.metadata.annotations
@@ -105,7 +106,7 @@ class VolumeCopiesReconciler:
         return claim if claim is not None and volumes.are_bound(claim, volume) else None
 
     def _see(self, name: str) -> Seen | None:
-        """None for a volume that has no copies and needs none."""
+        """Collects what the plan needs, or returns None for a volume that has no copies and needs none."""
         volume = self._volumes.get("", name)
         if volume is None or not volumes.node_of(volume) or volumes.is_to_erase(volume):
             return None
@@ -160,7 +161,10 @@ class VolumeCopiesReconciler:
         return Outcome(0)
 
     async def _run(self, seen: Seen, run: Run, memory: _Memory, results: list[CopyResult]) -> None:
-        """Ends early when a command fails, the record changes, or a node is lost."""
+        """Runs a step's commands, and appends their results to `results`.
+
+        It ends early when a command fails, the volume's record changes, or a node is lost.
+        """
         name = seen.volume.metadata.name
 
         async def work() -> None:

@@ -15,7 +15,10 @@ from orchestra.store.volume_caches import VolumeCaches
 
 
 class VolumesReconciler:
-    """Its keys are those of claims, and of volumes, which have no namespace."""
+    """Carries out the plans for claims and for volumes.
+
+    Both share one queue: a key with a namespace is that of a claim, and a key without is that of a volume.
+    """
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
@@ -66,7 +69,7 @@ class VolumesReconciler:
             self._add(self._caches.claims_for(UNBOUND))
 
     async def reconcile(self, key: Key) -> Outcome:
-        """Takes one step, and comes back for the next."""
+        """Takes one step, and queues the key again if the step wrote something."""
         caches = self._caches
         await self._writes.seen(key, caches.claims, caches.volumes)
         obj = (caches.claims if key[0] else caches.volumes).get(*key)
@@ -86,7 +89,8 @@ class VolumesReconciler:
     async def _plan_claim(self, claim: storage.PersistentVolumeClaim) -> Step:
         caches, name = self._caches, claim.spec.volumeName
         if claim.metadata.HasField("deletionTimestamp"):
-            # A pod that got its node before the deletion counts, and so does a volume.
+            # The caches must show every pod that was bound, and every volume that was made, before the
+            # deletion.
             for informer in (caches.pods, caches.volumes):
                 await informer.wait_revision(int(claim.metadata.resourceVersion))
         named = caches.volume_of(claim)

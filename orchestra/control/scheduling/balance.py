@@ -1,7 +1,7 @@
 """Finds pods that the scheduler would place better if they were created again.
 
 A move either spreads its workload more evenly, or leaves that spread as it is and lowers the load of the
-fuller of its two nodes. Neither can go on for ever, so pods never move in circles.
+fuller of its two nodes. Neither can go on indefinitely, so pods never move in circles.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -19,19 +19,21 @@ from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, policy
 
 OWNER_KINDS: Final = (REPLICA_SET, REPLICATION_CONTROLLER)
-# "false" keeps a pod where it is.
+# A pod on which this annotation is "false" stays where it is.
 ANNOTATION: Final = "orchestra.dev/rebalance"
-# A move for load alone has to lower it to this share. Less is not worth a restart.
+# A move that only balances load must lower the load to this share. A smaller gain is not worth a restart.
 _LOAD_SHARE: Final = 0.9
 
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """targets: the scheduler takes one of these, and each is better. there: the workload's pods on them."""
+    """The planned eviction of one pod, whose replacement is expected on a better node."""
 
     pod: core.Pod
     owner: ApiObject
+    # The nodes among which the scheduler will choose. Each is better than the pod's present node.
     targets: Sequence[str]
+    # How many pods of the workload are on the targets before the move.
     there: int
     reason: str
 
@@ -42,7 +44,7 @@ class Move:
 
 
 def rebooting(nodes: Iterable[core.Node]) -> str:
-    """The node whose reboot is under way, "" if none: it moves pods itself."""
+    """Returns the node that is being rebooted, or "". Rebalancing pauses then: a reboot moves pods too."""
     return next((name_of(n) for n in nodes if (reboot := reboot_of(n)) and reboot.stage in UNDER_WAY), "")
 
 
@@ -53,9 +55,10 @@ def moves(
     budgets: Iterable[policy.PodDisruptionBudget],
     is_steady: Callable[[str], bool] = lambda node: True,
 ) -> Iterator[Move | None]:
-    """Each move counts on those before it. None comes between short pieces of work, for a caller to pause.
+    """Yields the moves that would improve the placement. Each assumes that the earlier ones were made.
 
-    is_steady: whether a node has been there for long enough to get pods.
+    It yields None between short pieces of work, so that the caller can pause. `is_steady` tells whether a
+    node has been ready for long enough to get pods.
     """
     view = ClusterView()
     owned: dict[str, list[core.Pod]] = {}

@@ -1,4 +1,4 @@
-"""What a pod's claims mean for its scheduling."""
+"""Works out on which nodes a pod's PersistentVolumeClaims allow it to run."""
 
 from dataclasses import dataclass, field
 
@@ -11,13 +11,13 @@ from orchestra.store.volume_caches import VolumeCaches
 
 @dataclass(slots=True)
 class VolumeNeeds:
-    """obstacle: why the pod can run nowhere. nodes: see PodShape.volume_nodes.
+    """The limits that a pod's claims put on its scheduling."""
 
-    unbound: the claims that the binder completes once they have a node. The pod waits for them.
-    """
-
+    # Why the pod can run on no node at all, or "".
     obstacle: str = ""
+    # For each need of the claims, the nodes that meet it and the reason why the others do not.
     nodes: list[tuple[frozenset[str], str]] = field(default_factory=list)
+    # The claims that the binder completes once they have a node. The pod waits for them.
     unbound: list[storage.PersistentVolumeClaim] = field(default_factory=list)
 
     @property
@@ -29,14 +29,14 @@ class VolumeNeeds:
 
 
 class PodClaims:
-    """Reads the caches and the view, and changes neither."""
+    """Derives the VolumeNeeds of pods from the caches and the scheduler's view, and changes neither."""
 
     def __init__(self, caches: VolumeCaches, view: ClusterView) -> None:
         self._caches = caches
         self._view = view
 
     def needs(self, pod: core.Pod) -> VolumeNeeds:
-        """Of a pod that the view does not have on any node."""
+        """Returns the needs of a pod that the view has not placed on any node."""
         needs = VolumeNeeds()
         for name in volumes.claim_names(pod):
             claim = self._caches.claims.get(pod.metadata.namespace, name)
@@ -53,7 +53,7 @@ class PodClaims:
         return own or matching.suitable(claim, offered)
 
     def _add(self, needs: VolumeNeeds, pod: core.Pod, claim: storage.PersistentVolumeClaim) -> str:
-        """Returns what is wrong with the claim."""
+        """Adds the needs of one claim. Returns what is wrong with the claim, or ""."""
         if claim.metadata.HasField("deletionTimestamp"):
             return "is being deleted"
         if volumes.is_foreign(claim, pod):
@@ -81,7 +81,11 @@ class PodClaims:
     def _add_sharing(
         self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim, *, is_bound: bool
     ) -> str:
-        """Access modes. Pods also agree on one node for a claim that has no volume yet."""
+        """Keeps the pod on the node of the claim's other pods, where the access modes demand it.
+
+        Pods must also share a node while their claim has no volume yet. Returns why the pod cannot use the
+        claim at all, or "".
+        """
         modes = list(claim.spec.accessModes)
         if is_bound and ("ReadWriteMany" in modes or "ReadOnlyMany" in modes):
             return ""

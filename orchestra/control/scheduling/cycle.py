@@ -25,18 +25,18 @@ SHAPES_KEPT = 256
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """node: the chosen one, None if no node fits. reasons: why nodes do not fit, with the number of nodes.
+    """The outcome of scheduling one pod."""
 
-    nodes: how many there are.
-    """
-
+    # The chosen node, or None if no node fits.
     node: str | None
+    # Each reason why nodes do not fit, with the number of nodes that it applies to.
     reasons: tuple[tuple[str, int], ...] = ()
+    # How many nodes there are.
     nodes: int = 0
 
     @property
     def message(self) -> str:
-        """`0/3 nodes are available: 1 node(s) were unschedulable, 2 Insufficient cpu.`"""
+        """Says why no node fits, as in `0/3 nodes are available: 3 Insufficient cpu.`"""
         if not self.nodes:
             return "no nodes available to schedule pods"
         reasons = ", ".join(sorted(f"{count} {reason}" for reason, count in self.reasons))
@@ -64,7 +64,7 @@ class _Ranking:
 class Cycle:
     """Chooses nodes of one ClusterView.
 
-    seed: varies the order of equally good nodes.
+    `seed` varies the order of equally good nodes.
     """
 
     def __init__(
@@ -108,7 +108,10 @@ class Cycle:
         return Decision(None, ranking.refused[1], len(nodes))
 
     def _check(self, shape: PodShape, name: str) -> Decision:
-        """Each pod of a DaemonSet has a shape of its own. A heap for it would cost a pass over all nodes."""
+        """Checks the one node that a pod is pinned to, without a heap.
+
+        Each pod of a DaemonSet has a shape of its own. A heap for it would cost a pass over all nodes.
+        """
         nodes = self._view.nodes
         reasons = Counter({affinity.REFUSAL: len(nodes) - (name in nodes)})
         if name in nodes:

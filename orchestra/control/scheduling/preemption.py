@@ -1,4 +1,4 @@
-"""Chooses the pods of a lower priority whose end makes room for a pod, at the least harm.
+"""Chooses the pods of a lower priority whose eviction makes room for a pod with the least harm.
 
 Source: Kubernetes, "Pod Priority and Preemption".
 """
@@ -21,30 +21,33 @@ _FILTERS_OF_NODE = tuple(each for each in FILTERS if each not in FILTERS_OF_ROOM
 
 @dataclass(frozen=True, slots=True)
 class Occupant:
-    """A pod that takes room on a node, and may have to give it up.
-
-    is_harmless: it is ending anyway, or has not been bound. budgets: those that its end would count against.
-    """
+    """A pod that takes room on a node, and may have to give it up."""
 
     pod: core.Pod
     shape: PodShape
+    # Whether removing the pod does no harm, because it is ending anyway or has not been bound.
     is_harmless: bool = False
+    # The disruption budgets that its eviction would count against.
     budgets: Sequence[policy.PodDisruptionBudget] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Preemption:
-    """The pods that have to leave a node. beyond_budget: the uids of those that a budget would keep."""
+    """The pods that have to leave a node to make room."""
 
     node: str
     victims: Sequence[Occupant]
+    # The uids of the victims whose eviction violates a disruption budget.
     beyond_budget: frozenset[str]
 
 
 def choose(
     shape: PodShape, nodes: Iterable[NodeView], occupants: Callable[[str], Sequence[Occupant]]
 ) -> Preemption | None:
-    """The least harmful preemption, None if none helps. occupants: a node's pods of a lower priority."""
+    """Returns the least harmful preemption, or None if none helps.
+
+    `occupants` returns the pods of a lower priority on a node.
+    """
     suited = (node for node in nodes if _passes(_FILTERS_OF_NODE, shape, node))
     candidates = filter(None, (_on_node(shape, node, occupants(node.name)) for node in suited))
     return min(islice(candidates, CANDIDATES_MAX), key=_harm, default=None)
@@ -83,7 +86,7 @@ def _rank(occupant: Occupant) -> tuple[bool, int, int]:
 
 
 def _beyond_budget(leaving: Iterable[Occupant]) -> frozenset[str]:
-    """The uids of the pods that find a budget spent, if they leave in this order."""
+    """Returns the uids of the pods whose budget would be used up already, if they left in this order."""
     spent: Counter[str] = Counter()
     beyond = set()
     for each in leaving:

@@ -17,7 +17,7 @@ from orchestra.store.objects.evicting import Cause
 
 
 class Preemptor:
-    """Part of the Scheduler. While all pods have the same priority it does nothing."""
+    """The part of the Scheduler that preempts pods. It does nothing while all pods have the same priority."""
 
     def __init__(self, objects: ObjectStore, informers: Informers, recorder: Recorder) -> None:
         self.budgets = informers.of(POD_DISRUPTION_BUDGET)
@@ -25,12 +25,12 @@ class Preemptor:
         self._recorder = recorder
         self._pods = informers.of(POD)
         self._priorities: Counter[int] = Counter()
-        # The last search in vain, which the next pod of the same template need not repeat.
+        # The last search that found nothing. The next pod of the same template need not repeat it.
         self._in_vain: tuple[ClusterView, int, int, PodShape] | None = None
         self._pods.subscribe(self._pod_changed)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """A pod's priority never changes."""
+        """Counts pods by priority. Updates are ignored, because a pod's priority never changes."""
         if old is None and new is not None:
             self._priorities[new.spec.priority] += 1
         elif new is None and old is not None:
@@ -39,9 +39,9 @@ class Preemptor:
     def plan(
         self, view: ClusterView, assumed: Container[str], pod: core.Pod, shape: PodShape
     ) -> Preemption | None:
-        """How to make room for a pod that fits nowhere.
+        """Returns a preemption that makes room for a pod that fits nowhere, or None.
 
-        assumed: the uids of bound pods that the cache does not show so.
+        `assumed` has the uids of pods that are bound although the cache does not show it yet.
         """
         priority = pod.spec.priority
         search = (view, view.version, priority, shape)
@@ -66,7 +66,8 @@ class Preemptor:
                 and (placed := view.placed_shape(each.metadata.uid))
             ]
 
-        # First, so that the search does not end before the node whose victims are leaving already.
+        # The nominated node comes first, so that the search cannot end before the node whose victims are
+        # leaving already.
         nominated = pod.status.nominatedNodeName
         found = choose(shape, sorted(view.nodes.values(), key=lambda node: node.name != nominated), occupants)
         self._in_vain = None if found else search
@@ -86,7 +87,8 @@ class Preemptor:
 
         Raises: TooManyRequests if a budget has less room than the plan assumed; ApiError.
         """
-        # By uid: the victim's readers need not have the right to see the other namespace.
+        # The message names the pod by uid, because those who may read the victim may have no right to see the
+        # other namespace.
         message = f"Preempted by pod {for_pod.metadata.uid} on node {preemption.node}"
         victims = [each.pod for each in preemption.victims if not each.is_harmless]
         for pod in sorted(victims, key=lambda pod: pod.metadata.uid in preemption.beyond_budget):

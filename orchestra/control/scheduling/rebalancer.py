@@ -1,4 +1,4 @@
-"""Moves one pod in each interval, while the scheduler would place one better."""
+"""The rebalancer: evicts one pod in each interval, as long as the scheduler would place one better."""
 
 import asyncio
 from collections.abc import Callable
@@ -23,13 +23,17 @@ log = get_logger("rebalancer")
 _CAUSE: Final = replace(BY_API, message="another node suits the pod better")
 # Planning leaves the event loop to others after this time.
 _SLICE_NS: Final = 2_000_000
-# How long a replacement that is not ready holds all moves up, and a workload rests after a useless move.
+# A replacement that is not ready holds up all moves for at most this long. A workload is also left alone for
+# this long after a move that did not help.
 _REST_NS: Final = 3600 * NS_PER_SECOND
 _OFF_SECONDS: Final = 10.0
 
 
 class Rebalancer:
-    """interval_seconds: the present setting; 0 for no moves."""
+    """Carries out the moves that `balance.py` finds, one at a time.
+
+    `interval_seconds` returns the present setting of the time between moves. 0 turns moves off.
+    """
 
     def __init__(
         self,
@@ -69,7 +73,10 @@ class Rebalancer:
         return None if owner is None else Workload(owner, self._pods.by_index(BY_CONTROLLER, its.uid))
 
     def _finish_last(self) -> bool:
-        """Judges the last move. False while its replacement starts: its node may break every pod."""
+        """Judges whether the last move has helped, and returns whether the next one may begin.
+
+        No move begins while the replacement is still starting, because its node might break every pod.
+        """
         now_ns = self._now_ns()
         self._resting_until_ns = {uid: ns for uid, ns in self._resting_until_ns.items() if ns > now_ns}
         if self._last is not None:

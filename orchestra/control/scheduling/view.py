@@ -52,7 +52,7 @@ class Toleration:
     effect: str
 
     def tolerates(self, taint: Taint) -> bool:
-        """Source: Kubernetes' Toleration.ToleratesTaint."""
+        """Whether this toleration matches the taint. Source: Kubernetes' Toleration.ToleratesTaint."""
         if self.effect and self.effect != taint.effect:
             return False
         if self.key and self.key != taint.key:

@@ -1,7 +1,8 @@
-"""The next step of a PersistentVolumeClaim: to a volume, to another size, or to its end.
+"""Plans the next step of a PersistentVolumeClaim: binding it, resizing it, or finishing its deletion.
 
-Binding takes two writes, each of an object as it was read: the volume names the claim's uid, then the claim
-names the volume. A claim's volumeName is set once, and pods use only pairs that name each other.
+Binding takes two writes, and each fails if its object has changed since it was read. First the volume names
+the claim's uid, then the claim names the volume. A claim's volumeName is set once, and pods use only pairs
+that name each other.
 """
 
 from collections.abc import Sequence
@@ -30,22 +31,24 @@ Volume: TypeAlias = storage.PersistentVolume
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """named: the volume that the claim names. reserved: the volumes that name it. free: those that name none.
+    """The other objects that the plan for a claim depends on."""
 
-    node: where its first pod is to run. users: the names of the pods that may have it open.
-    """
-
+    # The volume that the claim names.
     named: Volume | None = None
+    # The volumes whose claimRef names the claim.
     reserved: Sequence[Volume] = ()
+    # The volumes that name no claim.
     free: Sequence[Volume] = ()
     storage_class: storage.StorageClass | None = None
     default_class: str = ""
+    # The node on which the claim's first pod is to run.
     node: core.Node | None = None
+    # The names of the pods that may have the claim's volume open.
     users: Sequence[str] = ()
 
 
 def plan_claim(claim: Claim, around: Surroundings) -> Step:
-    """One write, or none."""
+    """Returns the claim's next step, which is at most one write."""
     if claim.metadata.HasField("deletionTimestamp"):
         return _end(claim, around)
     if not claim.spec.volumeName:
@@ -111,7 +114,7 @@ def _provision(claim: Claim, around: Surroundings) -> Step:
         why = matching.why_not_provisioned(claim, storage_class)
         if not why and node is not None and matching.is_in_topology(storage_class, node.metadata.labels):
             if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
-                # First, so that no deletion of the claim goes unrecorded.
+                # The finalizer comes before the volume, so that no deletion of the claim goes unrecorded.
                 return Step("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
             volume = _new_volume(claim, storage_class, node.metadata.name)
             message = f"made the volume {volume.metadata.name} on node {node.metadata.name}"
@@ -119,13 +122,13 @@ def _provision(claim: Claim, around: Surroundings) -> Step:
     why = why or "the allowedTopologies of its class exclude its pod's node"
     event: Event = "Warning", "FailedBinding", f"no persistentvolume suits the claim, and {why}"
     if volumes.SELECTED_NODE in claim.metadata.annotations:
-        # The scheduler chooses again.
+        # Without the annotation, the scheduler chooses a node again.
         return Step("update", without_annotations(claim, volumes.SELECTED_NODE), event)
     return Step(event=event)
 
 
 def _new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> Volume:
-    """Its name comes from the claim's uid, so that a second try makes no second volume."""
+    """Builds the volume for a claim. It is named after the claim's uid, so a retry makes no second one."""
     volume = Volume()
     name = volume.metadata.name = f"pvc-{claim.metadata.uid}"
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
@@ -180,7 +183,7 @@ def _keep(claim: Claim, volume: Volume, storage_class: storage.StorageClass | No
 
 
 def _set_bound(claim: Claim, volume: Volume) -> None:
-    """A claim shows a new size once the volume's node has provided it."""
+    """Sets the status of a bound claim. It shows a new size only once the volume's node has provided it."""
     status, size = claim.status, volume.spec.capacity["storage"]
     status.phase = "Bound"
     status.accessModes[:] = volume.spec.accessModes

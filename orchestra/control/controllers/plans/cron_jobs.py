@@ -1,7 +1,7 @@
-"""The next step of a CronJob. Units: times are seconds since the epoch.
+"""Plans the next step of a CronJob. Times are seconds since the epoch.
 
-A time of the schedule gets one Job, because the Job's name follows from the time. The cluster deletes that
-Job only once status.lastScheduleTime has reached its time.
+Each scheduled time gets exactly one Job, because the Job's name is derived from the time. The cluster deletes
+that Job only once status.lastScheduleTime has reached its time.
 """
 
 from collections.abc import Sequence
@@ -14,22 +14,24 @@ from orchestra.objects.schedules import parse_schedule
 from orchestra.objects.times import format_seconds, parse_time
 from orchestra.pb import batch
 
-# Type, reason and message.
+# The type, reason and message of an event.
 Notice = tuple[Literal["Normal", "Warning"], str, str]
 
 
 @dataclass(frozen=True, slots=True)
 class CronPlan:
-    """replace: Jobs to delete before `create`. notice: the event if a due Job does not start."""
+    """What a CronJob does now, and when it is due next."""
 
     next_time: int | None = None
     create: batch.Job | None = None
+    # The running Jobs to delete before `create` is created.
     replace: Sequence[batch.Job] = ()
+    # The event to record if a Job is due but does not start.
     notice: Notice | None = None
 
 
 def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
-    """Of several times that have passed, the latest one starts."""
+    """Decides whether a Job starts now. If several scheduled times have passed, only the latest counts."""
     spec = cron.spec
     if spec.suspend:
         return CronPlan()
@@ -52,7 +54,11 @@ def plan(cron: batch.CronJob, owned: Sequence[batch.Job], now: int) -> CronPlan:
 
 
 def job_name(cron: batch.CronJob, time: int) -> str:
-    """The time in minutes, as in Kubernetes; in seconds if it is within a minute."""
+    """Returns the name of the Job for a scheduled time.
+
+    The suffix is the time in minutes, as in Kubernetes. A time that is not a whole minute is given in
+    seconds.
+    """
     return f"{cron.metadata.name}-{time if time % 60 else time // 60}"
 
 
@@ -86,7 +92,7 @@ def status_of(cron: batch.CronJob, owned: Sequence[batch.Job]) -> batch.CronJobS
 
 
 def is_recorded(cron: batch.CronJob, job: batch.Job) -> bool:
-    """Whether the CronJob's status has all that it needs of a finished Job."""
+    """Whether the CronJob's status has recorded a finished Job, so that the Job may be deleted."""
     status = cron.status
     return (
         status.lastScheduleTime.seconds >= scheduled_at(job)
@@ -95,7 +101,7 @@ def is_recorded(cron: batch.CronJob, job: batch.Job) -> bool:
 
 
 def beyond_history(cron: batch.CronJob, owned: Sequence[batch.Job]) -> list[batch.Job]:
-    """The oldest finished Jobs beyond the limits."""
+    """Returns the oldest finished Jobs, which exceed the CronJob's history limits."""
     newest = sorted(
         (job for job in owned if not job.metadata.HasField("deletionTimestamp")), key=_age, reverse=True
     )

@@ -1,6 +1,7 @@
-"""The plans of a DaemonSet's nodes, with running sums: a change on one node needs no pass over the others.
+"""Combines the plans for a DaemonSet's nodes into its next actions and its status.
 
-Times named *_ns are monotonic unless they are wall time.
+It keeps running sums, so a change on one node needs no pass over the others. Times named *_ns are monotonic,
+except for `wall_ns`.
 """
 
 from bisect import bisect_left, insort
@@ -21,14 +22,14 @@ T = TypeVar("T")
 
 
 class DaemonRollout:
-    """One generation of a DaemonSet on all nodes.
+    """The state of one generation of a DaemonSet on all nodes.
 
-    Attributes: revisions counts the pods by the hash of their template.
     Bound: one plan, one timer and one back-off for each node.
     """
 
     def __init__(self, daemon: Daemon, nodes: Iterable[str]) -> None:
         self.daemon = daemon
+        # The number of pods for each hash of a template.
         self.revisions: Counter[str] = Counter()
         self._plans: dict[str, DaemonPlan] = {}
         self._stale = set(nodes)
@@ -46,7 +47,7 @@ class DaemonRollout:
         return len(self._plans)
 
     def changed(self, name: str) -> None:
-        """A node, or a pod on it, has changed."""
+        """Marks a node's plan as stale, because the node or a pod on it has changed."""
         self._stale.add(name)
 
     def ended_early(self, name: str, cause: str, now_ns: int) -> bool:
@@ -59,12 +60,12 @@ class DaemonRollout:
     def stale(self, now_ns: int) -> list[str]:
         """The nodes to plan again."""
         due = self._timers[: bisect_left(self._timers, (now_ns + 1, ""))]
-        # A new set: an emptied one keeps its size, and the time to iterate over it.
+        # The set is rebuilt, because an emptied set keeps its capacity and stays slow to iterate over.
         self._stale = {*self._stale, *(name for _, name in due)}
         return sorted(self._stale)
 
     def next_ns(self) -> int | None:
-        """When a plan becomes stale by itself."""
+        """Returns the next time at which a timer makes a plan stale, or None."""
         return self._timers[0][0] if self._timers else None
 
     def plan(
@@ -106,7 +107,10 @@ class DaemonRollout:
         return max(0, limit - self._in_update)
 
     def actions(self) -> PodActions:
-        """What to do next, on a limited number of nodes. The resulting changes of pods lead to the rest."""
+        """Returns the next actions, for a limited number of nodes.
+
+        The changes of pods that they cause lead to another reconcile, which handles the next nodes.
+        """
         acting = dict(islice(self._acting.items(), BURST_MAX))
         create = [name for name, plan in acting.items() if plan.create]
         delete = [pod for plan in acting.values() for pod in plan.delete]
@@ -128,7 +132,10 @@ class DaemonRollout:
     def status(
         self, old: apps.DaemonSetStatus, failure: ReplicaFailure | None, wall_ns: int
     ) -> apps.DaemonSetStatus:
-        """The new status; equal to `old` when nothing changed. failure: of the last actions."""
+        """Returns the new status, which equals `old` if nothing has changed.
+
+        `failure` says why the last actions failed, if they did.
+        """
         new = apps.DaemonSetStatus(
             observedGeneration=self.daemon.owner.metadata.generation,
             currentNumberScheduled=0,

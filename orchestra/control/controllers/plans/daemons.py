@@ -26,7 +26,7 @@ from orchestra.objects.times import ns_of
 from orchestra.pb import apps, core
 
 _NO_NETWORK = nodes.PRESSURE_TAINTS["NetworkUnavailable"]
-# No other node can take a daemon's pod, so it stays through the troubles of its own.
+# No other node can take over a daemon's pod, so the pod tolerates the troubles of its own node.
 _TOLERATED = (
     (nodes.NOT_READY_TAINT, nodes.NO_EXECUTE),
     (nodes.UNREACHABLE_TAINT, nodes.NO_EXECUTE),
@@ -36,10 +36,11 @@ _TOLERATED = (
 
 
 class Daemon:
-    """One generation of a DaemonSet. revision: the hash of its template."""
+    """One generation of a DaemonSet: the pods that it makes, and the nodes that it runs on."""
 
     def __init__(self, owner: apps.DaemonSet, revision: str) -> None:
         self.owner = owner
+        # The hash of the DaemonSet's template.
         self.revision = revision
         self.rolls = owner.spec.updateStrategy.type == "RollingUpdate"
         self.surges = surges(owner)
@@ -49,7 +50,7 @@ class Daemon:
         _add_tolerations(self._pod.spec)
 
     def pod_for(self, node: str) -> core.Pod:
-        """A new pod. The scheduler binds it, so that the node's resources and ports are respected."""
+        """Builds a pod for a node. The scheduler binds it, and so checks the node's resources and ports."""
         pod = core.Pod()
         pod.CopyFrom(self._pod)
         pin(pod.spec, node)
@@ -111,23 +112,22 @@ def node_matters(old: core.Node | None, new: core.Node | None) -> bool:
 
 @dataclass(slots=True)
 class DaemonPlan:
-    """The actions on one node that need not wait for other nodes, and the node's part in the whole.
-
-    outdated: the available old pod that a rolling update replaces when it is the node's turn.
-    in_update: the node counts against maxUnavailable or maxSurge.
-    counted: the fields of the status that count the node. revisions: those of its pods.
-    available_at_ns: wall time when a ready pod becomes available.
-    """
+    """The plan for one node: the actions that need not wait for other nodes, and how the node is counted."""
 
     create: bool = False
     delete: tuple[core.Pod, ...] = ()
     remove: tuple[core.Pod, ...] = ()
     release: tuple[core.Pod, ...] = ()
     reset_ready: tuple[core.Pod, ...] = ()
+    # The available old pod that a rolling update replaces when it is this node's turn.
     outdated: core.Pod | None = None
+    # Whether the node counts against maxUnavailable or maxSurge.
     in_update: bool = False
+    # The fields of the DaemonSet's status that count this node.
     counted: tuple[str, ...] = ()
+    # The revisions of the node's pods.
     revisions: tuple[str, ...] = ()
+    # The wall time at which a ready pod becomes available.
     available_at_ns: int | None = None
 
     @property
@@ -139,9 +139,10 @@ class DaemonPlan:
 def plan(
     daemon: Daemon, node: core.Node | None, pods: Sequence[core.Pod], now_ns: int, *, held: bool = False
 ) -> DaemonPlan:
-    """Plans for one node, which is None if it does not exist.
+    """Plans for one node. `node` is None if the Node does not exist.
 
-    pods: the DaemonSet's pods there. now_ns: wall time. held: a new pod waits because of the back-off.
+    `pods` are the DaemonSet's pods on that node, and `now_ns` is wall time. `held` means that a new pod has
+    to wait because of the back-off.
     """
     claimed, seconds = claim(daemon.owner, pods), daemon.owner.spec.minReadySeconds
     active = sorted(filter(is_active, claimed.owned), key=_rank)
@@ -173,14 +174,14 @@ def plan(
 
 
 def _rank(pod: core.Pod) -> tuple[bool, bool, int, str]:
-    """Of several pods on a node the first one stays."""
+    """Sorts the pods of one node so that the pod to keep comes first."""
     return not is_ready(pod), not pod.spec.nodeName, ns_of(pod.metadata.creationTimestamp), pod.metadata.name
 
 
 def _in_place(
     daemon: Daemon, active: list[core.Pod], available: list[core.Pod], stopping: bool
 ) -> DaemonPlan:
-    """A new pod is created once the old one is gone."""
+    """Plans a node without surge: the new pod is created only once the old one is gone."""
     if not active:
         return DaemonPlan(create=not stopping, in_update=True)
     kept = (available or active)[0]
@@ -192,7 +193,7 @@ def _in_place(
 
 
 def _beside(daemon: Daemon, active: list[core.Pod], available: list[core.Pod], stopping: bool) -> DaemonPlan:
-    """An available old pod is deleted once the new one is available."""
+    """Plans a node with surge: an available old pod is deleted only once the new one is available."""
     new = next((pod for pod in (*available, *active) if daemon.is_current(pod)), None)
     old = None if new in available else next((pod for pod in available if not daemon.is_current(pod)), None)
     surplus = tuple(pod for pod in active if pod is not new and pod is not old)

@@ -32,12 +32,11 @@ class DependentObserved:
 
 @dataclass(frozen=True, slots=True)
 class DependentPlan:
-    """delete: the propagation policy of the object's deletion, "" to keep it.
+    """What the garbage collector does with an object that has owners."""
 
-    remove_owners: the uids of owners whose references to remove.
-    """
-
+    # The propagation policy with which to delete the object, or "" to keep it.
     delete: str = ""
+    # The uids of the owners whose references are removed from the object.
     remove_owners: frozenset[str] = frozenset()
 
 
@@ -66,13 +65,13 @@ def plan_dependent(observed: DependentObserved) -> DependentPlan:
 
 @dataclass(frozen=True, slots=True)
 class OwnerPlan:
-    """orphan: dependents that lose their reference to the owner. queue: dependents to reconcile.
+    """What the garbage collector does for an owner that is being deleted."""
 
-    finish: the finalizer to remove from the owner after that, "" for none.
-    """
-
+    # The dependents that lose their reference to the owner.
     orphan: tuple[ApiObject, ...] = ()
+    # The dependents to reconcile.
     queue: tuple[ApiObject, ...] = ()
+    # The finalizer to remove from the owner afterwards, or "" for none.
     finish: str = ""
 
 

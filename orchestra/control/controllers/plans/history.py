@@ -1,4 +1,4 @@
-"""Which ControllerRevision holds a workload's template, and which ones it keeps."""
+"""Decides which ControllerRevision holds a workload's template, and which old revisions to delete."""
 
 from collections.abc import Callable, Container, Sequence
 from itertools import count
@@ -15,9 +15,10 @@ _PREFIX_LENGTH_MAX = 223
 def present(
     owner: ApiObject, history: Sequence[apps.ControllerRevision], is_taken: Callable[[str], bool]
 ) -> apps.ControllerRevision:
-    """The revision of the owner's template as it should be: with the highest number, and the change's cause.
+    """Returns the revision for the owner's template, with the highest number and the change cause.
 
-    It has no uid if it is yet to be created. history: oldest first. is_taken: whether a name is in use.
+    The revision has no uid if it has yet to be created. `history` lists the revisions, oldest first.
+    `is_taken` tells whether a name is in use.
     """
     data = data_of(owner.spec.template)
     found = next((r for r in reversed(history) if r.data == data or _holds(r, data.raw)), None)
@@ -31,7 +32,7 @@ def present(
 
 
 def _holds(revision: apps.ControllerRevision, raw: bytes) -> bool:
-    """A client that writes a revision back may format its JSON in another way."""
+    """Whether a revision holds this template, even if a client has written its JSON in another format."""
     template = template_in(revision)
     return template is not None and data_of(template).raw == raw
 
@@ -51,6 +52,9 @@ def _new(owner: ApiObject, is_taken: Callable[[str], bool]) -> apps.ControllerRe
 def surplus(
     history: Sequence[apps.ControllerRevision], in_use: Container[str], limit: int
 ) -> list[apps.ControllerRevision]:
-    """The old revisions beyond the limit. in_use: names or hashes of those that stay and do not count."""
+    """Returns the old revisions that exceed the limit.
+
+    `in_use` has the names or hashes of revisions that must stay. They do not count towards the limit.
+    """
     unused = [r for r in history[:-1] if r.metadata.name not in in_use and hash_of(r) not in in_use]
     return unused[: max(0, len(unused) - limit)]

@@ -1,8 +1,9 @@
-"""Counts each pod of a Job once, wherever a master fails.
+"""Counts each pod of a Job exactly once, even if a master fails at any point.
 
-A pod that has ended takes three writes: its uid enters status.uncountedTerminatedPods, its finalizer goes,
-and the uid becomes 1 in a counter. Between any two of them the pod or the status shows how far it is. A set
-of indexes needs no uids, since adding to it twice does no harm.
+Counting a pod that has ended takes three writes: its uid enters status.uncountedTerminatedPods, its finalizer
+is removed, and the uid is replaced by an increment of a counter. Between any two writes, the pod or the
+status shows how far the count has come. A set of indexes needs no uids, since adding an index twice does no
+harm.
 """
 
 from collections.abc import Mapping, Sequence
@@ -26,18 +27,18 @@ STEP_MAX = 500
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """What the pods of a Job have done, whether the status has it yet or not.
-
-    fresh: ends whose uids are not in the status. noted: pods whose uids are, and that have their finalizer.
-    awaiting: by index, the last failed pod if it has no successor. It alone knows the index's failures.
-    """
+    """The successes and failures of a Job's pods, including those that its status does not show yet."""
 
     succeeded: int
     failed: int
     completed_indexes: Indexes
     failed_indexes: Indexes
+    # The endings of pods whose uids are not in the status yet.
     fresh: Sequence[Ending]
+    # The pods whose uids are in the status, and that still have their finalizer.
     noted: Sequence[core.Pod]
+    # The last failed pod of each index, if it has no successor yet. Only that pod knows how often the index
+    # has failed.
     awaiting: Mapping[int, Ending]
 
 
@@ -82,9 +83,10 @@ def _awaiting(
 
 
 def record(job: batch.Job, tally: Tally, status: batch.JobStatus, *, retries: bool) -> list[core.Pod]:
-    """Writes the tally into a copy of the status. Returns the pods to let go once that is stored.
+    """Writes the tally into `status`, which is a private copy.
 
-    retries: whether failed indexes may still get another pod.
+    Returns the pods whose finalizer is to be removed once that status is stored. `retries` says whether
+    failed indexes may still get another pod.
     """
     indexed, uncounted = jobs.is_indexed(job.spec), status.uncountedTerminatedPods
     noted = {pod.metadata.uid for pod in tally.noted}

@@ -1,4 +1,7 @@
-"""Whether a Job has succeeded or failed. Reasons and messages are Kubernetes' own: programs match them."""
+"""Decides whether a Job has succeeded or failed.
+
+The reasons and messages are exactly those of Kubernetes, because programs match them.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -11,7 +14,7 @@ from orchestra.pb import batch, core
 
 
 class Decision(NamedTuple):
-    """The condition SuccessCriteriaMet or FailureTarget."""
+    """The outcome of a Job, as its condition SuccessCriteriaMet or FailureTarget."""
 
     type: str
     reason: str
@@ -19,14 +22,14 @@ class Decision(NamedTuple):
 
 
 def decide(job: batch.Job, tally: Tally, active: Sequence[core.Pod], *, late: bool) -> Decision | None:
-    """None while the Job goes on. late: its deadline has passed."""
+    """Returns the Job's outcome, or None while it goes on. `late` means that its deadline has passed."""
     if made := true_condition(job.status, FAILURE_TARGET, SUCCESS_CRITERIA_MET):
         return Decision(made.type, made.reason, made.message)
     if failure := _failure(job.spec, tally, active):
         return Decision(FAILURE_TARGET, *failure)
     if success := _success(job.spec, tally, active):
         return Decision(SUCCESS_CRITERIA_MET, *success)
-    # Last: work that is done does not fail because a master sees it late.
+    # The deadline is checked last, so that finished work does not fail because a master sees it late.
     if late:
         return Decision(FAILURE_TARGET, "DeadlineExceeded", "Job was active longer than specified deadline")
     return None

@@ -10,7 +10,8 @@ from orchestra.objects.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUF
 from orchestra.objects.pods.fencing import is_fenced
 from orchestra.pb import batch, core
 
-# On a pod that its own Job deletes without blame: how it ends says nothing about the work.
+# This annotation marks a pod that its own Job deletes through no fault of the pod. However that pod ends, it
+# counts neither as a success nor as a failure.
 STOPPED = "orchestra.dev/stopped-by-job"
 
 _INDEX_VARIABLE = "JOB_COMPLETION_INDEX"
@@ -22,7 +23,7 @@ _CLOCK_ERROR_SECONDS = 5
 
 
 class Verdict(Enum):
-    """What the end of a pod means. Those of failures are the actions of a pod failure policy."""
+    """What the end of a pod means for its Job. Failures get the actions of a pod failure policy."""
 
     SUCCESS = "Success"
     STOPPED = "Stopped"
@@ -34,20 +35,21 @@ class Verdict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    """A pod that is over for its Job. why: the rule of the policy that matches it."""
+    """A pod that has ended as far as its Job is concerned, with the verdict on it."""
 
     pod: core.Pod
     verdict: Verdict
+    # Describes the rule of the pod failure policy that matches the pod, if one does.
     why: str = ""
 
     @property
     def counts_as_failed(self) -> bool:
-        """Whether it uses up a retry."""
+        """Whether this ending uses up one of the Job's retries."""
         return self.verdict in (Verdict.COUNT, Verdict.FAIL_INDEX, Verdict.FAIL_JOB)
 
     @property
     def failures(self) -> tuple[int, int]:
-        """The counted and the ignored failures of its index, with this one."""
+        """The numbers of counted and of ignored failures of the pod's index, including this ending."""
         counted, ignored = earlier_failures(self.pod)
         return counted + self.counts_as_failed, ignored + (self.verdict is Verdict.IGNORE)
 
@@ -58,7 +60,7 @@ def is_tracked(pod: core.Pod) -> bool:
 
 
 def track(pod: core.Pod) -> bool:
-    """Adds the finalizer, in place; False if it is there or comes too late."""
+    """Adds the finalizer in place. Returns False if the pod has it already, or is being deleted."""
     if is_tracked(pod) or is_deleting(pod):
         return False
     pod.metadata.finalizers.append(jobs.TRACKING)
@@ -81,17 +83,20 @@ def mark_stopped(pod: core.Pod) -> bool:
 
 
 def is_over(pod: core.Pod) -> bool:
-    """Whether the pod has finished, or only finalizers keep it: then no agent may ever report its end."""
+    """Whether the pod has finished, or is deleted and kept only by finalizers.
+
+    In the second case the Job must not wait, because an agent may never report the pod's end.
+    """
     return is_finished(pod) or (is_deleting(pod) and not pod.metadata.deletionGracePeriodSeconds)
 
 
 def keeps_its_place(job: batch.Job, pod: core.Pod) -> bool:
-    """Whether a deleted pod is replaced only once it is over."""
+    """Whether the replacement of a deleted pod has to wait until that pod is over."""
     return job.spec.podReplacementPolicy == "Failed" or is_fenced(pod)
 
 
 def ending_of(job: batch.Job, pod: core.Pod) -> Ending | None:
-    """None while the pod may still do its work."""
+    """Returns how the pod has ended, or None while it may still do its work."""
     if not is_over(pod) and (not is_deleting(pod) or keeps_its_place(job, pod)):
         return None
     if is_deleting(pod) and STOPPED in pod.metadata.annotations:
@@ -148,12 +153,12 @@ def index_of(job: batch.Job, pod: core.Pod) -> int | None:
 
 
 def earlier_failures(pod: core.Pod) -> tuple[int, int]:
-    """The counted and the ignored failures of the pod's index before it."""
+    """Returns the numbers of counted and of ignored failures that the pod's index had before this pod."""
     return _number(pod, jobs.INDEX_FAILURES) or 0, _number(pod, jobs.INDEX_IGNORED_FAILURES) or 0
 
 
 def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] = (0, 0)) -> core.Pod:
-    """A pod of the Job. failures: as earlier_failures() is to return them."""
+    """Builds a pod of the Job. `failures` is stored on it, for `earlier_failures` to read back."""
     pod = pod_from_template(job)
     metadata = pod.metadata
     track(pod)
@@ -167,7 +172,7 @@ def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] 
     variable.valueFrom.fieldRef.fieldPath = f"metadata.labels['{jobs.INDEX}']"
     for container in (*pod.spec.containers, *pod.spec.initContainers):
         if all(each.name != _INDEX_VARIABLE for each in container.env):
-            # First, so that other variables can refer to it.
+            # The variable comes first, so that other variables can refer to it.
             container.env.insert(0, variable)
     if job.spec.HasField("backoffLimitPerIndex"):
         metadata.annotations[jobs.INDEX_FAILURES] = str(failures[0])
@@ -186,16 +191,19 @@ def _ended_at(pod: core.Pod, now: int) -> int:
 
 
 def retry_at(pod: core.Pod, failures: int, now: int) -> int:
-    """When to replace a pod that is the last of so many failures in a row. Units: seconds since the epoch."""
+    """Returns when to replace a pod that is the last of `failures` failures in a row.
+
+    Times are seconds since the epoch.
+    """
     first = _RETRY_DELETED_SECONDS if is_deleting(pod) else _RETRY_SECONDS
     return _ended_at(pod, now) + min(first << min(failures - 1, 16), _RETRY_SECONDS_MAX)
 
 
 @dataclass(frozen=True, slots=True)
 class Streak:
-    """The rounds of failures since a Job's last success. Pods that ran side by side fail in one round.
+    """The rounds of failures since a Job's last success, which set its back-off.
 
-    Units: seconds since the epoch.
+    Pods that ran side by side fail in one round. Times are seconds since the epoch.
     """
 
     rounds: int = 0
@@ -203,7 +211,7 @@ class Streak:
     retry_at: int = 0
 
     def after(self, endings: Iterable[Ending], now: int) -> "Streak":
-        """The streak with further ends. A failure that it has seen before adds nothing."""
+        """Returns the streak after these endings. A failure that it has seen before adds nothing."""
         streak = self
         for ending in sorted(endings, key=lambda each: _ended_at(each.pod, now)):
             pod, rounds = ending.pod, streak.rounds + 1

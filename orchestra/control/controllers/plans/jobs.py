@@ -25,23 +25,27 @@ from orchestra.pb import batch, core
 
 @dataclass(slots=True)
 class JobPlan:
-    """One step. Only `create` may be carried out before the status is stored.
+    """One step of a Job. Only `create` may be carried out before the status is stored."""
 
-    status: without the pods of `create`. stop: pods to delete that do not count. abort: pods to delete that
-    count as failed. untrack: pods whose finalizer goes. times: when there is more to do.
-    """
-
+    # The new status, which does not count the pods of `create` yet.
     status: batch.JobStatus
     streak: Streak
     create: list[core.Pod] = field(default_factory=list)
+    # The pods to delete without counting them.
     stop: Sequence[core.Pod] = ()
+    # The pods to delete that count as failed.
     abort: Sequence[core.Pod] = ()
+    # The pods whose finalizer is to be removed.
     untrack: Sequence[core.Pod] = ()
+    # The times at which there will be more to do.
     times: list[int] = field(default_factory=list)
 
 
 def plan(job: batch.Job, pods: Sequence[core.Pod], streak: Streak, now: int) -> JobPlan:
-    """Plans for a Job that has not finished. pods: its own; those over and counted may be missing."""
+    """Plans the next step of a Job that has not finished.
+
+    `pods` are the Job's own pods. Those that are over and counted may be left out.
+    """
     tally = job_counts.tally_of(job, pods)
     active = [pod for pod in pods if is_active(pod)]
     terminating = [pod for pod in pods if is_deleting(pod) and not is_over(pod)]
@@ -96,7 +100,10 @@ def _deadline(job: batch.Job, status: batch.JobStatus) -> int | None:
 def _conclude(
     step: JobPlan, decision: Decision, active: Sequence[core.Pod], now: int, *, settled: bool
 ) -> None:
-    """settled: no pod runs, and all are counted."""
+    """Stops the pods of a Job whose outcome is decided, and sets its conditions.
+
+    The Job becomes Complete or Failed only when it is `settled`: no pod runs, and all are counted.
+    """
     _set_condition(step.status, decision.type, "True", decision.reason, decision.message, now)
     failed = decision.type == jobs.FAILURE_TARGET
     if failed:
@@ -127,7 +134,10 @@ def _scale(
     leaving: Sequence[core.Pod],
     now: int,
 ) -> None:
-    """leaving: deleted pods that are not to be replaced yet."""
+    """Adds to the step the pods to create or to stop, so that the wanted number runs.
+
+    `leaving` are deleted pods that are not to be replaced yet.
+    """
     wanted = _wanted(job.spec, tally, len(active))
     step.stop = _surplus(job, tally, active, wanted)[:STEP_MAX]
     room = min(wanted - len(active) - len(leaving), STEP_MAX)
@@ -142,7 +152,11 @@ def _scale(
 
 
 def _surplus(job: batch.Job, tally: Tally, active: Sequence[core.Pod], wanted: int) -> list[core.Pod]:
-    """Pods of no open index, second pods of one, and then those that have done least."""
+    """Returns the active pods to stop.
+
+    These are pods whose index is closed or invalid, second pods of one index, and then the pods that have
+    made the least progress.
+    """
     indexed = jobs.is_indexed(job.spec)
     if len(active) > wanted or (indexed and len({index_of(job, pod) for pod in active}) < len(active)):
         active = sorted(active, key=lambda pod: deletion_rank(pod, 0), reverse=True)
@@ -163,7 +177,10 @@ def _surplus(job: batch.Job, tally: Tally, active: Sequence[core.Pod], wanted: i
 def _fill_indexes(
     step: JobPlan, job: batch.Job, tally: Tally, busy: set[int | None], room: int, now: int
 ) -> None:
-    """An index that waits for its retry keeps its place: so failed pods that await one are few."""
+    """Adds pods for the open indexes that have none, up to `room`.
+
+    An index that waits for its retry takes up room too, so that only a few failed pods wait for a successor.
+    """
     for index in (tally.completed_indexes | tally.failed_indexes).missing(job.spec.completions):
         if index in busy:
             continue

@@ -11,15 +11,14 @@ from orchestra.pb import core
 
 @dataclass(frozen=True, slots=True)
 class PoolObserved:
-    """The pool, as one Service finds it.
-
-    user_of: what else has an address, "" if nothing. is_wished: whether a loadBalancerIP names it. last: the
-    address that was given last, by IP version.
-    """
+    """The pool of addresses and their use, from the point of view of one Service."""
 
     spans: Sequence[Span]
+    # Returns what else uses an address, or "" if nothing does.
     user_of: Callable[[Address], str]
+    # Tells whether some Service names an address as its loadBalancerIP.
     is_wished: Callable[[Address], bool]
+    # The address that was assigned last, by IP version.
     last: dict[int, Address]
 
 
@@ -29,7 +28,7 @@ def is_ours(service: core.Service) -> bool:
 
 
 def parsed(texts: Iterable[str]) -> list[Address]:
-    """Those of the texts that are addresses."""
+    """Parses the texts as IP addresses, and skips the invalid ones."""
     return [ip_address(text) for text in texts if text and not ip_problem(text)]
 
 
@@ -39,9 +38,9 @@ def ingress_of(service: core.Service) -> list[Address]:
 
 
 def plan(service: core.Service, pool: PoolObserved) -> tuple[list[Address], str]:
-    """An address for each IP family that can have one, and why another has none.
+    """Returns an address for each of the Service's IP families, and the reason if one gets none.
 
-    Keeps what the Service has.
+    The Service keeps the addresses that it has, where it may.
     """
     spec = service.spec
     versions = [6 if family == "IPv6" else 4 for family in spec.ipFamilies]
@@ -85,7 +84,10 @@ def _problem(address: Address, spans: Sequence[Span], pool: PoolObserved) -> str
 
 
 def _round(spans: Sequence[Span], last: Address | None) -> Iterator[Address]:
-    """All addresses, those above `last` first: clients may still call one that was just freed."""
+    """Yields all addresses of the pool, beginning after `last`.
+
+    So an address that was just freed, which clients may still call, is reused late.
+    """
     start = 0 if last is None else int(last) + 1
     for first, end in sorted(spans):
         yield from map(type(first), range(max(int(first), start), int(end) + 1))

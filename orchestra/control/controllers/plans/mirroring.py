@@ -25,7 +25,7 @@ MIRRORED_BY = "endpointslicemirroring-controller.k8s.io"
 SKIP_MIRROR_LABEL = "endpointslice.kubernetes.io/skip-mirror"
 FILLED_BY_LABEL, FILLED_BY = "endpoints.kubernetes.io/managed-by", "endpoint-controller"
 OVER_CAPACITY = "endpoints.kubernetes.io/over-capacity"
-# Of an Endpoints that the controller fills, and of each subset that it mirrors.
+# The most addresses in an Endpoints object that the controller fills, and in each subset that it mirrors.
 ADDRESSES_MAX = 1000
 SUBSETS_MIRRORED_MAX = 100
 
@@ -73,7 +73,7 @@ def filled(
 
 
 def is_mirrored(service: core.Service | None, found: core.Endpoints) -> bool:
-    """Whether the Endpoints are to have slices: their Service selects no pods."""
+    """Whether the Endpoints are to be mirrored into slices, which requires a Service without a selector."""
     if service is None or service.spec.selector or service.spec.type == "ExternalName":
         return False
     return found.metadata.labels.get(SKIP_MIRROR_LABEL) != "true" and not found.metadata.HasField(
@@ -89,7 +89,7 @@ def is_too_large(found: core.Endpoints) -> bool:
 
 
 def mirrors(found: core.Endpoints) -> list[discovery.EndpointSlice]:
-    """A slice for each subset and IP family."""
+    """Builds the slices that mirror an Endpoints object: one for each subset and IP family."""
     namespace, name = found.metadata.namespace, found.metadata.name
     slices: list[discovery.EndpointSlice] = []
     for subset in islice(found.subsets, SUBSETS_MIRRORED_MAX):

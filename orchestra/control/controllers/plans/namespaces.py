@@ -23,9 +23,11 @@ class NamespaceObserved:
 
 @dataclass(frozen=True, slots=True)
 class NamespacePlan:
-    """delete: the kinds whose objects to delete. finalize: whether to remove the namespace's finalizer."""
+    """The next step in the deletion of a namespace."""
 
+    # The kinds whose objects are to be deleted.
     delete: tuple[Kind, ...] = ()
+    # Whether to remove the namespace's finalizer.
     finalize: bool = False
 
 

@@ -18,9 +18,11 @@ from orchestra.pb import core
 
 @dataclass(frozen=True, slots=True)
 class ShutdownDeadlines:
-    """critical_at_ns: when critical pods are evicted too. ends_ns: when the machine is down. Monotonic."""
+    """The two deadlines of a node's shutdown, on the monotonic clock."""
 
+    # When the critical pods are evicted too.
     critical_at_ns: int
+    # When the machine is down.
     ends_ns: int
 
 

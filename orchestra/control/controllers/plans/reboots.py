@@ -1,4 +1,4 @@
-"""Reboots of nodes, one at a time: whose turn it is, and the next step of the one that is under way."""
+"""Plans the reboots of nodes, one at a time: which node is next, and the next step of the current one."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
@@ -25,33 +25,37 @@ AUTOMATIC_PAUSE_SECONDS: Final = 6 * 3600
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """What the plan reads. now: seconds since the epoch. masters: how many run.
+    """The state of the cluster that the plan reads."""
 
-    workload, is_daemon_set: by uid. is_automatic: nodes that need a reboot may get one unasked at this time.
-    """
-
+    # The time, in seconds since the epoch.
     now: int
     nodes: Sequence[core.Node]
     pods_on: Callable[[str], Sequence[core.Pod]]
+    # Finds a workload by its uid.
     workload: Callable[[str], Workload | None]
+    # Tells whether a uid is that of a DaemonSet.
     is_daemon_set: Callable[[str], bool]
+    # How many masters run.
     masters: int
     masters_away: Sequence[str] = ()
+    # Whether nodes that need a reboot may get one at this time without a user's request.
     is_automatic: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """reboot: what the node's record is to be. orders: its agent is to reboot the machine."""
+    """What to do next about the reboot of one node."""
 
     node: core.Node
+    # The record of the reboot that the Node is to have.
     reboot: Reboot
     evict: Sequence[core.Pod] = ()
+    # Whether to order the node's agent to reboot the machine.
     orders: bool = False
 
 
 def plan(cluster: Cluster) -> list[Step]:
-    """No steps if no reboot is wanted."""
+    """Returns the next steps, or none if no reboot is wanted."""
     found = [(node, reboot_of(node)) for node in sorted(cluster.nodes, key=name_of)]
     for node, reboot in found:
         if reboot and reboot.stage in stages.UNDER_WAY:
@@ -142,7 +146,7 @@ def _drain(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
         return Step(node, reboot.at(stages.CANCELLED, cluster.now, "the window has closed"))
     if why := _obstacle(cluster, node, reboot):
         return Step(node, replace(reboot, message=why))
-    # A younger pod ignores the cordon, and would come back after each eviction.
+    # A pod that was created after the cordon ignores it, and would come back after each eviction.
     pods = [p for p in _movable(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1]
     evict, waits = _evictions(cluster, pods)
     waits += [workload.coming for workload in _lacking(cluster, reboot) if workload.coming]
@@ -152,7 +156,11 @@ def _drain(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
 
 
 def _evictions(cluster: Cluster, pods: Sequence[core.Pod]) -> tuple[list[core.Pod], list[str]]:
-    """One pod of each workload, so that each eviction follows a new count. Also why others have to stay."""
+    """Returns the pods to evict now, and the reasons why others have to wait.
+
+    At most one healthy pod of each workload is chosen, so that its ready pods are counted again before the
+    next eviction.
+    """
     chosen: dict[str, core.Pod] = {}
     waits = []
     for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):

@@ -14,17 +14,17 @@ from orchestra.objects.lifecycle import copy_of
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import storage
 
-# Annotations of a volume. The first has the value consent().
+# These are annotations of a volume. The value of CLAIM_DELETED is what `consent` returns.
 CLAIM_DELETED: Final = "orchestra.dev/claim-deleted"
 BOUND_BY_CONTROLLER: Final = "pv.kubernetes.io/bound-by-controller"
 
-# Type, reason and message.
+# The type, reason and message of an event.
 Event: TypeAlias = tuple[Literal["Normal", "Warning"], str, str]
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A write of `obj`, which fails if that has changed since it was read."""
+    """At most one write and one event. The write fails if `obj` has changed since it was read."""
 
     verb: Literal["", "create", "update", "status", "delete"] = ""
     obj: ApiObject = None
@@ -32,7 +32,11 @@ class Step:
 
 
 def consent(volume: storage.PersistentVolume) -> str:
-    """Holds for this object and this claim only."""
+    """Returns the value of CLAIM_DELETED that allows the volume's data to be erased.
+
+    It contains the uids of the volume and its claim, so it is void on a copy of the volume or for another
+    claim.
+    """
     return f"{volume.metadata.uid}/{volume.spec.claimRef.uid}"
 
 
@@ -50,7 +54,11 @@ def plan_volume(
     nodes: Collection[str],
     now_ns: int,
 ) -> Step:
-    """One write, or none. claim: the one with the uid in claimRef. nodes: those of its holders that exist."""
+    """Returns the volume's next step, which is at most one write.
+
+    `claim` is the claim with the uid in claimRef. `nodes` are the holders of the volume that still have a
+    Node.
+    """
     metadata, is_ours = volume.metadata, volumes.is_provisioned(volume)
     is_deleted = metadata.HasField("deletionTimestamp")
     is_protected = volumes.VOLUME_PROTECTION in metadata.finalizers
@@ -122,7 +130,7 @@ def _erase(volume: storage.PersistentVolume, nodes: Collection[str], now_ns: int
 
 
 def _unreserve(volume: storage.PersistentVolume) -> Step:
-    """The claim has another volume. A reservation that a person has made stays."""
+    """Frees a volume whose claim is bound to another one. A reservation that a user has made stays."""
     changed = without_annotations(volume, BOUND_BY_CONTROLLER)
     changed.spec.claimRef.ClearField("uid")
     if BOUND_BY_CONTROLLER in volume.metadata.annotations:

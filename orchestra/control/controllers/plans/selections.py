@@ -8,14 +8,17 @@ _Label = tuple[str, str, str]
 
 
 class Selections:
-    """Files each Service under one label of its selector: the one with the fewest Services so far."""
+    """An index of Services by their selectors.
+
+    Each Service is filed under one label of its selector: the label that has the fewest Services so far.
+    """
 
     def __init__(self) -> None:
         self._selectors: dict[_Label, dict[str, dict[str, str]]] = {}
         self._filed: dict[tuple[str, str], _Label] = {}
 
     def service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
-        """A handler for the Services' informer."""
+        """Updates the index. It is a handler for the informer of Services."""
         if old is not None and keeps_slices(old):
             label = self._filed.pop((old.metadata.namespace, old.metadata.name))
             del self._selectors[label][old.metadata.name]

@@ -16,7 +16,7 @@ VolumeClaim = storage.PersistentVolumeClaim
 
 
 def new_claim(owner: apps.StatefulSet, template: VolumeClaim, pod_name: str) -> VolumeClaim:
-    """The claim of a pod."""
+    """Builds the claim of a pod from one of the set's volumeClaimTemplates."""
     metadata = meta.ObjectMeta(
         namespace=owner.metadata.namespace,
         name=claim_name(template, pod_name),
@@ -32,7 +32,10 @@ def new_claim(owner: apps.StatefulSet, template: VolumeClaim, pod_name: str) -> 
 def owners_of(
     owner: apps.StatefulSet, claim: VolumeClaim, pod: core.Pod | None, *, is_leaving: bool
 ) -> list[meta.OwnerReference]:
-    """The owners that a claim is to have. pod: that of its ordinal. is_leaving: the pod is deleted."""
+    """Returns the owners that a claim is to have under the set's retention policy.
+
+    `pod` is the pod with the claim's ordinal, and `is_leaving` means that this pod is being deleted.
+    """
     policy, present = owner.spec.persistentVolumeClaimRetentionPolicy, list(claim.metadata.ownerReferences)
     ordinal = split_ordinal(claim.metadata.name)[1]
     pod_name = f"{owner.metadata.name}-{ordinal}"
@@ -58,7 +61,10 @@ def _reference(obj: ApiObject) -> meta.OwnerReference:
 
 
 def is_going(owner: apps.StatefulSet, claim: VolumeClaim, pod_name: str) -> bool:
-    """Whether the claim of a new pod is being deleted, or follows a predecessor of the pod or of the set."""
+    """Whether the claim that a new pod would use is about to disappear.
+
+    That is so if it is being deleted, or is owned by an earlier pod or set of the same name.
+    """
     names = (("Pod", pod_name), ("StatefulSet", owner.metadata.name))
     return claim.metadata.HasField("deletionTimestamp") or any(
         (o.kind, o.name) in names and o.uid != owner.metadata.uid for o in claim.metadata.ownerReferences
@@ -68,7 +74,7 @@ def is_going(owner: apps.StatefulSet, claim: VolumeClaim, pod_name: str) -> bool
 def ties_to_node(
     claim: VolumeClaim, volume: storage.PersistentVolume | None, classes: Sequence[storage.StorageClass]
 ) -> bool:
-    """Whether the claim's data is or will be on one node only. volume: the bound one."""
+    """Whether the claim's data is or will be on one node only. `volume` is its bound volume, if any."""
     if volume is not None and not volumes.is_provisioned(volume):
         return volume.spec.persistentVolumeSource.HasField("local")
     name = claim.spec.storageClassName if claim.spec.HasField("storageClassName") else default_class(classes)

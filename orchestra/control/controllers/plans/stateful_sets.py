@@ -39,14 +39,14 @@ from orchestra.pb import apps, core
 
 @dataclass(frozen=True, slots=True)
 class SetObserved:
-    """pods: those that the set controls, and orphans. history: its revisions, the template's last.
-
-    held: how many pods ended so soon after their creation that their replacements wait.
-    """
+    """The state of a StatefulSet that the plan reads."""
 
     owner: apps.StatefulSet
+    # The pods that the set controls, and the orphans that it may adopt.
     pods: Sequence[core.Pod]
+    # The set's revisions. The last one is that of its present template.
     history: Sequence[apps.ControllerRevision]
+    # How many pods ended so soon after their creation that their replacements have to wait.
     held: int = 0
 
     @property
@@ -63,9 +63,10 @@ class SetObserved:
 
 @dataclass(frozen=True, slots=True)
 class SetPlan:
-    """requeue_at_ns: wall time when the next ready pod becomes available."""
+    """The next actions on a StatefulSet's pods, and when to plan again."""
 
     actions: PodActions
+    # The wall time at which the next ready pod becomes available.
     requeue_at_ns: int | None = None
 
 
@@ -75,7 +76,7 @@ def revision_of(pod: core.Pod) -> str:
 
 
 def plan(observed: SetObserved, now_ns: int) -> SetPlan:
-    """Plans the next step. Its cost depends on the pods, not on spec.replicas. now_ns: wall time."""
+    """Plans the next step at the wall time `now_ns`. Its cost grows with the pods, not with spec.replicas."""
     owner, seconds = observed.owner, observed.owner.spec.minReadySeconds
     members = [pod for pod in observed.pods if split_ordinal(pod.metadata.name)[0] == owner.metadata.name]
     claimed = claim(owner, members)
@@ -96,7 +97,7 @@ def plan(observed: SetObserved, now_ns: int) -> SetPlan:
 
 
 class _Ordinals:
-    """Chooses ordinals. pods: by ordinal."""
+    """Chooses the ordinals whose pods are created, scaled down or replaced. `pods` is keyed by ordinal."""
 
     def __init__(self, observed: SetObserved, pods: Mapping[int, core.Pod], now_ns: int) -> None:
         spec = observed.owner.spec
@@ -119,7 +120,10 @@ class _Ordinals:
         return missing[self._observed.held :]
 
     def to_scale_down(self) -> list[int]:
-        """In order, the last pod goes once all others are available."""
+        """Returns the surplus ordinals to delete.
+
+        In an ordered set only the last pod goes, and only once all others are available.
+        """
         due = self._surplus
         if self._is_ordered:
             is_healthy = not self._unavailable_count and self._available.issuperset(due[1:])
@@ -127,9 +131,10 @@ class _Ordinals:
         return [n for n in due if is_active(self.pods[n])]
 
     def to_replace(self, starting: int) -> list[int]:
-        """Outdated pods, the last one first. starting: how many pods this step creates.
+        """Returns the ordinals of the outdated pods to replace now, the highest first.
 
-        Replacing an unready pod costs no availability and needs no budget: a good template mends a bad one.
+        `starting` is the number of pods that this step creates. Replacing an unready pod costs no
+        availability and needs no budget, so a good template can repair the rollout of a bad one.
         """
         owner = self._observed.owner
         if owner.spec.updateStrategy.type != "RollingUpdate":
@@ -181,7 +186,7 @@ def new_pod(observed: SetObserved, ordinal: int) -> core.Pod:
 def status(
     observed: SetObserved, pods: Sequence[core.Pod], failure: ReplicaFailure | None, now_ns: int
 ) -> apps.StatefulSetStatus:
-    """The set's new status. pods: its own, after the plan's actions. now_ns: wall time."""
+    """Returns the set's new status at the wall time `now_ns`. `pods` are its own after the plan's actions."""
     owner = observed.owner
     current, update = observed.current.metadata.name, observed.update.metadata.name
     active = [pod for pod in pods if is_active(pod)]

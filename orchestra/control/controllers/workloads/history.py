@@ -14,22 +14,21 @@ from orchestra.pb import apps
 
 
 class History:
-    """The revisions of the workloads of one kind.
-
-    cache: the informer of revisions. The controller lists it among its informers, and passes it to `seen()`.
-    """
+    """The revisions of the workloads of one kind."""
 
     def __init__(
         self, context: ControllerContext, kind: Kind, queue: WorkQueue[Key], writes: OwnWrites[Key]
     ) -> None:
         self._writes = writes
         self._dependents = Dependents(context, kind, CONTROLLER_REVISION, queue, writes)
+        # The informer of revisions. The controller lists it among its informers, and passes it to `seen()`.
         self.cache = self._dependents.cache
 
     async def ensure(self, owner: ApiObject) -> list[apps.ControllerRevision]:
-        """The owner's revisions, oldest first. The last holds its template: found, renumbered or created.
+        """Makes sure that the owner's template has the newest revision, and returns all, oldest first.
 
-        Nothing is written for an owner that is being deleted.
+        That revision is found, renumbered or created. Nothing is written for an owner that is being deleted.
+
         Raises: Conflict or AlreadyExists when the cache is behind.
         """
         key = key_of(owner)
@@ -47,7 +46,8 @@ class History:
     ) -> None:
         """Deletes old revisions beyond spec.revisionHistoryLimit.
 
-        history: from `ensure`. in_use: names or hashes of the revisions that pods have or may get.
+        `history` is the result of `ensure`. `in_use` has the names or hashes of the revisions that pods have
+        or may get.
         """
         for revision in surplus(history, in_use, owner.spec.revisionHistoryLimit):
             await unless_gone(self._writes.delete(key_of(owner), revision, unchanged=True))

@@ -89,7 +89,7 @@ class SetClaims:
             self._recorder.record(owner, "Normal", "SuccessfulCreate", f"Created claim: {name}")
 
     async def retain(self, owner: apps.StatefulSet, actions: PodActions) -> None:
-        """Applies the retention policy. It comes before the actions, which may remove a claim's pod.
+        """Applies the retention policy. Call it before the actions, which may remove a claim's pod.
 
         Raises: Conflict when a claim has changed.
         """

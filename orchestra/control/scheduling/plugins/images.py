@@ -6,18 +6,21 @@ from orchestra.control.scheduling.view import NodeView, PodShape
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference
 
-# Kubernetes multiplies by the share of nodes that have the image, so that pods do not heap up on one node.
-# Cycle needs scores that depend on no other node: this is the share of one node in three.
+# Kubernetes multiplies the score by the share of nodes that have the image, so that pods do not heap up on
+# one node. Cycle needs scores that depend on no other node, so that share is fixed here at one node in three.
 MAX_SCORE = 33
 _BYTES_MIN = 23 << 20
 _BYTES_MAX_PER_IMAGE = 1000 << 20
 
 
 class ImageLocality:
-    """Counts only on nodes without a pod of the same owner, so that it never works against OwnerSpread."""
+    """Scores a node by how much of a pod's images it has already.
+
+    Only nodes without a pod of the same owner score, so that this plugin never works against OwnerSpread.
+    """
 
     def score(self, shape: PodShape, node: NodeView) -> int:
-        """Grows with the bytes that the node need not pull."""
+        """Returns a score that grows with the bytes that the node need not pull."""
         if not shape.images or not node.images or shape.owner in node.owners:
             return 0
         present = sum(max(node.images.get(name, 0) for name in _names(each)) for each in shape.images)

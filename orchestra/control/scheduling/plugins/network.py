@@ -1,13 +1,13 @@
-"""The network that a pod's sysctls need."""
+"""The filter for pods that set net.* sysctls, which need a network namespace of their own."""
 
 from orchestra.control.scheduling.view import NodeView, PodShape
 
 
 class NodePodNetwork:
-    """Refuses a node whose pods share its network, for a pod that changes the settings of its own."""
+    """Keeps a pod with net.* sysctls off nodes whose pods share the host's network."""
 
     def refusal(self, shape: PodShape, node: NodeView) -> str | None:
-        """`node(s) had no pod network for net.* sysctls`."""
+        """Returns a reason if the pod needs a pod network and the node has none."""
         if shape.needs_pod_network and not node.has_pod_network:
             return "node(s) had no pod network for net.* sysctls"
         return None

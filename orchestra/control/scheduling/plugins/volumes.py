@@ -1,4 +1,4 @@
-"""A pod stays with its data."""
+"""The filter that keeps a pod on the nodes where its persistent volumes are, or can be made."""
 
 from orchestra.control.scheduling.view import NodeView, PodShape
 

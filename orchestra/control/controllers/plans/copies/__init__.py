@@ -1,7 +1,10 @@
-"""The next step for a volume's copies: of a failover, a chore, a task or the replica, in this order.
+"""Plans the next step for the copies of a volume: moves, snapshots, restores, replicas and failovers.
 
-Three rules keep the data. A step is in the record before any node acts on it. The volume's node changes only
-after the new one has installed a whole copy. The old node removes its data only after that.
+A failover comes first, then a chore (clean-up), then the user's task, and last the periodic replica.
+
+Three rules keep the data safe. A step is written to the volume's record before any node acts on it. The
+volume's node changes only after the new node has installed a whole copy. The old node removes its data only
+after that.
 """
 
 from orchestra.control.controllers.plans.copies import chores, replicas, tasks
@@ -9,7 +12,7 @@ from orchestra.control.controllers.plans.copies.model import Seen, Step, Wait
 
 
 def plan(seen: Seen) -> Step:
-    """One step. The caller looks again after it."""
+    """Returns the one step to take now. The caller carries it out, and then plans again."""
     times = []
     for part in (replicas.plan_failover, chores.plan, tasks.plan, replicas.plan_copy):
         step = part(seen)

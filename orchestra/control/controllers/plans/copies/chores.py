@@ -1,4 +1,7 @@
-"""What nodes clear up after a task, whenever they are connected. Every deletion of a copy happens here."""
+"""Plans chores: the clean-up that a node still owes after a task, and does once it is connected.
+
+Every deletion of a copy happens here.
+"""
 
 from functools import partial
 
@@ -10,12 +13,12 @@ from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 
 def job_of(node: str) -> str:
-    """The key of a node's chores in Seen.troubles."""
+    """Returns the key under which `Seen.troubles` holds the failures of a node's chores."""
     return f"chore/{node}"
 
 
 def plan(seen: Seen) -> Step:
-    """The first chore that can be done."""
+    """Returns the step for the first chore that can be done now, or how long to wait."""
     times = []
     for chore in seen.copies().chores:
         step = seen.when_due(_run(seen, chore))
@@ -38,9 +41,11 @@ def _run(seen: Seen, chore: Chore) -> Run:
         seen.on(chore.node, verb, folders=chore.remove, target=chore.keep.folder if chore.keep else "")
     ]
     if is_elsewhere and {DATA_FOLDER, COPY_FOLDER} & set(chore.remove):
-        # If the volume's own node has lost its disk since, this is all that is left.
+        # First check the data on the volume's own node: if that has lost its disk, this copy is all that is
+        # left.
         commands.insert(0, seen.on(seen.node, CopyCommand.CHECK))
-    # A scheduler that had not heard of the hold may have bound one there, where it would wait for ever.
+    # A scheduler that had not seen the hold yet may have bound a pod to the old node, where it would never
+    # start.
     stranded = [pod for pod in seen.pods if pod.spec.nodeName == chore.node and not is_deleting(pod)]
     return Run(job_of(chore.node), commands, partial(_done, seen, chore), stranded if is_elsewhere else ())
 

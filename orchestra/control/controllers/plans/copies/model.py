@@ -1,4 +1,7 @@
-"""What the plans for a volume's copies see, and their steps. Times named *_ns are monotonic."""
+"""The input (`Seen`) and the output (`Step`) of the plans for a volume's copies.
+
+Times named *_ns are monotonic.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -19,11 +22,14 @@ Commands = Sequence[tuple[str, CopyCommand]]
 
 
 class Trouble(NamedTuple):
-    """Failures in a row. refusals: those that a node has reported itself, unlike lost connections."""
+    """The consecutive failures of one job. They decide when it is retried, and when it is given up."""
 
+    # The message of the last failure.
     message: str
+    # The time of the last failure.
     at_ns: int
     tries: int
+    # How many of the failures a node has reported itself, as opposed to lost connections.
     refusals: int
 
     @property
@@ -42,21 +48,22 @@ class Event(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Nothing to do before this time or a change."""
+    """A step that does nothing until `until_ns`, or until something changes."""
 
     until_ns: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """Stores a record, if the stored one is that which was seen. node: the volume's new one."""
+    """A step that stores a new record of the copies, unless the stored one has changed since the plan."""
 
     copies: Copies
     events: Sequence[Event] = ()
+    # The volume's new node, or "" if the volume stays where it is.
     node: str = ""
 
     def apply(self, volume: storage.PersistentVolume) -> None:
-        """Changes the volume."""
+        """Writes the record and the new node into the volume, in place."""
         if self.node:
             volumes.set_node(volume, self.node)
         write_copies(volume, self.copies)
@@ -64,26 +71,27 @@ class Write:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Deletes pods."""
+    """A step that deletes pods, so that they stop using the volume."""
 
     pods: Sequence[core.Pod]
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """Deletes `pods`, runs commands in turn, and writes what `then` makes of the last result.
+    """A step that has agents run commands, and then stores the outcome."""
 
-    job: the key of its failures in Seen.troubles.
-    """
-
+    # The key under which `Seen.troubles` holds the failures of this run.
     job: str
+    # The commands, which run one after the other.
     commands: Sequence[Commands]
+    # Turns the result of the last command into the write that records it.
     then: Callable[[CopyResult], Write]
+    # The pods to delete before the commands run.
     pods: Sequence[core.Pod] = ()
 
     @property
     def nodes(self) -> list[str]:
-        """Those that take part."""
+        """The nodes that run one of the commands."""
         return [node for commands in self.commands for node, _ in commands]
 
 
@@ -92,39 +100,41 @@ Step = Wait | Write | Stop | Run
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """pods: the claim's unfinished ones. lost_ns: since when a node is lost; None if it is not.
-
-    parameters: of the volume's class. copied_ns: when this leader last made a replica. time: the wall clock's
-    seconds. is_busy: so many replicas are under way that this one waits.
-    """
+    """Everything that the plans know about one volume and the cluster at one moment."""
 
     volume: storage.PersistentVolume
+    # The unfinished pods that use the volume's claim.
     pods: Sequence[core.Pod]
     nodes: Callable[[], Sequence[core.Node]]
+    # Returns the time since which a node has been lost, or None if it is connected.
     lost_ns: Callable[[str], int | None]
+    # The parameters of the volume's StorageClass.
     parameters: Mapping[str, str]
     now_ns: int
+    # The wall clock, in seconds since the epoch.
     time: int
     lease_ns: int
     troubles: Mapping[str, Trouble] = field(default_factory=dict)
+    # When this leader last made a replica of the volume.
     copied_ns: int | None = None
+    # Whether so many other replicas are being copied that this one has to wait.
     is_busy: bool = False
 
     @property
     def node(self) -> str:
-        """Where the data is."""
+        """The node that has the volume's data."""
         return volumes.node_of(self.volume)
 
     def copies(self) -> Copies:
-        """The record, for the caller to change."""
+        """Returns a fresh copy of the volume's record, which the caller may change."""
         return read_copies(self.volume)
 
     def is_up(self, *nodes: str) -> bool:
-        """Whether all their agents are connected."""
+        """Whether the agents of all these nodes are connected."""
         return all(self.lost_ns(node) is None for node in nodes)
 
     def on(self, node: str, verb: CopyCommand.Verb.ValueType, **fields: Any) -> Commands:
-        """A command for one node."""
+        """Builds a command about this volume for one node."""
         metadata = self.volume.metadata
         fields.update(volume=metadata.name, uid=metadata.uid, revision=int(metadata.resourceVersion))
         return [(node, CopyCommand(verb=verb, **fields))]
@@ -137,14 +147,18 @@ class Seen:
         return [*sending, *self.on(receiver, CopyCommand.RECEIVE, target=target)]
 
     def when_due(self, run: Run) -> Step:
-        """The run, once its nodes are connected and its last failure is long enough ago."""
+        """Returns the run if its nodes are connected and its back-off is over, and otherwise a Wait."""
         if not self.is_up(*run.nodes):
             return Wait()
         trouble = self.troubles.get(run.job)
         return Wait(trouble.retry_ns) if trouble and trouble.retry_ns > self.now_ns else run
 
     def snapshot(self, name: str, node: str, task: str) -> Copy:
-        """A new one. Its folder is unique, so that it replaces none that a restored store has forgotten."""
+        """Describes a new snapshot.
+
+        Its folder has a unique name, so that it cannot overwrite a snapshot that a store restored from a
+        backup does not know.
+        """
         return Copy(name, node, f"{SNAPSHOTS_FOLDER}/{name.removesuffix(f'-{task}')}-{task}", self.time)
 
     def why_unfit(self, node: core.Node) -> str:
@@ -164,5 +178,8 @@ class Seen:
 
 
 def _selects(pod: core.Pod, node: core.Node) -> bool:
-    """Whether its replacement, which has no node yet, would."""
+    """Whether the pod's node selector and affinity allow the node.
+
+    The pod's nodeName is ignored, because the question is where a replacement of the pod could run.
+    """
     return selects_node(core.PodSpec(nodeSelector=pod.spec.nodeSelector, affinity=pod.spec.affinity), node)

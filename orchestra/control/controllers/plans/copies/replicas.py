@@ -1,4 +1,4 @@
-"""Keeps a copy of a replicated volume on a second node, and goes on from it when the first one is lost."""
+"""Keeps a copy of a replicated volume on a second node, and fails over to it when the first is lost."""
 
 import zlib
 from dataclasses import replace
@@ -24,12 +24,16 @@ def _parameter_ns(seen: Seen, name: str) -> int:
 
 
 def _dead_ns(seen: Seen, lost_ns: int) -> int:
-    """When a lost node is given up: never before its lease has certainly ended."""
+    """Returns the time at which a lost node is given up, which is never before its lease has surely ended."""
     return lost_ns + max(_parameter_ns(seen, record.FAILOVER_SECONDS), safe_after_ns(seen.lease_ns))
 
 
 def plan_failover(seen: Seen) -> Step:
-    """A failover loses data. So it needs a pod that waits, and that the lost node's were evicted."""
+    """Plans the switch to the replica when the volume's node is lost.
+
+    A failover loses the latest writes. So it happens only if a pod waits for the volume, and only after the
+    pods of the lost node were evicted.
+    """
     copies, lost_ns = seen.copies(), seen.lost_ns(seen.node)
     replica, task = copies.replica, copies.task
     if lost_ns is None or replica is None or record.COPY_SECONDS not in seen.parameters:
@@ -42,12 +46,12 @@ def plan_failover(seen: Seen) -> Step:
         return Wait()
     if task is None and HOLD in seen.volume.metadata.annotations:
         return Wait()
-    # The task's node has a copy that lacks nothing.
+    # The running task is installing a complete copy on a connected node, which is better than the replica.
     if task and task.stage == record.INSTALLING and seen.is_up(task.node):
         return Wait()
     if seen.now_ns < (dead_ns := _dead_ns(seen, lost_ns)):
         return Wait(dead_ns)
-    # In the same write, so that a hold does not end in between.
+    # The old task ends in the write that begins the failover, so that the hold is not lifted in between.
     ended = tasks.give_up(seen, f'node "{seen.node}" is lost') if task else Write(copies)
     when = format_seconds(replica.time)
     task = Task(seen.volume.metadata.resourceVersion, record.FAILOVER, replica.node, summary=f"as of {when}")
@@ -96,7 +100,11 @@ def _report(copies: Copies, problem: str) -> Step:
 
 
 def _choose(seen: Seen, copies: Copies) -> Step:
-    """Prefers the node with the last replica, then another zone. A hash spreads volumes over the rest."""
+    """Chooses the node for the replica.
+
+    It prefers the node that has the last replica, then a node in another zone. A hash spreads volumes over
+    the nodes that remain.
+    """
     nodes, last = seen.nodes(), copies.replica.node if copies.replica else ""
     zones = {node.metadata.name: node.metadata.labels.get(_ZONE) for node in nodes}
     fit = [
@@ -116,7 +124,7 @@ def _choose(seen: Seen, copies: Copies) -> Step:
 
 
 def _copied(seen: Seen, copies: Copies, result: CopyResult) -> Write:
-    """The record of a volume that has not changed stays as it is."""
+    """Records a finished replica. If the data has not changed, the record stays as it is."""
     old, node, events = copies.replica, copies.replica_node, []
     if old is None or old.node != node or copies.problem:
         events.append(Event("Normal", "Replicated", f"The volume has a replica on node {node}"))

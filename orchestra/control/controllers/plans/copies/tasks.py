@@ -1,4 +1,6 @@
-"""The stages of a task. The volume is on hold in the last two.
+"""Plans a task on a volume: a move, a restore, a snapshot or a failover.
+
+A task passes through up to three stages. In the last two the volume is on hold, so no pod starts with it.
 
           copying                    stopping                           installing
 move      a draft, while pods run    pods end; the last difference      the copy becomes the data
@@ -23,7 +25,7 @@ from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 REFUSALS_MAX: Final = 3
 TRIES_MAX: Final = 10
-# How long a task waits for a lost node while the pods run, and while they do not.
+# How long a task waits for a lost node: while the pods still run, and while the volume is on hold.
 PATIENCE_NS: Final = 600 * NS_PER_SECOND
 HELD_PATIENCE_NS: Final = 60 * NS_PER_SECOND
 _ARRIVAL_NS: Final = 10 * NS_PER_SECOND
@@ -40,7 +42,7 @@ def plan(seen: Seen) -> Step:
     problem, give_up_ns = _problem(seen, copies, task)
     # Once an install may have begun, there is a way back only if the data is untouched on a connected node.
     is_final = task.stage == record.INSTALLING and (task.node == seen.node or not seen.is_up(seen.node))
-    # A person may still end one that is stuck, to restore a snapshot elsewhere.
+    # A user may still cancel such a task if it is stuck, in order to restore a snapshot elsewhere.
     is_stuck = give_up_ns is not None and give_up_ns <= seen.now_ns
     if task.cancelled and (is_stuck or not is_final):
         return give_up(seen, "it was cancelled")
@@ -58,7 +60,10 @@ def _job(task: Task) -> str:
 
 
 def _incoming(task: Task) -> str:
-    """The folder that becomes the data. Old data must not pass for the replica meanwhile."""
+    """Returns the folder in which the task prepares the new data.
+
+    A restore has a folder of its own, so that the snapshot's old data is not mistaken for the replica.
+    """
     return record.RESTORED_FOLDER if task.verb == record.RESTORE else COPY_FOLDER
 
 
@@ -68,12 +73,12 @@ def _source(seen: Seen, copies: Copies, task: Task) -> Copy:
 
 
 def _in_the_way(copies: Copies, task: Task) -> list[Chore]:
-    """Chores that come first, because they would remove what the task has put on its node."""
+    """Returns the chores that must run first, because later they would remove the task's new copy."""
     return [chore for chore in copies.chores if chore.node == task.node and task.stage == record.COPYING]
 
 
 def _problem(seen: Seen, copies: Copies, task: Task) -> tuple[str, int | None]:
-    """What keeps the task from going on, and when that ends it."""
+    """Returns what blocks the task ("" if nothing does), and the time at which to give the task up."""
     senders = {record.COPYING: _source(seen, copies, task).node, record.STOPPING: seen.node}
     needed = [task.node, senders.get(task.stage, task.node)]
     for node in needed + [node for chore in _in_the_way(copies, task) for node in chores.needed(seen, chore)]:
@@ -131,7 +136,7 @@ def _admit(seen: Seen, copies: Copies, task: Task) -> Step:
         return Write(
             replace(copies, task=None, ended=Ended(task.id, False, f"is on node {task.node} already"))
         )
-    # Agents are still on their way to a new leader.
+    # After a change of leader, the agents need a moment to connect to the new one.
     lost_ns = seen.lost_ns(task.node)
     exists = any(node.metadata.name == task.node for node in seen.nodes())
     if exists and lost_ns is not None and seen.now_ns < lost_ns + _ARRIVAL_NS:
@@ -207,7 +212,7 @@ def begin_install(copies: Copies, task: Task) -> Write:
 
 
 def _aside(seen: Seen, task: Task) -> Copy:
-    """For data that the install finds in its way."""
+    """Describes the snapshot that keeps any data which the install finds in its way."""
     name = "before-restore" if task.node == seen.node else "found"
     return seen.snapshot(f"{name}-{task.id}", task.node, task.id)
 
@@ -256,7 +261,7 @@ def give_up(seen: Seen, why: str) -> Write:
         if chore not in copies.chores:
             copies.chores.append(chore)
     if task.stage == record.INSTALLING and task.node != seen.node:
-        # Nobody knows whether this is the task's copy or older data that was in its way.
+        # It is unknown whether the data there is the task's copy or older data, so it is kept.
         kept = seen.snapshot(f"unused-{task.id}", task.node, task.id)
         copies.chores.append(Chore(task.node, f"the data of the failed {record.title(task)}", keep=kept))
     copies.task, copies.ended = None, Ended(task.id, True, f"the {message}")
