@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from orchestra.base.clock import NS_PER_SECOND
-from tests.simulation.loop import TURNS_AT_ONE_TIME_MAX, WALL_START_NS, Deadlock, Livelock, VirtualLoop
+from tests.virtual_loop import TURNS_AT_ONE_TIME_MAX, WALL_START_NS, Deadlock, Livelock, VirtualLoop
 
 AFTERLIFE_TURNS = 400
 

@@ -32,9 +32,9 @@ from orchestra.store.replication.settings import MemberSettings
 from tests.simulation.cluster.committed import Committed
 from tests.simulation.cluster.wire import Wire
 from tests.simulation.group import world as group
-from tests.simulation.loop import WALL_START_NS
 from tests.simulation.processes import Process, Timeline
 from tests.unit.store.samples import default_cidr
+from tests.virtual_loop import WALL_START_NS
 
 SETTINGS = MemberSettings(
     segment_bytes=128 * 1024,

@@ -22,7 +22,7 @@ from tests.simulation.cluster.state import (
     ready_since_ns,
     title,
 )
-from tests.simulation.loop import WALL_START_NS
+from tests.virtual_loop import WALL_START_NS
 
 NS = 1_000_000_000
 # The time in which a rollout corrects changes that a user made to its ReplicaSets.

@@ -9,7 +9,7 @@ from orchestra.aio.http2.connection import Event
 from orchestra.aio.http2.limits import Limits
 from orchestra.aio.rpc.http2.link import Link
 from orchestra.aio.rpc.limits import Keepalive
-from tests.simulation.loop import run
+from tests.virtual_loop import run
 
 PINGING = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
 SILENT = Keepalive(interval_ms=3_600_000, timeout_ms=1, without_calls=False)

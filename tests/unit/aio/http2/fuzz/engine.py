@@ -18,8 +18,8 @@ from orchestra.aio.rpc.http2.link import Link
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE
-from tests.simulation.loop import run
 from tests.unit.aio.http2.fuzz.choices import Choices, any_frame
+from tests.virtual_loop import run
 
 KINDS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
 MESSAGES = (b"", b"\xff", StringValue(value="x" * 300).SerializeToString(), bytes(2000))

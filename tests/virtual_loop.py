@@ -1,8 +1,8 @@
 """An event loop on virtual time: when nothing is ready its clock jumps to the next timer.
 
-No sockets, no threads, no real time. The same program with the same chance runs the same way every time, in
-every process: callbacks run in the order they were put in line, and tasks hash by their number, so that a set
-of them has one order.
+It has no sockets, no threads and no real time. The same program with the same seed runs the same way every
+time, in every process: callbacks run in the order in which they were put in line, and tasks hash by their
+number, so that a set of them has one order.
 """
 
 import asyncio
@@ -57,12 +57,6 @@ class _Selector:
 class VirtualLoop(asyncio.BaseEventLoop):
     """`time()` is seconds since the start of the world."""
 
-    def add_reader(self, fd: Any, callback: Any, *args: Any) -> None:
-        """Fails the world. grpc.aio would take NotImplementedError for a sign to poll in a thread of its own, in
-        every later loop of the process too.
-        """
-        raise AssertionError("a simulated program opens a real connection")
-
     def __init__(self) -> None:
         super().__init__()
         self._now = 0.0
@@ -83,6 +77,35 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def time(self) -> float:
         return self._now
+
+    def add_reader(self, fd: Any, callback: Any, *args: Any) -> None:
+        """Fails, because nothing real can be waited for in virtual time.
+
+        It must not raise NotImplementedError: grpc.aio would take that for a sign to poll in a thread of its
+        own, in every later loop of the process too.
+        """
+        raise AssertionError(
+            "a virtual loop cannot wait for a descriptor: the test belongs in tests/integration"
+        )
+
+    add_writer = add_reader
+
+    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
+        """Runs the job in the loop's next turn instead of a thread, even if its caller is cancelled before."""
+        done: asyncio.Future[T] = self.create_future()
+
+        def work() -> None:
+            try:
+                result = func(*args)
+            except BaseException as error:  # noqa: BLE001 - it is raised where the job is awaited
+                if not done.cancelled():
+                    done.set_exception(error)
+            else:
+                if not done.cancelled():
+                    done.set_result(result)
+
+        self.call_soon(work)
+        return done
 
     def pass_time(self, timeout: float | None) -> None:
         """Jumps to the next timer, unless something is ready now. Raises: Deadlock, Livelock."""
