@@ -18,9 +18,9 @@ def _images(endpoint: Endpoint) -> Any:
 
 
 class ImageCalls:
-    """Base class of Client.
+    """The methods of Client that manage the images of a node.
 
-    Each call raises Unavailable while the node's agent is not connected, and BadRequest with its refusal.
+    Each call raises Unavailable while the node's agent is not connected, and BadRequest if the agent refuses.
     """
 
     _connection: Connection
@@ -33,7 +33,7 @@ class ImageCalls:
         return list(answer.images)
 
     async def remove_image(self, node: str, image: str, *, timeout: float | None = None) -> None:
-        """Removes a name, and the image with its last name, unless a pod uses it."""
+        """Removes a name of an image, and the image itself with its last name, unless a pod uses it."""
         await self._connection.unary(
             lambda endpoint: _images(endpoint).Remove,
             pb.RemoveRequest(node=node, image=image),
@@ -62,7 +62,8 @@ class ImageCalls:
     ) -> pb.Image:
         """Has a node pull an image. By default the call has no deadline.
 
-        secrets: the .dockerconfigjson of pull secrets. progress: gets bytes; the total is 0 at first.
+        `secrets` are the .dockerconfigjson values of pull secrets. `progress` is called with the bytes that
+        have arrived and the total, which is 0 at first.
         """
         request = pb.PullRequest(node=node, image=image, secrets=secrets)
         attempts = self._connection.attempts(timeout)

@@ -1,4 +1,4 @@
-"""One HTTP request to a pod or a Service, through a master."""
+"""Sends one HTTP request to a pod or a Service through a master, so the caller needs no route to pods."""
 
 import asyncio
 import socket
@@ -22,10 +22,11 @@ LIMIT_BYTES: Final = 64 << 20
 
 @dataclass(frozen=True, slots=True)
 class ProxyResponse:
-    """headers: in their order, with names in lower case."""
+    """The complete HTTP response of a pod."""
 
     status: int
     reason: str
+    # The headers in the order in which they came, with names in lower case.
     headers: tuple[tuple[str, str], ...]
     body: bytes
 
@@ -47,8 +48,9 @@ async def proxy_request(
 
         response = await proxy_request(client, "services", "default", "web:http", "/healthz")
 
-    kind: "pods" or "services". target: NAME, NAME:PORT or SCHEME:NAME:[PORT].
-    path: percent-encoded, with its query.
+    `kind` is "pods" or "services". `target` is NAME, NAME:PORT or SCHEME:NAME:[PORT]. `path` is
+    percent-encoded, and includes the query.
+
     Raises: ApiError. Bound: `timeout` seconds in all, and `limit_bytes` of the response's body.
     """
     if kind not in ("pods", "services"):
@@ -111,7 +113,7 @@ async def _response(http: h11.Connection, reader: asyncio.StreamReader, limit_by
 
 @asynccontextmanager
 async def _as_socket(remote: Exchange) -> AsyncIterator[socket.socket]:
-    """A socket that leads to the pod, since asyncio speaks TLS only on sockets. Raises: ApiError."""
+    """Wraps the stream to the pod in a socket, since asyncio speaks TLS only on sockets. Raises: ApiError."""
     near, far = socket.socketpair()
     with near, far:
         reader, writer = await asyncio.open_connection(sock=far)

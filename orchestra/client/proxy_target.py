@@ -10,15 +10,16 @@ from orchestra.pb import core, discovery
 
 
 class Target(NamedTuple):
-    """port: a name, a number, or ""."""
+    """The parsed form of `[SCHEME:]NAME[:PORT]`."""
 
     scheme: str
     name: str
+    # The port's name or number, or "" if none was given.
     port: str
 
 
 def parse_target(text: str) -> Target:
-    """Raises: BadRequest."""
+    """Parses `[SCHEME:]NAME[:PORT]`. The scheme defaults to http. Raises: BadRequest."""
     match text.split(":"):
         case [name] if name:
             return Target("http", name, "")
@@ -30,7 +31,10 @@ def parse_target(text: str) -> Target:
 
 
 async def pod_port(client: Client, namespace: str, target: Target) -> int:
-    """Without a port it is the first that the pod declares, or else that of the scheme. Raises: ApiError."""
+    """Returns the number of the pod's port that the target names. Raises: ApiError.
+
+    If the target names none, this is the first TCP port that the pod declares, or else the scheme's default.
+    """
     if target.port.isdecimal() and len(target.port) <= 5 and 0 < int(target.port) < 65536:
         return int(target.port)
     pod = cast(core.Pod, await client.get(POD, namespace, target.name))

@@ -1,4 +1,4 @@
-"""What the store knows of the masters' images: tags, and which manifests and blobs each repository has."""
+"""The store's records of the masters' images: the tags, manifests and blobs of each repository."""
 
 import asyncio
 import json
@@ -15,52 +15,56 @@ log = get_logger("registry")
 
 PREFIX: Final = b"/registry/images.orchestra.dev/"
 TAGS, MANIFESTS, BLOBS = "tags", "manifests", "blobs"
-# Written with every removal of a piece's record, so that one comparison tells whether all are still there.
+# This key is written whenever the record of a manifest or blob is removed, so that one comparison tells
+# whether all records are still there.
 REMOVALS: Final = b"/registry/imageremovals.orchestra.dev"
 
 
 class Record(NamedTuple):
-    """name: the tag, or the digest. size: of the piece. pushed: Unix time.
-
-    Only of manifests and tags: media_type; subject, the manifest that it refers to; total, with its parts.
-    """
+    """The record of one tag, manifest or blob of a repository."""
 
     kind: str
     repository: str
+    # The tag, or the digest of a manifest or blob.
     name: str
     digest: str
+    # The size of the manifest or blob itself.
     size: int
+    # When it was pushed, in Unix time.
     pushed: int
+    # Only manifests and tags have a media type, a subject and a total.
     media_type: str = ""
+    # The manifest that this one refers to.
     subject: str = ""
+    # The size together with all its parts.
     total: int = 0
-    # Unix time: the collector's mark on a piece that nothing refers to.
+    # When the garbage collector found that nothing refers to this manifest or blob, in Unix time.
     unused_since: int = 0
 
     @property
     def key(self) -> bytes:
-        """Where it is stored."""
+        """The key under which the record is stored."""
         return key_of(self.kind, self.repository, self.name)
 
     def put(self) -> Put:
-        """The operation that stores it."""
+        """Returns the operation that stores the record."""
         return Put(self.key, json.dumps(self._asdict()).encode())
 
 
 def key_of(kind: str = "", repository: str = "", name: str = "") -> bytes:
-    """A record's key, or the prefix of those of a repository or a kind."""
+    """Returns a record's key or, with fewer arguments, the prefix of a repository's or a kind's records."""
     return PREFIX + (f"{kind}/" * bool(kind) + f"{repository}@{name}" * bool(repository)).encode()
 
 
 def record_of(found: KeyValue) -> Record:
-    """Ignores the fields of later versions."""
+    """Decodes a stored record, ignoring any fields that a later version has added."""
     return Record(
         **{name: value for name, value in json.loads(found.value).items() if name in Record._fields}
     )
 
 
 async def read(store: Store, kind: str, repository: str, name: str) -> Record | None:
-    """Raises: StoreUnavailable."""
+    """Returns one record, or None if it does not exist. Raises: StoreUnavailable."""
     return next(map(record_of, (await store.range(Range(key_of(kind, repository, name)))).kvs), None)
 
 
@@ -72,7 +76,10 @@ async def read_all(store: Store, kind: str = "", repository: str = "") -> tuple[
 
 
 async def follow(store: Store, kind: str = "") -> AsyncIterator[tuple[bytes, Record | None]]:
-    """All records by key, then each change; None for a deleted one. Endless: after a break it lists again."""
+    """Yields every record with its key, and then each change. A deleted record is yielded as None.
+
+    It never ends. If the watch breaks, it lists all records again.
+    """
     prefix, backoff = key_of(kind), Backoff(100, 5000)
     known: set[bytes] = set()
     while True:

@@ -11,7 +11,10 @@ _BY_VOLUME = "volume-name"
 
 
 class VolumeCaches:
-    """Read by the binder, the scheduler and the agents' hub. A `key` is a claim's namespace/name."""
+    """Finds related pods, claims, volumes and classes for the binder, the scheduler and the agents' hub.
+
+    A `key` is a claim's namespace/name.
+    """
 
     def __init__(self, informers: Informers) -> None:
         self.pods = informers.of(POD)

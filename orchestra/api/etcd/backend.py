@@ -60,23 +60,26 @@ class Backend(Protocol):
         ...
 
     async def add_member(self, name: str, peer_addresses: Sequence[str], learner: bool) -> MemberInfo:
-        """Raises: MembershipRefused, StoreUnavailable."""
+        """Adds a member to the cluster, and returns it. Raises: MembershipRefused, StoreUnavailable."""
         ...
 
     async def remove_member(self, id: int) -> None:
-        """Raises: MembershipRefused, StoreUnavailable."""
+        """Removes a member from the cluster. Raises: MembershipRefused, StoreUnavailable."""
         ...
 
     async def update_member(self, info: MemberInfo) -> None:
-        """Raises: MembershipRefused, StoreUnavailable."""
+        """Replaces a member's name and addresses. Raises: MembershipRefused, StoreUnavailable."""
         ...
 
     async def promote_member(self, id: int) -> None:
-        """Raises: MembershipRefused, StoreUnavailable."""
+        """Makes a learner a voting member. Raises: MembershipRefused, StoreUnavailable."""
         ...
 
     async def move_leader(self, to: int = 0) -> None:
-        """Raises: StoreUnavailable; CannotLead if the member cannot take over."""
+        """Transfers the leadership to a member, or with 0 to the one that has the newest log.
+
+        Raises: StoreUnavailable; CannotLead if the member cannot take over.
+        """
         ...
 
     async def lease_remaining(self, lease: int) -> int:

@@ -63,13 +63,13 @@ def decoded(message: type[M], encoded: bytes) -> M:
 
 
 def check_size(encoded: bytes) -> None:
-    """Raises: EtcdError for a write that is larger than etcd's limit."""
+    """Raises EtcdError if an encoded write is larger than etcd's limit."""
     if len(encoded) > MAX_COMMAND_BYTES:
         raise EtcdError(REQUEST_TOO_LARGE)
 
 
 def range_of(request: pb.RangeRequest) -> Range:
-    """Raises: EtcdError."""
+    """Validates a RangeRequest and converts it to the store's Range. Raises: EtcdError."""
     if not request.key:
         raise EtcdError(EMPTY_KEY)
     order, target = request.sort_order, request.sort_target
@@ -93,7 +93,7 @@ def range_of(request: pb.RangeRequest) -> Range:
 
 
 def put_of(request: pb.PutRequest) -> Put:
-    """Raises: EtcdError."""
+    """Validates a PutRequest and converts it to the store's Put. Raises: EtcdError."""
     put = Put(
         request.key, request.value, request.lease, request.prev_kv, request.ignore_value, request.ignore_lease
     )
@@ -107,7 +107,7 @@ def put_of(request: pb.PutRequest) -> Put:
 
 
 def delete_of(request: pb.DeleteRangeRequest) -> DeleteRange:
-    """Raises: EtcdError."""
+    """Validates a DeleteRangeRequest and converts it to the store's DeleteRange. Raises: EtcdError."""
     if not request.key:
         raise EtcdError(EMPTY_KEY)
     return DeleteRange(request.key, request.range_end, request.prev_kv)
@@ -116,7 +116,10 @@ def delete_of(request: pb.DeleteRangeRequest) -> DeleteRange:
 def txn_of(
     request: pb.TxnRequest, compacted: int = NEVER_COMPACTED, operations_max: int = MAX_OPERATIONS
 ) -> Txn:
-    """compacted: the store's compact revision. Raises: EtcdError."""
+    """Validates a TxnRequest and converts it to the store's Txn.
+
+    `compacted` is the store's compact revision. Raises: EtcdError.
+    """
     most = max(len(request.compare), len(request.success), len(request.failure))
     if most > operations_max:
         raise EtcdError(TOO_MANY_OPS)

@@ -129,7 +129,7 @@ def _leader(request: Any) -> Sequence[Attributes]:
 
 
 async def refuse(context: Context, error: ApiError) -> NoReturn:
-    """See Refuse."""
+    """Ends a refused call with the status that etcd's clients expect for this error."""
     await context.abort(*status_of_refusal(error))
 
 

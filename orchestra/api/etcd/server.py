@@ -45,7 +45,10 @@ class EtcdServer:
         rng: random.Random | None = None,
         access: tuple[Gate, ObjectStore] | None = None,
     ) -> None:
-        """access: the master's gate and the API's objects; None lets every caller in."""
+        """Sets up the services.
+
+        `access` is the master's gate and the API's objects. If it is None, every caller is let in.
+        """
         gate = access[0] if access else None
         rng = rng or random.Random()
         headers = Headers(backend)

@@ -19,7 +19,7 @@ _PIECES_MAX: Final = 4
 
 
 async def run_commands(hub: AgentHub, commands: Sequence[tuple[str, CopyCommand]]) -> CopyResult:
-    """Runs a command on a node, or two that talk to each other. Returns the first one's result.
+    """Runs one command on a node, or two commands whose nodes exchange data. Returns the first result.
 
     Raises: BadRequest with an agent's own error; Unavailable, TooManyRequests.
     """

@@ -22,7 +22,10 @@ _REQUEST_BYTES_MAX = 1 << 20
 
 
 class ImagesService:
-    """Answered by the leading master, which has the agents' sessions; others forward to it."""
+    """Lists, pulls, removes and prunes the images of a node.
+
+    Only the leading master has the agents' sessions, so the other masters forward each call to it.
+    """
 
     def __init__(self, objects: ObjectStore, agents: AgentsService, forwarding: Forwarding) -> None:
         self._objects = objects

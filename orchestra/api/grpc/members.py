@@ -88,7 +88,7 @@ class Members:
         election: LeaderElection,
         conditions: Callable[[], Mapping[int, Condition]] = dict,
     ) -> None:
-        """conditions: problems of members, by id; healthy ones are left out."""
+        """Creates the service. `conditions` returns the problems of the unhealthy members, by id."""
         self._member = member
         self._election = election
         self._conditions = conditions
@@ -116,7 +116,7 @@ class Members:
         return response
 
     async def add(self, request: api.AddMemberRequest) -> api.MembersResponse:
-        """Raises: AlreadyExists, PreconditionFailed, BadRequest."""
+        """Adds a member, and returns the new list. Raises: AlreadyExists, PreconditionFailed, BadRequest."""
         if not request.name:
             raise BadRequest("the new member has no name: set name")
         if not request.peer_addresses:
@@ -129,7 +129,7 @@ class Members:
         return response
 
     def check_reachable(self) -> None:
-        """Raises: PreconditionFailed unless a new master could reach all others."""
+        """Raises PreconditionFailed if a master has no peer address, so that a new one could not reach it."""
         for info in self._member.membership():
             if not info.peer_addresses:
                 raise PreconditionFailed(
@@ -138,7 +138,7 @@ class Members:
                 )
 
     async def remove(self, request: api.MemberRequest) -> api.MembersResponse:
-        """Raises: NotFound, PreconditionFailed."""
+        """Removes a member, and returns the new list. Raises: NotFound, PreconditionFailed."""
         info = self._find(request.member)
         with _api_errors():
             try:
@@ -150,14 +150,17 @@ class Members:
         return self.listed()
 
     async def promote(self, request: api.MemberRequest) -> api.MembersResponse:
-        """Raises: NotFound, PreconditionFailed."""
+        """Makes a learner a voter, and returns the new list. Raises: NotFound, PreconditionFailed."""
         info = self._find(request.member)
         with _api_errors():
             await self._member.promote_member(info.id)
         return self.listed()
 
     async def move_leader(self, request: api.MemberRequest) -> api.MembersResponse:
-        """Raises: NotFound, PreconditionFailed."""
+        """Transfers the leadership to the named member, or to another one if none is named.
+
+        Raises: NotFound, PreconditionFailed.
+        """
         to = self._find(request.member) if request.member else None
         if to is not None and to.is_learner:
             raise PreconditionFailed(f"{to.name} is a learner and cannot lead: promote it first")

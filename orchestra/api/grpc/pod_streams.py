@@ -58,7 +58,7 @@ async def open_stream(
 
 
 async def find_pod(objects: ObjectStore, namespace: str, name: str) -> ApiObject:
-    """Raises: NotFound; BadRequest without a name."""
+    """Reads the pod that a request names. Raises: NotFound; BadRequest if it names none."""
     if not name:
         raise BadRequest("the request names no pod", kind="pods")
     return await objects.get(POD, namespace, name)

@@ -85,11 +85,13 @@ class Store(Protocol):
         ...
 
     async def range(self, request: Range) -> RangeResult:
-        """Raises: Compacted, FutureRevision, StoreUnavailable."""
+        """Reads a key or a range of keys. Raises: Compacted, FutureRevision, StoreUnavailable."""
         ...
 
     async def txn(self, request: Txn) -> TxnResult:
-        """Raises: Refused (LeaseNotFound, DuplicateKey, TooManyOperations, RequestTooLarge, Compacted …),
+        """Runs a transaction atomically: one branch of operations, chosen by its comparisons.
+
+        Raises: Refused (LeaseNotFound, DuplicateKey, TooManyOperations, RequestTooLarge, Compacted …),
         StoreUnavailable, NoSpace. After StoreUnavailable the write may still take effect.
         """
         ...
@@ -108,7 +110,7 @@ class Store(Protocol):
         ...
 
     async def lease_revoke(self, lease: int) -> None:
-        """Raises: LeaseNotFound."""
+        """Ends a lease, and deletes its keys. Raises: LeaseNotFound."""
         ...
 
     async def lease_keep_alive(self, lease: int) -> int:

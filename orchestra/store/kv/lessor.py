@@ -36,7 +36,7 @@ class Lessor:
         rng: random.Random | None = None,
         grace_ns: int = 0,
     ) -> None:
-        """grace_ns: added to the time of the leases that exist already."""
+        """Starts the deadlines of the leases that exist already, each with `grace_ns` of extra time."""
         self._rng = rng
         self._machine = machine
         self._clock = clock

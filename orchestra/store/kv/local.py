@@ -80,14 +80,20 @@ class LocalStore:
         return self._machine.compact_revision
 
     async def range(self, request: Range) -> RangeResult:
-        """Raises: Compacted, FutureRevision, EmptyKey, StoreUnavailable."""
+        """Reads keys from the machine, after a read barrier unless the request is serializable.
+
+        Raises: Compacted, FutureRevision, EmptyKey, StoreUnavailable.
+        """
         check_range(request)
         if not request.serializable:
             await self._proposer.read_barrier()
         return self._machine.range(request)
 
     async def txn(self, request: Txn) -> TxnResult:
-        """Raises: Refused, StoreUnavailable, NoSpace."""
+        """Runs a transaction. One that only reads does not go through the log.
+
+        Raises: Refused, StoreUnavailable, NoSpace.
+        """
         check_txn(request)
         if reads_only(request):
             await self._proposer.read_barrier()
@@ -133,7 +139,7 @@ class LocalStore:
         return result.lease
 
     async def lease_revoke(self, lease: int) -> None:
-        """Raises: LeaseNotFound, StoreUnavailable, NoSpace."""
+        """Ends a lease, and deletes its keys. Raises: LeaseNotFound, StoreUnavailable, NoSpace."""
         await self._propose(LeaseRevoke(lease))
 
     async def lease_keep_alive(self, lease: int) -> int:
@@ -141,7 +147,10 @@ class LocalStore:
         return await self._proposer.keep_alive(lease)
 
     async def compact(self, revision: int) -> None:
-        """Raises: Compacted, FutureRevision, StoreUnavailable, NoSpace."""
+        """Drops the history before a revision.
+
+        Raises: Compacted, FutureRevision, StoreUnavailable, NoSpace.
+        """
         await self._propose(Compact(revision))
 
     async def alarm(self, command: AlarmActivate | AlarmDeactivate) -> AlarmResult:

@@ -70,7 +70,7 @@ class _ImmediateLog:
         return result
 
     async def read_barrier(self) -> None:
-        """Raises: StoreUnavailable once closed."""
+        """Returns at once, since every write is applied already. Raises: StoreUnavailable once closed."""
         if self.closed:
             raise StoreUnavailable("the store is closed")
 

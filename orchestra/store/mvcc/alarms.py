@@ -48,7 +48,7 @@ class Alarms:
         return (alarm,)
 
     def check(self, command: Command) -> None:
-        """Raises: SpaceExceeded, Corrupt, if a raised alarm forbids the command.
+        """Raises SpaceExceeded or Corrupt if a raised alarm forbids the command.
 
         Lease expiry is never forbidden: the store does it by itself, and it frees space.
         """

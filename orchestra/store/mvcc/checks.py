@@ -29,7 +29,9 @@ MAX_LEASE_TTL_SECONDS = 9_000_000_000
 
 
 def check_txn(txn: Txn) -> None:
-    """Raises: EmptyKey, RequestTooLarge, TooManyOperations, DuplicateKey, InvalidCompare, ValueProvided,
+    """Checks that a transaction is well-formed and within the limits.
+
+    Raises: EmptyKey, RequestTooLarge, TooManyOperations, DuplicateKey, InvalidCompare, ValueProvided,
     LeaseProvided.
     """
     _check_operations(txn, MAX_OPERATIONS, 0)
@@ -39,19 +41,22 @@ def check_txn(txn: Txn) -> None:
 
 
 def check_range(request: Range) -> None:
-    """Raises: EmptyKey."""
+    """Raises EmptyKey if a read names no key."""
     if not request.key:
         raise EmptyKey
 
 
 def check_lease_ttl(ttl_seconds: int) -> None:
-    """Raises: LeaseTtlTooLarge. A TTL that is too small is no error: the machine raises it to the minimum."""
+    """Raises LeaseTtlTooLarge if a TTL is above the maximum.
+
+    A TTL that is too small is no error: the machine raises it to the minimum.
+    """
     if ttl_seconds > MAX_LEASE_TTL_SECONDS:
         raise LeaseTtlTooLarge(f"too large lease TTL: {ttl_seconds} seconds, at most {MAX_LEASE_TTL_SECONDS}")
 
 
 def check_command_size(command: bytes) -> None:
-    """Raises: RequestTooLarge. command: encoded, as in the log."""
+    """Raises RequestTooLarge if a command, encoded as in the log, is above the limit."""
     if len(command) > MAX_COMMAND_BYTES:
         raise RequestTooLarge(f"request is too large: {len(command)} bytes, at most {MAX_COMMAND_BYTES}")
 

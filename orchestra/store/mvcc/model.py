@@ -131,17 +131,19 @@ Op = Range | Put | DeleteRange | Txn
 
 @record
 class RangeResult:
-    """revision: the store's at the read. count: the number of keys in the range, regardless of the limit."""
+    """The result of reading a range of keys."""
 
+    # The store's revision at the time of the read.
     revision: int
     kvs: Sequence[KeyValue]
+    # The number of keys in the range, regardless of the limit.
     count: int
     more: bool = False
 
 
 @record
 class PutResult:
-    """revision: of this write."""
+    """The result of a Put. `revision` is the revision of this write."""
 
     revision: int
     prev_kv: KeyValue | None = None
@@ -149,8 +151,9 @@ class PutResult:
 
 @record
 class DeleteResult:
-    """revision: of this write, or the store's if there was nothing to delete."""
+    """The result of deleting a range of keys."""
 
+    # The revision of this write, or the store's if there was nothing to delete.
     revision: int
     deleted: int
     prev_kvs: Sequence[KeyValue] = ()
@@ -158,10 +161,12 @@ class DeleteResult:
 
 @record
 class TxnResult:
-    """succeeded: whether the comparisons held. responses: one for each executed operation."""
+    """The result of a transaction."""
 
     revision: int
+    # Whether the comparisons held.
     succeeded: bool
+    # One result for each operation that was executed.
     responses: Sequence["OpResult"]
 
 

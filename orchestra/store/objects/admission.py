@@ -64,7 +64,7 @@ class Admission:
                 )
 
     async def check_ranges(self, valid: networking.ServiceCIDR) -> None:
-        """Raises: Forbidden if the cluster's ranges would not go together with this ServiceCIDR."""
+        """Raises Forbidden if this ServiceCIDR would conflict with the cluster's other ranges."""
         name, resource = valid.metadata.name, SERVICE_CIDR.resource
         cidrs = await service_cidrs(self._store, self._decoder) | {name: valid}
         services = tuple(service_networks(cidrs.values()))

@@ -1,4 +1,7 @@
-"""What an object takes and gives back in the transaction that writes it: ports, addresses, quota."""
+"""Claims: the ports, addresses and quota that an object takes or frees when it is written.
+
+They are part of the transaction that writes the object, so nothing is given out twice or leaks.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -11,24 +14,25 @@ from orchestra.store.objects.encoding import stored
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A key that the write sets, if nobody else was first.
-
-    refused: makes the error from the other's key; None if the next try chooses anew. revision: the mod
-    revision that the key must have, 0 if it must not exist.
-    """
+    """A key that a write sets along with its object. The write fails if another one set the key first."""
 
     key: bytes
     value: bytes
+    # Builds the error for the user from the key that another write has set. If it is None, the write is tried
+    # again with a new choice.
     refused: Callable[[KeyValue], Invalid] | None = None
+    # The mod revision that the key must have, or 0 if it must not exist.
     revision: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Claims:
-    """All claims of one write, the operations that release earlier ones, and what else it relies on."""
+    """Everything that one write takes, frees and relies on."""
 
     taken: Sequence[Claim] = ()
+    # The operations that free earlier claims.
     released: Sequence[Op] = ()
+    # Further comparisons that must hold for the write.
     unchanged: Sequence[Compare] = ()
 
     def __add__(self, other: "Claims") -> "Claims":
@@ -51,11 +55,14 @@ class Claims:
 
     @property
     def ops(self) -> list[Op]:
-        """What the write does beside storing the object."""
+        """The operations that the write performs besides storing the object."""
         return [*(Put(claim.key, claim.value) for claim in self.taken), *self.released]
 
     def check(self, seen: Sequence[KeyValue | None]) -> bool:
-        """Whether one of `keys` was found taken. Raises: Invalid if the manifest names what it stands for."""
+        """Whether one of `keys` was found taken. `seen` has what a failed write read for them.
+
+        Raises: Invalid if the manifest asked for exactly that port or address, so that a retry cannot help.
+        """
         for claim, kv in zip(self.taken, seen, strict=True):
             if kv is not None and claim.refused is not None:
                 raise claim.refused(kv)
@@ -66,13 +73,16 @@ NO_CLAIMS = Claims()
 
 
 def rewriting(obj: ApiObject) -> Claim:
-    """Stores a changed private copy of another object, if that has not changed since it was read."""
+    """Returns a claim that stores a changed private copy of another object.
+
+    The write fails if that object has changed since it was read.
+    """
     revision = int(obj.metadata.resourceVersion)
     return Claim(_key(obj), stored(obj), revision=revision)
 
 
 def unchanged(obj: ApiObject) -> Compare:
-    """Holds while the object is as it was read."""
+    """Returns a comparison that holds as long as the object has not changed since it was read."""
     return Compare(_key(obj), Target.MOD, Result.EQUAL, int(obj.metadata.resourceVersion))
 
 

@@ -31,10 +31,11 @@ from orchestra.store.objects.claims import NO_CLAIMS, Claim, Claims
 from orchestra.store.objects.encoding import Decoder, stored
 from orchestra.store.objects.guarded_store import GuardedStore
 
-# Random addresses that are tried before all allocated ones are read. In a range that is 80 % full, one
-# allocation in a thousand reads them.
+# This many random addresses are tried before all allocated ones are read. In a range that is 80 % full, one
+# allocation in a thousand has to read them.
 PROBES = 32
-# Of how many free addresses one is chosen then, so that concurrent writers choose different ones.
+# After that read, the address is chosen among this many free ones, so that concurrent writers choose
+# different ones.
 _CHOICES = 256
 _PREFIX = IP_ADDRESS.prefix.encode()
 
@@ -61,7 +62,10 @@ def _asked(spec: core.ServiceSpec) -> tuple[object, ...]:
 
 
 class ClusterIps:
-    """Allocates nothing until the cluster has its ranges. prepared: gives a new object its identity."""
+    """Chooses the cluster IPs of Services, and makes the claims for their IPAddress objects.
+
+    It allocates nothing until the cluster has its ranges. `prepared` gives a new object its identity.
+    """
 
     def __init__(
         self,
@@ -103,7 +107,10 @@ class ClusterIps:
         return Claims(taken, await self.release(new, (each for each in held if each not in kept)))
 
     async def repair(self, service: core.Service) -> Claims:
-        """plan() for a Service that was stored without it. Replaces an address that it cannot keep."""
+        """Does what `plan` does, for a Service that was stored without it.
+
+        An address that the Service cannot keep is replaced.
+        """
         cidrs = await service_cidrs(self._store, self._decoder)
         spec = service.spec
         if KUBERNETES not in cidrs or spec.type == "ExternalName":
@@ -119,7 +126,7 @@ class ClusterIps:
         if spec.clusterIP != HEADLESS:
             spec.ClearField("clusterIP")
             spec.clusterIPs[:] = kept
-        # Nobody is there to correct a stored Service: it gets the families that the cluster has.
+        # No user is there to correct a stored Service, so it gets the families that the cluster has.
         rules.set_families(Findings(), service, networks)
         return Claims(await self._fill(service, held, ranges, networks))
 
@@ -158,7 +165,7 @@ class ClusterIps:
         return claims
 
     async def _free(self, service: core.Service, networks: Sequence[Network], reserved: str) -> str:
-        """An address that seems free. The transaction finds out whether it is."""
+        """Returns an address that seems to be free. The transaction finds out whether it really is."""
         for network in self._rng.choices(networks, [each.num_addresses for each in networks], k=PROBES):
             band = rules.bands(network)[0]
             address = str(network[self._rng.randrange(band.start, band.stop)])

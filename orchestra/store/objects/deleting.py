@@ -24,7 +24,7 @@ def is_dry_run(options: meta.DeleteOptions | None) -> bool:
 
 
 def check_deletable(kind: Kind, name: str) -> None:
-    """Raises: Forbidden for the permanent namespaces and the default ServiceCIDR."""
+    """Raises Forbidden for the objects that must stay: permanent namespaces and the default ServiceCIDR."""
     if kind is SERVICE_CIDR and name == KUBERNETES:
         why = "it holds the cluster's ranges: change them with `orchestra edit`"
         raise Forbidden(f'{kind.resource} "{name}" is forbidden: {why}', kind=kind.resource, name=name)

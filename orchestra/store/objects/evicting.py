@@ -29,10 +29,11 @@ WITNESSES_MAX = 96
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """Why a pod is evicted, for its condition DisruptionTarget. overrides_budgets: none can refuse."""
+    """Why a pod is evicted, as its condition DisruptionTarget will say."""
 
     reason: str
     message: str
+    # Whether the eviction goes ahead regardless of disruption budgets.
     overrides_budgets: bool = False
 
 
@@ -52,7 +53,7 @@ class Evictor:
     async def evict(
         self, options: meta.DeleteOptions | None, cause: Cause, kv: KeyValue, pod: core.Pod
     ) -> Written | WriteConflict:
-        """One attempt. Raises: TooManyRequests, PreconditionFailed, BadRequest."""
+        """Makes one attempt to evict a pod. Raises: TooManyRequests, PreconditionFailed, BadRequest."""
         dry_run, now_ns = is_dry_run(options), self._clock.wall_ns()
         marked = lifecycle.copy_of(pod)
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
@@ -77,7 +78,8 @@ class Evictor:
 
     async def _spend(self, budget: policy.PodDisruptionBudget, pod: core.Pod) -> Claims:
         if budget.status.observedGeneration == budget.metadata.generation:
-            # A drain asks again and again. To refuse it is always safe, and needs no count.
+            # A drain asks again and again. Refusing is always safe, so the status may refuse without a new
+            # count.
             _check(budget, budget.status, pod)
         pods, _ = await self._lister.current(Filter(POD, pod.metadata.namespace, budgets.selector_of(budget)))
         lookup = await self._controllers(pods if budgets.needs_replicas(budget) else ())

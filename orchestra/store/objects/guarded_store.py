@@ -38,7 +38,10 @@ class GuardedStore:
         self._timeout_seconds = timeout_seconds
 
     async def range(self, request: Range) -> RangeResult:
-        """Raises: Expired, BadRequest (a revision in the future), Unavailable, DeadlineExceeded."""
+        """Reads a key or a range of keys within the deadline.
+
+        Raises: Expired, BadRequest (a revision in the future), Unavailable, DeadlineExceeded.
+        """
         try:
             with mapped():
                 async with asyncio.timeout(self._timeout_seconds):
@@ -82,7 +85,7 @@ class GuardedStore:
         return Commit(result.revision, False, seen)
 
     async def lease_grant(self, ttl_seconds: int) -> int:
-        """Raises: Unavailable, DeadlineExceeded."""
+        """Creates a lease within the deadline, and returns its id. Raises: Unavailable, DeadlineExceeded."""
         with mapped():
             async with asyncio.timeout(self._timeout_seconds):
                 return await self.unguarded.lease_grant(ttl_seconds)

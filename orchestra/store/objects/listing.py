@@ -78,7 +78,7 @@ class Filter:
         return Compare(start, Target.MOD, Result.LESS, revision + 1, end)
 
     def check(self) -> None:
-        """Raises: BadRequest for a field selector on a field that the kind does not have."""
+        """Raises BadRequest if the field selector names a field that the kind does not have."""
         if self.fields is not None:
             self.fields.check(self.kind.message)
 

@@ -55,7 +55,7 @@ class Namespaces:
         return compare
 
     async def check_update(self, new: core.Pod, old: core.Pod) -> None:
-        """Raises: Forbidden if an update adds a container or a device that the namespace does not allow."""
+        """Raises Forbidden if an update adds a container or a device that the namespace does not allow."""
         if _additions(new) != _additions(old) and (
             kv := await self._store.get(self.key(new.metadata.namespace))
         ):

@@ -162,7 +162,10 @@ def merged(kind: Kind, current: ApiObject, manifest: Mapping[str, Any]) -> ApiOb
 
 
 def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mapping[str, Any]) -> None:
-    """See templates.forget_copied_requests."""
+    """Removes from the new pod template the requests that are mere copies of limits which change.
+
+    `templates.forget_copied_requests` explains why. Requests that the manifest states are kept.
+    """
     template, old = template_of(new), template_of(current)
     if template is None or old is None:
         return

@@ -1,4 +1,4 @@
-"""Holds writes to the ResourceQuotas and LimitRanges of their namespace.
+"""Enforces the ResourceQuotas and LimitRanges of a namespace on the writes in it.
 
 A write adds its use to each quota's status in its own transaction, which fails if a quota or a range has
 changed since it was read. A create first assumes that there are none, and its transaction checks that: so a
@@ -26,10 +26,11 @@ _POLICIES = (RESOURCE_QUOTA, LIMIT_RANGE)
 
 @dataclass(frozen=True, slots=True)
 class InForce:
-    """The policies for one write. unchanged: holds while there are no others."""
+    """The quotas and limit ranges that apply to one write."""
 
     quotas: Sequence[core.ResourceQuota] = ()
     ranges: Sequence[core.LimitRange] = ()
+    # Comparisons that hold as long as no policy was added or changed since these were read.
     unchanged: Sequence[Compare] = ()
 
 
@@ -39,7 +40,7 @@ class Policies:
     def __init__(self, lister: Lister, clock: Clock) -> None:
         self._lister = lister
         self._clock = clock
-        # With a lock while the namespace may have a quota.
+        # The namespaces that may have policies. Those that may have a quota have a lock.
         self._governed: dict[str, asyncio.Lock | None] = {}
 
     def suspect(self, namespace: str) -> None:
@@ -50,11 +51,17 @@ class Policies:
             self._governed[namespace] = asyncio.Lock()
 
     def turn(self, kind: Kind, namespace: str) -> AbstractAsyncContextManager[None]:
-        """Creates under a quota take turns: of simultaneous transactions all but one would fail."""
+        """Returns the lock that makes creates under a quota take turns.
+
+        Without it, all but one of several simultaneous transactions would fail.
+        """
         return (self._governed.get(namespace) if _is_subject(kind) else None) or nullcontext()
 
     async def for_create(self, kind: Kind, namespace: str, *, dry_run: bool) -> InForce:
-        """The policies for a new object. A dry run has no transaction that would check an assumption."""
+        """Returns the policies for a new object.
+
+        A dry run always reads them, because it has no transaction that would check the assumption of none.
+        """
         if not _is_subject(kind):
             return InForce()
         if dry_run or namespace in self._governed:
@@ -73,13 +80,13 @@ class Policies:
         return InForce(found, ranges, (same_quotas, same_ranges))
 
     async def admit_update(self, kind: Kind, new: ApiObject, old: ApiObject) -> Claims:
-        """admit(), for an update."""
+        """Reads the policies and calls `admit`, if the update changes a spec that quotas measure."""
         if kind not in quotas.MEASURED or new.spec == old.spec:
             return NO_CLAIMS
         return await self.admit(await self._read(new.metadata.namespace), kind, new, old)
 
     async def admit(self, policies: InForce, kind: Kind, new: ApiObject, old: ApiObject | None) -> Claims:
-        """What the write of a valid object has to claim. Raises: Forbidden."""
+        """Checks a valid object against the policies, and returns the quota charges. Raises: Forbidden."""
         if policies.ranges and kind in limit_ranges.LIMITED:
             # An object that is older than a range may stay as it is.
             known = [] if old is None else limit_ranges.violations(old, policies.ranges)

@@ -84,7 +84,7 @@ class ObjectStore:
                     continue
 
     async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
-        """Raises: NotFound."""
+        """Reads one object. Raises: NotFound."""
         return self.decoder.decode(kind, await self._kv(kind, namespace, name))
 
     async def get_encoded(self, kind: Kind, namespace: str, name: str) -> bytes:

@@ -28,7 +28,7 @@ class Identity:
         return FileHeader(magic, bytes.fromhex(self.cluster_id), bytes.fromhex(self.member_id), first_index)
 
     def check(self, path: Path, header: FileHeader, magic: bytes) -> None:
-        """Raises: WrongIdentity unless a file's header is of this type and member."""
+        """Raises WrongIdentity unless a file's header shows the expected type of file, and this member."""
         if header.magic != magic:
             raise WrongIdentity(f"{path}: not a file of this kind; remove it from the data directory")
         check_format(path, header.format)
@@ -40,7 +40,7 @@ class Identity:
 
 
 def check_format(path: Path, written: int) -> None:
-    """Raises: WrongIdentity unless this version can read the file's format."""
+    """Raises WrongIdentity unless this version can read the file's format."""
     if written != FORMAT:
         raise WrongIdentity(
             f"{path}: written in format {written}, this version reads format {FORMAT}; "

@@ -49,7 +49,10 @@ def encode_entry(entry: Entry) -> bytes:
 
 
 def decode_entry(data: bytes) -> Entry:
-    """Raises: ValueError (protobuf's DecodeError is one), KeyError for an unknown kind."""
+    """Decodes a log entry.
+
+    Raises: ValueError (protobuf's DecodeError is one), KeyError for an unknown kind.
+    """
     return _entry_of(pb.Entry.FromString(data))
 
 

@@ -12,7 +12,7 @@ CAUGHT_UP_ENTRIES = 1000
 
 
 def change(state: State, voters: frozenset[int], learners: frozenset[int], context: bytes) -> int:
-    """See `RaftCore.change`."""
+    """Starts a membership change, and returns the index of its first entry, for `RaftCore.change`."""
     if not state.is_leader:
         raise NotLeader(state.leader)
     if not voters or voters & learners:

@@ -110,10 +110,11 @@ class VoteRequest:
 
 @dataclass(frozen=True, slots=True)
 class VoteResponse:
-    """term: of the request if it is a granted pre-vote."""
+    """The answer to a request for a vote or a pre-vote."""
 
     frm: int
     to: int
+    # In a granted pre-vote, this is the term of the request and not the sender's own.
     term: int
     granted: bool
     pre: bool = False
@@ -134,35 +135,35 @@ class AppendRequest:
 
 @record
 class AppendResponse:
-    """index: the last entry known to match; if refused, the prev_index that did not.
-
-    hint_index, hint_term: if refused, the last entry up to `index` whose term is at most prev_term: the
-    leader tries there next (paper §5.3, the end).
-    """
+    """A follower's answer to a message that appends entries."""
 
     frm: int
     to: int
     term: int
+    # The last entry that is known to match. In a refusal, the prev_index that did not match.
     index: int
     refused: bool = False
+    # In a refusal, hint_index and hint_term name the last entry up to `index` whose term is at most
+    # prev_term. The leader tries there next (paper §5.3, the end).
     hint_index: int = 0
     hint_term: int = 0
 
 
 @record
 class Heartbeat:
-    """round: its responses confirm the leader, for reads (thesis §6.4)."""
+    """The leader's periodic message, which keeps followers from starting an election."""
 
     frm: int
     to: int
     term: int
     commit: int
+    # The responses to a round confirm the leadership, which reads wait for (thesis §6.4).
     round: int = 0
 
 
 @record
 class HeartbeatResponse:
-    """round: of the heartbeat."""
+    """A follower's answer to a Heartbeat. It repeats the heartbeat's `round`."""
 
     frm: int
     to: int
@@ -189,17 +190,18 @@ class SnapshotChunk:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotResponse:
-    """received: how many chunks of the snapshot at `index` are durable. done: it is installed, or not needed.
-    refused: the disk is full, and the chunks were discarded.
-    """
+    """A follower's report on the transfer of the snapshot at `index`."""
 
     frm: int
     to: int
     term: int
     index: int
+    # How many chunks of the snapshot are durable.
     received: int
+    # Whether the snapshot is installed, or not needed.
     done: bool = False
     stream: int = 0
+    # Whether the chunks were discarded because the disk is full.
     refused: bool = False
 
 
@@ -215,12 +217,13 @@ class ReadRequest:
 
 @record
 class ReadResponse:
-    """index: the follower may read once it has applied this entry. 0: ask again."""
+    """The leader's answer to a follower that wants to serve a linearizable read."""
 
     frm: int
     to: int
     term: int
     id: int
+    # The follower may read once it has applied this entry. 0 means that it has to ask again.
     index: int
 
 
@@ -305,25 +308,26 @@ class FollowerProgress:
 
 @dataclass(frozen=True, slots=True)
 class RaftSettings:
-    """election_ticks: the election timeout is random, from this to twice as long.
-
-    lease_reads: a leader that a majority has answered within election_ticks reads without asking again.
-    Correct only if all clocks run at nearly the same speed (thesis §6.4.1). Bounds: append_bytes_max: entries
-    of one message. inflight_max, inflight_bytes_max: unanswered messages to one follower.
-    uncommitted_bytes_max: uncommitted entries of a leader. apply_bytes_max: committed entries of one Ready.
-    snapshot_window: unanswered chunks to one follower.
-    """
+    """The timing and the bounds of one member's RaftCore."""
 
     node: int
+    # The election timeout is random, between this and twice as long.
     election_ticks: int = 10
     heartbeat_ticks: int = 2
     pre_vote: bool = True
     check_quorum: bool = True
+    # Whether a leader that a majority has answered within election_ticks reads without asking again. This is
+    # correct only if all clocks run at nearly the same speed (thesis §6.4.1).
     lease_reads: bool = False
+    # Bounds the entries of one message.
     append_bytes_max: int = 512 * 1024
+    # These two bound the unanswered messages to one follower, in number and in bytes.
     inflight_max: int = 64
     inflight_bytes_max: int = 8 * 1024 * 1024
+    # Bounds the uncommitted entries of a leader.
     uncommitted_bytes_max: int = 64 * 1024 * 1024
+    # Bounds the committed entries of one Ready.
     apply_bytes_max: int = 1024 * 1024
+    # Bounds the unanswered snapshot chunks to one follower.
     snapshot_window: int = 8
     reads_waiting_max: int = 4096

@@ -26,7 +26,7 @@ _NEED_SYNC = (AppendResponse, SnapshotResponse, VoteRequest, VoteResponse)
 
 
 def make_ready(state: State) -> Ready | None:
-    """See `RaftCore.ready`."""
+    """Collects what the driver has to do next, or returns None if there is nothing, for `RaftCore.ready`."""
     if state.is_leader:
         _lead(state)
     flush_reads(state)
@@ -93,7 +93,7 @@ def _split(messages: list[Message], changed: bool) -> tuple[list[Message], list[
 
 
 def done(state: State, ready: Ready) -> None:
-    """See `RaftCore.advance`."""
+    """Records that the driver has done all of a Ready, for `RaftCore.advance`."""
     log = state.log
     if ready.hard_state is not None:
         state.saved = ready.hard_state
@@ -119,7 +119,10 @@ class _Cut:
 
 
 def take_back(state: State, ready: Ready) -> bool:
-    """See `RaftCore.discard_unpersisted`."""
+    """Removes entries that could not be written from the log, for `RaftCore.discard_unpersisted`.
+
+    Returns False if they have to stay. Only the sole member of a cluster can take entries back.
+    """
     log = state.log
     if not (
         state.is_leader and state.is_alone and ready.hard_state is None and log.durable >= state.term_start

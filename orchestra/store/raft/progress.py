@@ -36,7 +36,7 @@ class Sending:
     )
 
     def __init__(self, mark: SnapshotMark, chunks: Iterator[bytes], stream: int) -> None:
-        """chunks: of the snapshot."""
+        """Begins the transfer of the snapshot at `mark`, whose data `chunks` yields."""
         self.mark = mark
         self.chunks = chunks
         self.stream = stream
@@ -50,11 +50,7 @@ class Sending:
 
 
 class Progress:
-    """match: the last entry that the follower is known to have. next: the next entry to send.
-
-    active: the leader has heard from it since its last quorum check (thesis §6.2). was_active: the same for
-    the time before that check. must_send: send a message even without new entries, to learn what it has.
-    """
+    """What the leader knows about one follower's log, and what it has sent to it."""
 
     __slots__ = (
         "_bytes",
@@ -73,13 +69,18 @@ class Progress:
     )
 
     def __init__(self, next_index: int) -> None:
-        """next_index: the first to try (paper §5.3)."""
+        """Starts by probing the follower at `next_index` (paper §5.3)."""
+        # The last entry that the follower is known to have.
         self.match = 0
+        # The next entry to send.
         self.next = next_index
         self.state = ProgressState.PROBE
+        # Whether the leader has heard from the follower since its last quorum check (thesis §6.2).
         self.active = True
+        # The same for the period before that check.
         self.was_active = False
         self.paused = False
+        # Whether to send a message even without new entries, to learn what the follower has.
         self.must_send = False
         self.commit_sent = 0
         self.sending: Sending | None = None

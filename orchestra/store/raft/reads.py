@@ -21,7 +21,10 @@ _ANSWER_TIMEOUTS = 10
 
 
 def request_read(state: State, id: int) -> None:
-    """See `RaftCore.read`."""
+    """Queues a request for a read index, for `RaftCore.read`.
+
+    It is answered at once, without an index, if no leader is known or too many reads wait.
+    """
     reads = state.reads
     if state.is_leader:
         if len(reads.waiting) >= state.settings.reads_waiting_max:

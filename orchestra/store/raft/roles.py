@@ -46,10 +46,10 @@ def _reset(state: State, term: int, leader: int) -> None:
 
 
 def become_follower(state: State, term: int, leader: int, *, keep_timer: bool = False) -> None:
-    """leader: 0 if unknown.
+    """Makes this member a follower in a term. `leader` is 0 if the leader is unknown.
 
-    keep_timer: do not restart the election timeout, which only a leader's message or a granted vote does
-    (paper §5.2).
+    With `keep_timer`, a follower's election timeout goes on running: only a leader's message or a granted
+    vote restarts it (paper §5.2).
     """
     was_follower = state.role is Role.FOLLOWER
     _reset(state, term, leader)

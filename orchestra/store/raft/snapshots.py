@@ -61,7 +61,7 @@ def handle_chunk(state: State, message: SnapshotChunk) -> None:
 
 
 def abandon(state: State, ready: Ready) -> Ready:
-    """See `RaftCore.abandon_incoming`: returns the rest of the Ready.
+    """Gives up the incoming snapshot and returns the rest of the Ready, for `RaftCore.abandon_incoming`.
 
     Drops answers that may rely on the lost chunks; the leader asks again.
     """
@@ -105,7 +105,7 @@ def _respond(state: State, message: SnapshotChunk, *, received: int, done: bool)
 
 
 def offer(state: State, node: int, mark: SnapshotMark, chunks: Iterator[bytes]) -> None:
-    """See `RaftCore.offer_snapshot`."""
+    """Begins to send a snapshot to a follower that still needs one, for `RaftCore.offer_snapshot`."""
     progress = state.followers.get(node)
     if progress is None or progress.state is not ProgressState.SNAPSHOT:
         return
@@ -114,7 +114,7 @@ def offer(state: State, node: int, mark: SnapshotMark, chunks: Iterator[bytes]) 
 
 
 def failed(state: State, node: int) -> None:
-    """See `RaftCore.snapshot_failed`."""
+    """Postpones a follower's snapshot because there is none now, for `RaftCore.snapshot_failed`."""
     progress = state.followers.get(node)
     if progress is not None and progress.state is ProgressState.SNAPSHOT:
         _give_up(state, progress)

@@ -21,15 +21,16 @@ _ENOUGH_BYTES = 64 * 1024
 
 
 class Batching:
-    """Bound: a batch waits at most _LONGEST_SECONDS and one pause.
+    """Decides whether the unsent commands wait for more, so that they share one write to disk.
 
-    wanted: the size that the current batch waits for. Until it is reached, a new command need not wake the
-    loop that calls `should_wait`.
+    Bound: a batch waits at most _LONGEST_SECONDS and one pause.
     """
 
     __slots__ = ("_callers", "_due", "_loop", "_since", "_size", "_timer", "_wake", "wanted")
 
     def __init__(self, wake: Callable[[], None]) -> None:
+        # The size that the current batch waits for. Until it is reached, a new command need not wake the loop
+        # that calls `should_wait`.
         self.wanted = 0
         self._wake = wake
         self._loop = asyncio.get_running_loop()

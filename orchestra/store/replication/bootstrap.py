@@ -14,11 +14,13 @@ RandomBytes = Callable[[int], bytes]
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:
-    """cluster_id: 32 hexadecimal digits. configuration: the one before the first log entry."""
+    """What a new data directory is initialised with."""
 
+    # The cluster's id, as 32 hexadecimal digits.
     cluster_id: str
     member_id: int
     name: str
+    # The configuration that holds before the first log entry.
     configuration: Configuration
 
 

@@ -13,10 +13,11 @@ SHARED_NS: Final = 50_000_000
 
 
 class Confirmation:
-    """asked_at: `now()` from before the newest round of heartbeats that a majority has answered."""
+    """Remembers when a majority last confirmed this member's leadership."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
+        # The value of `now()` from just before the newest round of heartbeats that a majority has answered.
         self.asked_at: tuple[int, int] | None = None
 
     def now(self) -> tuple[int, int]:

@@ -82,7 +82,7 @@ class MemberElection:
         watch: Callable[[asyncio.Task[None]], None],
         rng: random.Random | None = None,
     ) -> None:
-        """watch: takes its task."""
+        """Creates the election. `watch` is given its background task, to notice if that fails."""
         self._rng = rng
         self._position = position
         self._watch = watch
@@ -95,7 +95,7 @@ class MemberElection:
 
     @property
     def leader(self) -> Leader | None:
-        """See LeaderElection."""
+        """The current leader, which may be this master, or None if it is unknown."""
         return self._leader
 
     async def won(self) -> LeaderTerm:

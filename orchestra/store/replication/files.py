@@ -13,11 +13,13 @@ from orchestra.store.replication.io import IoThread
 
 @dataclass(frozen=True, slots=True)
 class MemberFiles:
-    """log_io: the thread of the log. snapshot_io: the thread that writes snapshots of this member."""
+    """A member's open data directory, with the two threads that do its blocking I/O."""
 
     directory: DataDirectory
     disk: Disk
+    # The thread that reads and writes the log.
     log_io: IoThread
+    # The thread that writes this member's own snapshots.
     snapshot_io: IoThread
 
     @classmethod
@@ -30,7 +32,7 @@ class MemberFiles:
         bootstrap: Bootstrap | None,
         start_io: Callable[[str], IoThread],
     ) -> Self:
-        """See `DataDirectory.open`. Raises: StorageError."""
+        """Starts the threads, and opens or creates the data directory. Raises: StorageError."""
         log_io = start_io("member-log")
         opened: list[DataDirectory] = []
         try:
@@ -46,7 +48,7 @@ class MemberFiles:
         return cls(opened[0], disk, log_io, start_io("member-snapshots"))
 
     async def close(self, before: Callable[[], None]) -> None:
-        """before: runs on the log's thread first."""
+        """Runs `before` on the log's thread, closes the directory, and ends both threads."""
         self.snapshot_io.close()
         await self.log_io.run(before)
         await self.log_io.run(self.directory.close)

@@ -26,7 +26,7 @@ class Forwarding:
         send: Callable[[Sequence[PeerMessage]], None],
         applied_term: Callable[[], int],
     ) -> None:
-        """applied_term: the term of the last applied entry."""
+        """Creates the forwarder. `applied_term` returns the term of the last applied entry."""
         self._core = core
         self._applied_term = applied_term
         self._proposals = proposals

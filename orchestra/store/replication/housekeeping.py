@@ -35,7 +35,11 @@ class Housekeeping:
         retention: Retention,
         rng: random.Random,
     ) -> None:
-        """wake: has the driver take new proposals. watch: takes its task."""
+        """Starts the lessor.
+
+        `wake` makes the driver take new proposals. `watch` is given the lessor's task, to notice if that
+        fails.
+        """
         self.term = term
         self._machine = machine
         self._proposals = proposals

@@ -13,7 +13,7 @@ class IncomingSnapshot:
     """One snapshot at a time. After DiskFull, call `discard` and tell the core."""
 
     def __init__(self, directory: DataDirectory, io: IoThread) -> None:
-        """io: the thread of the log."""
+        """Creates the receiver, which does its writing on `io`, the thread of the log."""
         self._directory = directory
         self._io = io
         self._writer: SnapshotWriter | None = None

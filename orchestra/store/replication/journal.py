@@ -127,7 +127,7 @@ class Journal:
             raise self._damaged(f"the first record of a file cannot be read ({error})") from error
 
     def _check(self, snapshot: SnapshotMark, first: int) -> None:
-        """Raises: Damaged if entries between log and snapshot are missing."""
+        """Raises Damaged if entries are missing between the snapshot and the start of the log."""
         mark = self._mark
         if mark.index > snapshot.index or (mark.index == snapshot.index and mark.term != snapshot.term):
             raise self._damaged(
@@ -210,7 +210,7 @@ class Journal:
     # Bounding.
 
     def end_file(self) -> None:
-        """See Wal.end_segment."""
+        """Makes the next records begin a new file, so that the present one can be dropped."""
         self._wal.end_segment()
 
     def drop_through(self, index: int) -> int:

@@ -31,7 +31,11 @@ class LeaderClient:
         timeout_seconds: float,
         resend_seconds: float,
     ) -> None:
-        """answer: answers a request here, while this member leads. renew: the same for a lease's renewal."""
+        """Creates the client.
+
+        While this member leads, requests are served locally: `renew` renews a lease, and `answer` answers the
+        others.
+        """
         self._own = own
         self._next_id = first_id
         self._answer = answer

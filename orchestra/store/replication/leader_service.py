@@ -31,7 +31,7 @@ class LeaderService:
         send: Callable[[Sequence[PeerMessage]], None],
         timeout_seconds: float,
     ) -> None:
-        """housekeeping: None while this member does not lead."""
+        """Creates the service. `housekeeping` returns None while this member does not lead."""
         self._core = core
         self._own = core.node
         self._reconfiguration = reconfiguration

@@ -29,7 +29,7 @@ class LogWriter:
         retry_full_ms: int,
         changed: Callable[[], None],
     ) -> None:
-        """changed: called when `is_blocked` changes."""
+        """Creates the writer. `changed` is called whenever `is_blocked` changes."""
         self._core = core
         self._journal = journal
         self._io = io

@@ -296,11 +296,11 @@ class Member:
     # Requests to the leader.
 
     async def propose_once(self, command: bytes) -> CommandResult:
-        """See `ReplicatedLog`."""
+        """Proposes a command in this leader's current term, and never again in a later one."""
         return await self._requests.propose_once(command)
 
     async def lease_remaining(self, lease: int) -> int:
-        """See `ReplicatedLog`."""
+        """Asks the leader how many seconds a lease has left. Raises: LeaseNotFound, StoreUnavailable."""
         return await self._requests.lease_remaining(lease)
 
     async def add_member(self, name: str, peer_addresses: Sequence[str], learner: bool) -> MemberInfo:
@@ -311,7 +311,7 @@ class Member:
         return MemberInfo(id_, name, tuple(peer_addresses), is_learner=learner, is_voter=not learner)
 
     async def remove_member(self, id: int) -> None:
-        """Raises: MembershipRefused, StoreUnavailable."""
+        """Has the leader remove a member from the cluster. Raises: MembershipRefused, StoreUnavailable."""
         await self._requests.leader.ask(pb.Ask(member_remove=id))
 
     async def update_member(self, info: MemberInfo) -> None:
@@ -366,7 +366,7 @@ class Member:
     # DriverEvents.
 
     def updated(self) -> None:
-        """See DriverEvents."""
+        """Reacts when the role, term, leader, configuration or state of the disk may have changed."""
         is_blocked = self._driver.writer.is_blocked
         if is_blocked:
             # It can still serve reads.
@@ -376,7 +376,7 @@ class Member:
             self.election.update()
 
     def applied(self, entries: Sequence[Entry]) -> None:
-        """See DriverEvents."""
+        """Reacts to newly applied entries: wakes those who wait, and considers compaction and a snapshot."""
         if self._role.applied():
             self._serving.set()
             self.election.notify()
@@ -387,12 +387,12 @@ class Member:
         self.snapshots.consider(self.machine.applied_index)
 
     def installed(self, mark: SnapshotMark) -> None:
-        """See DriverEvents."""
+        """Reacts when a snapshot from the leader has replaced the machine."""
         self.snapshots.installed(mark.index)
         self.election.update()
 
     def asked(self, ask: Ask) -> None:
-        """See DriverEvents."""
+        """Passes another member's request to the service that answers for the leader."""
         self._leader_service.asked(ask)
 
     # The end.

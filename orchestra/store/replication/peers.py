@@ -41,7 +41,11 @@ class PeerLinks:
         guard: Guard | None = None,
         tls: TlsFor = no_tls,
     ) -> None:
-        """hello: answers Hello requests. guard: None lets every caller in. tls: for calls to peers."""
+        """Creates the transport.
+
+        `hello` answers Hello requests. Without a `guard`, every caller is let in. `tls` secures the calls to
+        peers.
+        """
         self._tls = tls
         self._server = PeersServer(hello, guard)
         self._rng = rng or random.Random()
@@ -80,17 +84,17 @@ class PeerLinks:
         self._begin()
 
     def start(self, receive: Receive, lost: Lost, restored: Lost) -> None:
-        """See Transport."""
+        """Starts the links. `Transport.start` describes the three callbacks."""
         self._hooks = receive, lost, restored
         self._begin()
 
     def connect(self, peers: Mapping[int, Sequence[str]]) -> None:
-        """See Transport."""
+        """Sets the other members and their addresses, and closes the links to any others."""
         self._peers = {peer: tuple(addresses) for peer, addresses in peers.items()}
         self._link()
 
     def send(self, messages: Sequence[PeerMessage]) -> None:
-        """See Transport."""
+        """Queues each message on the link to its recipient, or drops it if there is none. Never blocks."""
         links = self._links
         for message in messages:
             link = links.get(message.to)
@@ -107,7 +111,7 @@ class PeerLinks:
         return frozenset(peer for peer, link in self._links.items() if link.is_open)
 
     async def close(self) -> None:
-        """See Transport. Safe to call twice."""
+        """Closes all links and stops the server. It is safe to call twice."""
         self._closed = True
         self._peers = {}
         self._link()

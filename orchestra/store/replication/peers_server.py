@@ -122,7 +122,7 @@ class PeersServer:
         return frm
 
     def _refuse(self, frm: int, why: str) -> None:
-        """Raises: PreconditionFailed, unless the reason is empty."""
+        """Refuses a peer with PreconditionFailed and logs a new reason. Does nothing if `why` is empty."""
         if not why:
             return
         if why != self._logged:

@@ -70,7 +70,7 @@ class Proposals:
     """
 
     def __init__(self, origin: int, life: int, timeout_seconds: float, resend_seconds: float) -> None:
-        """life: a random number of LIFE_BITS bits, new at each start."""
+        """Creates an empty queue. `life` is a random number of LIFE_BITS bits, new at each start."""
         # A proposal that a busy leader refused counts as sent this much earlier.
         self._busy_seconds = resend_seconds * 0.8
         self._origin = origin
@@ -129,7 +129,7 @@ class Proposals:
         return answer
 
     def check_open(self) -> None:
-        """Raises: NotProposed, with the reason, after `close`."""
+        """Raises NotProposed, with the reason, if `close` has been called."""
         if self._closed is not None:
             raise NotProposed(self._closed)
 

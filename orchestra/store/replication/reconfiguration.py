@@ -48,7 +48,7 @@ class Reconfiguration:
         self._waiters = 0
 
     async def add(self, request: pb.MemberAdd) -> pb.Answer:
-        """Raises: MembershipRefused."""
+        """Adds a member, as a voter or as a learner. Raises: MembershipRefused."""
         member = decode_member(request.member)
         return await self._change(
             lambda now, active: plan_add(now, member, learner=request.learner, active=active)
@@ -64,18 +64,18 @@ class Reconfiguration:
         return await self._change(lambda now, active: plan_remove(now, member, active=active))
 
     async def update(self, request: pb.MemberInfo) -> pb.Answer:
-        """Raises: MembershipRefused."""
+        """Replaces a member's name and addresses. Raises: MembershipRefused."""
         member = decode_member(request)
         return await self._change(lambda now, active: plan_update(now, member))
 
     async def promote(self, member: int) -> pb.Answer:
-        """Raises: MembershipRefused."""
+        """Makes a learner a voter. Raises: MembershipRefused."""
         return await self._change(
             lambda now, active: plan_promote(now, member, caught_up=member in active, active=active)
         )
 
     async def transfer_leadership(self, to: int) -> pb.Answer:
-        """to: a member, 0 for the one with the newest log.
+        """Transfers the leadership to the member `to`, or with 0 to the one that has the newest log.
 
         Raises: CannotLead; StoreUnavailable on timeout.
         """

@@ -34,7 +34,7 @@ class ReplicatedLog:
         renew: Callable[[int], Awaitable[int]],
         send: Callable[[Sequence[PeerMessage]], None],
     ) -> None:
-        """answer, renew: see LeaderClient."""
+        """Creates the queues of requests. `answer` and `renew` are passed on to the LeaderClient."""
         timeout, resend = settings.propose_timeout_ms / 1000, settings.resend_ms / 1000
         ask_again = 2 * settings.heartbeat_ticks * settings.tick_ms / 1000
         self.proposals = Proposals(core.node, rng.randrange(1 << LIFE_BITS), timeout, resend)

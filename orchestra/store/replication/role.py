@@ -13,7 +13,7 @@ from orchestra.store.replication.tasks import MemberTasks
 
 
 class RoleTracker:
-    """housekeeping: None while this member does not lead, or has not applied all entries of earlier terms."""
+    """Notices changes of this member's role, and starts and stops its Housekeeping."""
 
     def __init__(
         self,
@@ -25,6 +25,7 @@ class RoleTracker:
         retention: Retention,
         rng: random.Random,
     ) -> None:
+        # This is None while the member does not lead, or has not applied all entries of earlier terms.
         self.housekeeping: Housekeeping | None = None
         self._core = core
         self._applier = applier
@@ -37,8 +38,9 @@ class RoleTracker:
         self._seen: tuple[int, Role, int, bool] | None = None
 
     def update(self, is_blocked: bool) -> bool:
-        """Called when role, term, leader or `is_blocked` (the disk is full) may have changed; whether one
-        has.
+        """Returns whether the role, term, leader or `is_blocked` (the disk is full) has changed.
+
+        It is called whenever one of them may have changed.
         """
         core = self._core
         seen = core.term, core.role, core.leader, is_blocked

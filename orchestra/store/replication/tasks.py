@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine
 
 
 class MemberTasks:
-    """failed: called with the first error of a task."""
+    """Watches a member's background tasks, and calls `failed` with the first error of any of them."""
 
     def __init__(self, failed: Callable[[BaseException], None]) -> None:
         self._failed = failed

@@ -21,7 +21,10 @@ def _about(verb: str, kind: Kind, namespace: str, name: str, subresource: str = 
 
 
 def _named(verb: str, subresource: str | None = None) -> Describe:
-    """subresource: None for the request's own."""
+    """Returns the rule for a method that acts on one named object.
+
+    If `subresource` is None, the rule takes the subresource from the request.
+    """
 
     def describe(request: Any) -> Sequence[Attributes]:
         kind, part = requested_kind(request.kind), request.subresource if subresource is None else subresource

@@ -121,7 +121,10 @@ class ChangeStream:
         return events
 
     def _check(self, response: object) -> None:
-        """Raises: Compacted; StoreUnavailable when etcd has ended the watch for another reason."""
+        """Checks that a response does not end the watch, and notes its header.
+
+        Raises: Compacted; StoreUnavailable when etcd has ended the watch for another reason.
+        """
         if not isinstance(response, rpc.WatchResponse):
             raise StoreUnavailable("etcd has ended the stream")
         if response.compact_revision:

@@ -122,7 +122,7 @@ class Connection:
             self._at = (self._at + 1) % len(self._endpoints)
 
     def check_open(self) -> None:
-        """Raises: StoreUnavailable once closed."""
+        """Raises StoreUnavailable if the connection has been closed."""
         if self.closed:
             raise StoreUnavailable("the store is closed")
 

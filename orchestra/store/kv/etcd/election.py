@@ -50,7 +50,7 @@ class EtcdTerm:
         self._over.set()
 
     async def over(self) -> None:
-        """See LeaderTerm."""
+        """Returns when the term may have ended. The leader has to stop then."""
         await self._over.wait()
 
 
@@ -111,7 +111,7 @@ class EtcdElection:
 
     @property
     def leader(self) -> Leader | None:
-        """See LeaderElection."""
+        """The current leader, which may be this master, or None if it is unknown."""
         return self._leader
 
     async def won(self) -> EtcdTerm:
@@ -124,7 +124,7 @@ class EtcdElection:
             await self._won.wait()
 
     async def changed(self) -> None:
-        """See LeaderElection."""
+        """Waits until `leader` changes."""
         await self._changed.wait()
 
     def _set_leader(self, leader: Leader | None) -> None:

@@ -1,4 +1,7 @@
-"""Which masters run on an etcd cluster: each keeps a key with a lease. Renewing it writes nothing."""
+"""Tracks which masters run on an etcd cluster.
+
+Each master keeps a key with a lease, which expires when the master dies. Renewing a lease writes nothing.
+"""
 
 import asyncio
 from typing import Final
@@ -15,7 +18,7 @@ PREFIX: Final = b"/registry/masterleases/"
 
 
 class Presence:
-    """One master's key, and the others'."""
+    """Keeps this master's key alive, and reads the keys of all masters."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -23,7 +26,7 @@ class Presence:
         self._has_left = False
 
     async def keep(self, address: str) -> None:
-        """Shows this master's API address until leave()."""
+        """Publishes this master's API address, and renews its lease until `leave` is called."""
         while not self._has_left:
             try:
                 if self._lease:
@@ -48,6 +51,6 @@ class Presence:
             log.info("could not remove this master's address: its lease will expire", why=error)
 
     async def addresses(self) -> list[str]:
-        """Of all masters that run. Raises: StoreUnavailable."""
+        """Returns the API addresses of all running masters. Raises: StoreUnavailable."""
         found = await self._store.range(Range(PREFIX, prefix_end(PREFIX), keys_only=True))
         return [kv.key.removeprefix(PREFIX).decode() for kv in found.kvs]

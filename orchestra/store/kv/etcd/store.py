@@ -198,7 +198,7 @@ class EtcdStore:
         return answer
 
     async def txn(self, request: Txn) -> TxnResult:
-        """Raises: Refused, StoreUnavailable, NoSpace."""
+        """Runs a transaction in etcd. Raises: Refused, StoreUnavailable, NoSpace."""
         check_txn(request)
         message = messages.txn_request(request)
         try:
@@ -245,7 +245,7 @@ class EtcdStore:
         return answer.ID
 
     async def lease_revoke(self, lease: int) -> None:
-        """Raises: LeaseNotFound, StoreUnavailable."""
+        """Ends a lease, and deletes its keys. Raises: LeaseNotFound, StoreUnavailable."""
         request = rpc.LeaseRevokeRequest(ID=lease)
         try:
             answer = await self._connection.call(
@@ -278,7 +278,7 @@ class EtcdStore:
         return answer.TTL
 
     async def compact(self, revision: int) -> None:
-        """Raises: Compacted, FutureRevision, StoreUnavailable."""
+        """Drops the history before a revision. Raises: Compacted, FutureRevision, StoreUnavailable."""
         request = rpc.CompactionRequest(revision=revision)
         try:
             answer = await self._connection.call(
