@@ -1,4 +1,6 @@
-"""What the machine's resolvers have replied. The caller gives the time, in seconds.
+"""Caches the replies of the machine's resolvers, and keeps expired ones for times when no resolver answers.
+
+The caller passes in the time, in seconds.
 
 Source: RFC 2308 for negative answers, RFC 8767 for stale ones, RFC 9520 for failures.
 """
@@ -22,22 +24,23 @@ _ENTRY_BYTES, _LABEL_BYTES = 400, 48
 
 @dataclass(slots=True)
 class _Entry:
-    # As it came, which takes far less memory than its records. b"" after a failure.
+    # The reply in wire format, which takes far less memory than decoded records. It is b"" after a failure.
     reply: bytes
     received: float
     expires: float
+    # After a failure, the question is not forwarded again before this time.
     recheck: float = 0
 
 
 class Cache:
-    """Drops the least recently used replies above SIZE_MAX."""
+    """The cached replies, by question. Above SIZE_MAX bytes it drops the least recently used ones."""
 
     def __init__(self) -> None:
         self._entries: OrderedDict[Question, _Entry] = OrderedDict()
         self._size = 0
 
     def get(self, question: Question, now: float) -> Answer | None:
-        """The answer, None if it is time to ask a resolver."""
+        """Returns the cached answer, or None if it is time to ask a resolver."""
         entry = self._entries.get(question)
         if entry is None:
             return None
@@ -55,7 +58,7 @@ class Cache:
         return entry is not None and bool(entry.reply) and now < entry.expires + STALE_MAX_S
 
     def stale(self, question: Question, now: float) -> Answer:
-        """The answer for when no resolver gives one."""
+        """Returns the answer for when no resolver answers: an expired one if there is one, else SERVFAIL."""
         if not self.has_stale(question, now):
             return FAILURE
         answer = _trimmed(decode(self._entries[question].reply).answer)
@@ -64,7 +67,10 @@ class Cache:
         return answer
 
     def put(self, question: Question, reply: bytes, answer: Answer, now: float) -> Answer:
-        """Takes a reply with NOERROR or NXDOMAIN, and its content. Returns the answer for clients."""
+        """Caches a reply with NOERROR or NXDOMAIN, and returns the answer to give to clients.
+
+        `answer` is the decoded content of `reply`.
+        """
         answer = _trimmed(answer)
         self._remove(question)
         ttl = min((record.ttl for record in (*answer.records, *answer.authority)), default=0)
@@ -74,7 +80,7 @@ class Cache:
         return answer
 
     def failed(self, question: Question, now: float) -> None:
-        """No resolver has answered."""
+        """Records that no resolver has answered, so that the question is not forwarded again for a while."""
         if self.has_stale(question, now):
             self._entries[question].recheck = now + RECHECK_S
         else:

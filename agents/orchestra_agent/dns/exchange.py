@@ -1,4 +1,7 @@
-"""Asks one resolver one question. Source: RFC 5452 for what makes a reply hard to forge."""
+"""Sends one question to one resolver, over UDP and then over TCP if the reply is truncated.
+
+Source: RFC 5452 for what makes a reply hard to forge.
+"""
 
 import asyncio
 import os
@@ -25,7 +28,7 @@ class Resolver(NamedTuple):
 
 
 class Reply(NamedTuple):
-    """A resolver's message, and its content."""
+    """A resolver's reply, both in wire format and decoded."""
 
     data: bytes
     answer: Answer
@@ -33,18 +36,22 @@ class Reply(NamedTuple):
 
 
 async def ask(resolver: Resolver, question: Question) -> Reply:
-    """Waits for the reply until it is cancelled. Raises: OSError, EOFError, Malformed."""
+    """Asks a resolver, and returns its reply. It has no timeout, so the caller must cancel it.
+
+    Raises: OSError, EOFError, Malformed.
+    """
     for edns in (True, False):
         query = messages.encode_query(question, int.from_bytes(os.urandom(2)), edns=edns)
         reply = await _over_udp(resolver, question, query)
-        # This is how resolvers without EDNS refuse it.
+        # A resolver without EDNS refuses the query with one of these codes, and is asked again without it.
         if reply.answer.code not in (RCODE.FORMERR, RCODE.NOTIMP):
             break
     return await _over_tcp(resolver, question, query) if reply.truncated else reply
 
 
 async def _over_udp(resolver: Resolver, question: Question, query: bytes) -> Reply:
-    # The kernel gives each socket a random port. A connected one hears only the resolver, and ICMP's errors.
+    # The kernel gives each socket a random port. A connected socket receives only from the resolver, and
+    # reports ICMP errors.
     with socket.socket(resolver.family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as udp:
         udp.connect(resolver.address)
         udp.send(query)
@@ -69,7 +76,7 @@ async def _over_tcp(resolver: Resolver, question: Question, query: bytes) -> Rep
 
 
 def reply_to(question: Question, query: bytes, data: bytes) -> Reply | None:
-    """None if `data` belongs to another query. Raises: Malformed."""
+    """Decodes `data` as the reply to a query, or returns None if it is not that. Raises: Malformed."""
     if len(data) < messages.HEADER_BYTES or data[:2] != query[:2]:
         return None
     header = messages.decode_header(data)

@@ -1,4 +1,7 @@
-"""Answers for names outside the cluster: from the cache, from a resolver, or stale."""
+"""Answers questions about names outside the cluster.
+
+An answer comes from the cache or from one of the machine's resolvers. If they fail, a stale answer is used.
+"""
 
 import asyncio
 from typing import Final
@@ -14,12 +17,16 @@ from orchestra_agent.dns.settings import Settings
 
 log = get_logger("agent.dns")
 
-# Every resolver replies to this at once. So it tells silent resolvers from a name that is slow to resolve.
+# Every resolver answers this question at once, so it tells silent resolvers from a name that is slow to
+# resolve.
 _PROBE: Final = Question((), QTYPE.NS)
 
 
 class Forwarder:
-    """Equal questions share one lookup. That also ends a loop through a resolver that forwards to here."""
+    """Forwards questions to the resolvers, and caches their replies.
+
+    Equal questions share one lookup. That also ends a loop through a resolver that forwards to this server.
+    """
 
     def __init__(self, resolvers: Resolvers, settings: Settings) -> None:
         self._resolvers = resolvers
@@ -28,11 +35,11 @@ class Forwarder:
         self._lookups: dict[Question, asyncio.Task[Answer]] = {}
         # A lookup goes on after its clients have had a stale answer, so lookups have their own limit.
         self._quota = Quota(settings.waiting_max)
-        # The resolvers are silent as long as this is their count of replies.
+        # The resolvers' count of replies when they were found silent. They count as silent until it changes.
         self._silent_at = -1
 
     def cached(self, question: Question) -> Answer | None:
-        """The answer, None if it takes `resolve`."""
+        """Returns the cached answer, or None if the caller must use `resolve`."""
         now = self._settings.now()
         if self._resolvers.reload():
             # Other resolvers may know other names, as those of a VPN do.
@@ -41,11 +48,11 @@ class Forwarder:
         return self._cache.get(question, now)
 
     def stale(self, question: Question) -> Answer:
-        """The answer for a client that cannot wait: a stale one, or a failure."""
+        """Returns the answer for a client that cannot wait: a stale one, or a failure."""
         return self._cache.stale(question, self._settings.now())
 
     async def resolve(self, question: Question, client: str) -> Answer:
-        """Asks the resolvers."""
+        """Asks the resolvers. If they fail or take too long, it returns a stale answer or a failure."""
         lookup = self._start(question, client)
         if lookup is None:
             return self.stale(question)

@@ -1,4 +1,4 @@
-"""The addresses of Services and of their endpoints, by name and in reverse. Pure."""
+"""Finds the addresses of Services and their endpoints by name, and the names of an address. Pure."""
 
 from collections.abc import Iterable
 from ipaddress import ip_address
@@ -10,14 +10,18 @@ from orchestra_agent.services.routes import is_ready
 
 
 class Host(NamedTuple):
-    """The endpoints of a Service that have one host name. ports: (name, protocol, number)."""
+    """The endpoints of a Service that share one host name."""
 
     addresses: tuple[bytes, ...]
+    # Each port is (name, protocol, number).
     ports: tuple[tuple[str, str, int], ...]
 
 
 def packed(addresses: Iterable[str]) -> list[bytes]:
-    """The bytes of those that are IP addresses: a cluster IP may be "None", and an endpoint a name."""
+    """Returns the IP addresses among these strings as bytes.
+
+    Other strings are skipped: a cluster IP may be "None", and an endpoint may be a host name.
+    """
     found = []
     for address in addresses:
         try:
@@ -38,13 +42,13 @@ def is_headless(service: core.Service) -> bool:
 
 
 class Hosts:
-    """Indexes of the catalog. Each is made when a query first needs it."""
+    """Indexes the catalog by host name and by address. Each index is built when a query first needs it."""
 
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog
         self._hosts: dict[Key, dict[bytes, Host]] = {}
         self._reversed = False
-        # The host name is b"" for a cluster IP.
+        # Maps an address to its Services and host names. The host name is b"" for a cluster IP.
         self._owners: dict[bytes, list[tuple[Key, bytes]]] = {}
         self._owned: dict[Key, tuple[bytes, ...]] = {}
 
@@ -59,7 +63,10 @@ class Hosts:
         return self._hosts[key]
 
     def owners(self, address: bytes) -> list[tuple[Key, bytes]]:
-        """The Service with this cluster IP, or the headless Services and host names with this address."""
+        """Returns the (Service, host name) pairs that have this address.
+
+        That is the Service whose cluster IP it is, or the headless Services with an endpoint there.
+        """
         if not self._reversed:
             self._reversed = True
             for key in self._catalog.service_keys():
@@ -67,7 +74,7 @@ class Hosts:
         return self._owners.get(address, [])
 
     def changed(self, key: Key) -> tuple[bytes, ...]:
-        """A Service has changed. Returns the addresses for which `owners` may say something new."""
+        """Updates the indexes for a changed Service. Returns the addresses whose `owners` may differ now."""
         self._hosts.pop(key, None)
         if not self._reversed:
             return ()

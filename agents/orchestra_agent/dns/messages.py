@@ -13,7 +13,7 @@ from dnslib import CLASS, QTYPE, RCODE, RD, RR, DNSBuffer, DNSHeader, DNSLabel, 
 Name = tuple[bytes, ...]
 
 HEADER_BYTES: Final = 12
-# Without EDNS; what IPv6's smallest MTU carries; over TCP.
+# The largest message: over UDP without EDNS, with EDNS (it fits IPv6's smallest MTU), and over TCP.
 PLAIN_BYTES, EDNS_BYTES, TCP_BYTES = 512, 1232, 65535
 BADVERS: Final = 16
 _OPT_BYTES, _DNSSEC_OK = 11, 0x8000
@@ -33,12 +33,13 @@ _WITH_NAMES: Final = {
 
 
 class Malformed(Exception):
-    """Bytes are no DNS message."""
+    """The bytes are not a valid DNS message."""
 
 
 class Question(NamedTuple):
-    """What an answer depends on. The name is in lower case."""
+    """The parts of a query that its answer depends on, and so the key of the cache."""
 
+    # The name, in lower case.
     name: Name
     type: int
     dnssec_ok: bool = False
@@ -59,22 +60,24 @@ FAILURE: Final = Answer(RCODE.SERVFAIL)
 
 
 class Message(NamedTuple):
-    """A query or a reply. asked: the question as it was spelled. edns: the OPT record."""
+    """A decoded query or reply."""
 
     header: DNSHeader
+    # The question as the sender spelled it, with its upper and lower case.
     asked: DNSQuestion
     question: Question
     answer: Answer
+    # The OPT record, if the sender uses EDNS.
     edns: RR | None
 
     @property
     def udp_bytes(self) -> int:
-        """The size of the largest datagram that the sender gets."""
+        """The size of the largest datagram that may be sent to the sender of this message."""
         return PLAIN_BYTES if self.edns is None else min(max(int(self.edns.rclass), PLAIN_BYTES), EDNS_BYTES)
 
 
 def name_of(text: str) -> Name:
-    """The labels of "example.org" or "example.org.", in lower case."""
+    """Splits a name such as "example.org" or "example.org." into its labels, in lower case."""
     return tuple(text.removesuffix(".").encode().lower().split(b"."))
 
 
@@ -106,7 +109,10 @@ class _Buffer(DNSBuffer):  # type: ignore[misc]
 
 
 def is_query(data: bytes) -> bool:
-    """Whether the bytes deserve a reply. Two servers that reply to replies would never stop."""
+    """Returns whether the bytes look like a query.
+
+    Nothing else gets a reply, because two servers that reply to replies would never stop.
+    """
     return len(data) >= HEADER_BYTES and not data[2] & 0x80
 
 
@@ -138,7 +144,10 @@ def decode(data: bytes) -> Message:
 
 
 def _record(buffer: _Buffer) -> RR:
-    """Unlike RR.parse, this checks the length of the data, and leaves data without names as it is."""
+    """Reads one record.
+
+    Unlike RR.parse, it checks the length of the data, and leaves data without names as it is.
+    """
     name = buffer.decode_name()
     type_, class_, ttl, length = buffer.unpack("!HHIH")
     end = buffer.offset + length
@@ -150,20 +159,23 @@ def _record(buffer: _Buffer) -> RR:
 
 
 def encode_query(question: Question, id_: int, *, edns: bool) -> bytes:
-    """A query to a recursive resolver."""
+    """Encodes a query to a recursive resolver."""
     header = DNSHeader(id_, rd=1, cd=int(question.checking_disabled))
     asked = DNSQuestion(question.name, question.type, CLASS.IN)
     return bytes(dnslib.DNSRecord(header, [asked], ar=[_opt(question, 0)] if edns else []).pack())
 
 
 def encode_rejection(data: bytes) -> bytes:
-    """The reply to a malformed query."""
+    """Encodes the error reply to a malformed query."""
     header = decode_header(data)
     return _packed(_reply_header(header, RCODE.NOTIMP if header.opcode else RCODE.FORMERR))
 
 
 def encode_reply(query: Message, answer: Answer, limit: int) -> bytes:
-    """A reply of at most `limit` bytes. A truncated one has the records that fit, for clients without TCP."""
+    """Encodes a reply of at most `limit` bytes.
+
+    A truncated reply still has the records that fit, for the sake of clients without TCP.
+    """
     header = _reply_header(query.header, answer.code)
     header.aa = int(answer.authoritative)
     buffer = _Buffer()
@@ -178,7 +190,8 @@ def encode_reply(query: Message, answer: Answer, limit: int) -> bytes:
     if header.a + header.auth < len(answer.records) + len(answer.authority):
         header.tc = 1
     else:
-        # Additional records are optional, but a client would take a part of them for all (RFC 2181, 9).
+        # Additional records are optional, and go in all or not at all: a client would take a part of them for
+        # the whole (RFC 2181, 9).
         end = buffer.offset
         if _fill(buffer, answer.additional, limit) == len(answer.additional):
             header.ar = len(answer.additional)

@@ -1,8 +1,8 @@
-"""Shares something scarce among clients. Pure."""
+"""Limits how much of a scarce resource one client can take, so that no pod starves the others. Pure."""
 
 
 class Quota:
-    """A number of places, of which one client gets at most half."""
+    """A fixed number of places, of which one client can hold at most half."""
 
     def __init__(self, places: int) -> None:
         self._free = places
@@ -10,7 +10,7 @@ class Quota:
         self._taken: dict[str, int] = {}
 
     def take(self, client: str) -> bool:
-        """Whether the client got a place."""
+        """Takes a place for the client. Returns False if none is free, or if the client has its share."""
         taken = self._taken.get(client, 0)
         if not self._free or taken >= self._share:
             return False

@@ -1,4 +1,4 @@
-"""Finished replies, by the bytes of their queries. Pure."""
+"""Caches encoded replies by the bytes of their queries, so that a repeated query needs no parsing. Pure."""
 
 from collections.abc import Hashable, Iterable
 
@@ -12,12 +12,14 @@ _REPLY_BYTES, _LISTING_BYTES = 80, 110
 
 
 class Replies:
-    """by_query: replies without their ids. It stays the same dictionary, and the server reads it directly."""
+    """The cache of encoded replies. Each reply is kept until a topic that it depends on changes."""
 
     def __init__(self) -> None:
+        # The replies, without their ids. The servers read this dictionary directly, so it is never replaced.
         self.by_query: dict[QueryKey, bytes] = {}
-        # By the topic's hash, and a single query without a list: that saves two fifths of the memory.
-        # Equal hashes only drop a reply too early.
+        # The queries that depend on each topic. The key is the topic's hash, and a single query is stored
+        # without a list, which saves two fifths of the memory. A collision of hashes only drops a reply too
+        # early.
         self._by_topic: dict[int, QueryKey | list[QueryKey]] = {}
         self.size = 0
 
@@ -42,7 +44,7 @@ class Replies:
                 self.size -= _REPLY_BYTES + len(reply)
 
     def clear(self) -> None:
-        """Forgets all."""
+        """Forgets all replies."""
         self.by_query.clear()
         self._by_topic.clear()
         self.size = 0

@@ -1,4 +1,4 @@
-"""The resolvers in the machine's resolv.conf, and which of them to ask when."""
+"""Reads the resolvers from the machine's resolv.conf, and decides which of them to ask when."""
 
 import asyncio
 import socket
@@ -16,14 +16,14 @@ from orchestra_agent.life.etc_files import parse_resolv_conf
 
 log = get_logger("agent.dns")
 
-# For this long, a resolver that another one has overtaken is asked last.
+# A resolver that another one has overtaken is asked last for this long.
 _DEMOTED_S: Final = 30
 
 
 class Resolvers:
-    """own: the address of this server, which never asks itself.
+    """The machine's resolvers, which are asked in turn until one gives a usable reply.
 
-    replies: counts all that resolvers have sent, errors too.
+    `own` is the address of this server. It is left out, so that the server never asks itself.
     """
 
     def __init__(self, resolv_conf: Path, own: str, settings: Settings) -> None:
@@ -31,14 +31,15 @@ class Resolvers:
         self._own = own
         self._settings = settings
         self._text: str | None = None
-        # In the file's order, with the time until which each is demoted.
+        # The resolvers in the file's order, each with the time until which it is demoted.
         self._resolvers: dict[Resolver, float] = {}
+        # How many replies the resolvers have sent, including error replies.
         self.replies = 0
 
     def reload(self) -> bool:
-        """Reads the file. Returns whether it names other resolvers than before.
+        """Reads resolv.conf again, and returns whether it names other resolvers than before.
 
-        That takes microseconds, and also follows links and bind mounts, which inotify would miss.
+        Reading takes microseconds, and it follows links and bind mounts, whose changes inotify would miss.
         """
         try:
             text = self._path.read_bytes().decode("ascii", "replace")
@@ -58,7 +59,7 @@ class Resolvers:
 
     def _resolver(self, host: str) -> Resolver | None:
         try:
-            # As bytes, since a string would load the IDNA codec.
+            # The host is passed as bytes, because a string would load the IDNA codec.
             found = socket.getaddrinfo(
                 host.encode(), self._settings.resolver_port, flags=socket.AI_NUMERICHOST
             )
@@ -70,9 +71,9 @@ class Resolvers:
         return None if address[0] == self._own else Resolver(family, address)
 
     async def ask(self, question: Question) -> Reply | None:
-        """The first reply with NOERROR or NXDOMAIN, None if all resolvers fail. Raises: TimeoutError.
+        """Returns the first reply with NOERROR or NXDOMAIN, or None if all resolvers fail.
 
-        The next resolver is asked when one fails or is slow. A slow one may still win.
+        The next resolver is asked when one fails or is slow. A slow one may still win. Raises: TimeoutError.
         """
         now = self._settings.now()
         turns = sorted(self._resolvers, key=lambda each: self._resolvers[each] > now)
@@ -81,7 +82,7 @@ class Resolvers:
             async with asyncio.timeout(self._settings.lookup_s):
                 while turns:
                     asking[asyncio.create_task(self._ask_one(turns[0], question))] = turns[0]
-                    # It gets another turn, since a datagram may be lost.
+                    # This resolver gets another turn later, because a datagram may be lost.
                     turns.append(turns.pop(0))
                     done, _ = await asyncio.wait(
                         asking, timeout=self._settings.retry_s, return_when=asyncio.FIRST_COMPLETED

@@ -17,7 +17,7 @@ from orchestra_agent.dns.settings import Settings
 from orchestra_agent.dns.zone import Zone
 from orchestra_agent.services.catalog import Key, ServiceCatalog
 
-# For finished replies. Each Service adds room for about one.
+# The memory for cached replies. Each Service adds room for about one more reply.
 KEPT_BYTES, KEPT_BYTES_PER_SERVICE = 512 << 10, 300
 _ALIASES_MAX: Final = 8
 _SMALLEST_RECORD_BYTES: Final = 14
@@ -26,7 +26,10 @@ _BRIEF: Final = object()
 
 
 class Responder:
-    """own: the address of this server."""
+    """Answers queries from the cluster's zone, and hands other names to the forwarder.
+
+    `own` is the address of this server.
+    """
 
     def __init__(
         self,
@@ -49,17 +52,20 @@ class Responder:
         self._waiting: dict[asyncio.Task[bytes], str] = {}
 
     def set_network(self, network: wire.ClusterNetwork) -> None:
-        """The domain or the ranges have changed."""
+        """Takes a new domain or new ranges, and forgets all cached replies."""
         self._zone = Zone(self._catalog, network, self._address)
         self._replies.clear()
 
     def changed(self, key: Key) -> None:
-        """A Service or one of its slices has changed."""
+        """Forgets the cached replies that depend on a Service, after it or one of its slices has changed."""
         for topic in self._zone.changed(key):
             self._replies.drop(topic)
 
     def respond(self, data: bytes, client: str, tcp: bool) -> bytes | asyncio.Task[bytes]:
-        """The reply, or a task that waits for a resolver. b"" for what is no query."""
+        """Returns the reply to a query, or a task for the reply if a resolver must be asked.
+
+        Bytes that are no query get b"", which means that nothing is sent.
+        """
         if not messages.is_query(data):
             return b""
         try:
@@ -84,7 +90,7 @@ class Responder:
         return reply
 
     async def close(self) -> None:
-        """Ends what waits for resolvers."""
+        """Cancels the queries that wait for resolvers, and forgets the cached replies."""
         self._replies.clear()
         if self._expiry is not None:
             self._expiry.cancel()
@@ -93,7 +99,11 @@ class Responder:
         await self._forwarder.close()
 
     def _follow(self, question: Question, most: int) -> tuple[list[RR], Answer | Question, set[Topic]]:
-        """The CNAMEs of ExternalName Services; the answer at their end, or what to forward; their topics."""
+        """Looks a question up in the zone, and follows the CNAMEs of ExternalName Services.
+
+        Returns those CNAME records, then the final answer or else the question to forward, then the topics
+        that the result depends on.
+        """
         aliases: list[RR] = []
         topics = set()
         while len(aliases) <= _ALIASES_MAX:
@@ -123,7 +133,8 @@ class Responder:
         return task
 
     def _make_room(self) -> None:
-        # Starting afresh costs each frequent query one miss. An order of use would cost time at every hit.
+        # A full cache is simply emptied, which costs each frequent query one miss. Keeping the order of use
+        # would cost time at every hit.
         if self._replies.size > self._room:
             self._room = KEPT_BYTES + KEPT_BYTES_PER_SERVICE * len(self._catalog.service_keys())
             if self._replies.size > self._room:
@@ -135,7 +146,7 @@ class Responder:
 
 
 def _refusal(query: Message) -> int:
-    """The code for a query that this server does not serve, else 0."""
+    """Returns the error code for a query that this server does not serve, or 0 for one that it does."""
     if query.header.opcode:
         return int(RCODE.NOTIMP)
     if query.edns is not None and query.edns.edns_ver:

@@ -1,4 +1,4 @@
-"""The DNS server of a node."""
+"""The DNS server of a node, which joins the UDP server, the TCP server and the responder."""
 
 import asyncio
 import socket
@@ -46,7 +46,7 @@ class DnsServer:
             self._responder.set_network(network)
 
     async def serve(self, udp: socket.socket, tcp: socket.socket) -> None:
-        """Serves on sockets that are bound to one address, until it is cancelled. Then it closes them."""
+        """Serves on two sockets that are bound to one address until it is cancelled, and then closes them."""
         loop = asyncio.get_running_loop()
         with udp, tcp:
             async with self._serving:
@@ -70,7 +70,8 @@ class DnsServer:
         if tcp and (reply := self.replies.by_query.get((query[2:],))):
             return query[:2] + reply
         if self._responder is None:
-            # A node whose pods resolve no names saves the memory of these modules and of dnslib.
+            # The import is late, so that a node whose pods resolve no names saves the memory of these modules
+            # and of dnslib.
             from orchestra_agent.dns.responder import Responder
 
             self._responder = Responder(

@@ -4,30 +4,33 @@ import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-# The longest name and the usual options of EDNS take less than half of this.
+# Queries are cut at this size. The longest name and the usual options of EDNS take less than half of it.
 QUERY_BYTES: Final = 1024
 
 
 def _uptime() -> float:
-    # TTLs also run out while a laptop sleeps.
+    # This clock counts time in suspend, because TTLs also run out while a laptop sleeps.
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 class Settings(NamedTuple):
-    """Times are in seconds."""
+    """The DNS server's clock, timers and limits. Times are in seconds."""
 
     now: Callable[[], float] = _uptime
     resolver_port: int = 53
-    # Until the next resolver is asked too, and until all have failed. glibc waits for 5 s.
+    # How long a resolver may take before the next one is asked too.
     retry_s: float = 1.0
+    # How long a lookup may take in all. glibc waits for 5 s.
     lookup_s: float = 4.0
-    # How long a client waits where there is a stale answer (RFC 8767), and while all resolvers are silent.
+    # How long a client waits for a resolver if a stale answer is at hand (RFC 8767).
     stale_after_s: float = 1.8
+    # How long a client waits while all resolvers are silent.
     silent_wait_s: float = 0.2
     # How long a reply is reused whose TTLs count down, or whose records are shuffled.
     reuse_s: float = 1.0
-    # Queries that wait for a resolver, and TCP connections. One client may have half of each.
+    # How many queries may wait for a resolver. One client may have half of them.
     waiting_max: int = 512
+    # How many TCP connections may be open. One client may have half of them.
     connections_max: int = 128
-    # For the next complete query on a connection, and for the client to read its replies.
+    # How long a TCP client may take to send its next complete query, and to read its replies.
     idle_s: float = 10.0

@@ -1,4 +1,4 @@
-"""DNS over TCP. Source: RFC 7766."""
+"""Serves DNS over TCP, which clients use for replies that do not fit a datagram. Source: RFC 7766."""
 
 import asyncio
 import socket
@@ -11,24 +11,27 @@ from orchestra_agent.dns.settings import QUERY_BYTES, Settings
 
 log = get_logger("agent.dns")
 
-# Queries of one connection that wait for a resolver.
+# At most this many queries of one connection wait for a resolver.
 _PIPELINED_MAX: Final = 16
 # The kernel's buffer limits how much the event loop reads ahead.
 _RECEIVE_BYTES: Final = 4096
 
 
 def framed(message: bytes) -> bytes:
-    """A message with its length before it."""
+    """Returns a message with its length before it, as it is sent over TCP."""
     return len(message).to_bytes(2) + message
 
 
 async def read_framed(reader: asyncio.StreamReader) -> bytes:
-    """The next message. Raises: EOFError, OSError."""
+    """Reads the next message of a TCP connection. Raises: EOFError, OSError."""
     return await reader.readexactly(int.from_bytes(await reader.readexactly(2)))
 
 
 class TcpServer:
-    """respond: takes a query and the client's address."""
+    """Accepts connections and answers their queries, with a limit on the connections of each client.
+
+    `respond` is called with a query and the client's address, and returns the reply or a task for it.
+    """
 
     def __init__(
         self, respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]], settings: Settings
@@ -41,7 +44,7 @@ class TcpServer:
         self._closed = False
 
     async def serve(self, listening: socket.socket) -> None:
-        """Runs until it is cancelled."""
+        """Serves the connections of a listening socket until it is cancelled."""
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BYTES)
         server = await asyncio.start_server(self._accept, sock=listening, limit=QUERY_BYTES)
         try:
@@ -108,7 +111,10 @@ class TcpServer:
             log.debug("closing a connection", client=client, error=repr(error))
 
     async def _next_query(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
-        """b"" after the last one. A long one is cut, as a datagram is. Raises: OSError, also at a timeout."""
+        """Reads the next query, or returns b"" after the last one. A long query is cut, as a datagram is.
+
+        Raises: OSError, also at a timeout.
+        """
         async with asyncio.timeout(self._idle_s):
             await writer.drain()
             try:

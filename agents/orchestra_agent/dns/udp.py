@@ -1,4 +1,4 @@
-"""DNS over UDP."""
+"""Serves DNS over UDP. This is the hot path: a cached reply is sent without parsing the query."""
 
 import asyncio
 import socket
@@ -13,13 +13,17 @@ from orchestra_agent.dns.settings import QUERY_BYTES
 
 log = get_logger("agent.dns")
 
-# After this long, the rest of the agent gets its turn. The kernel drops what does not fit its buffer.
+# After this long, the rest of the agent gets its turn. Meanwhile the kernel drops the queries that do not fit
+# the socket's buffer.
 _TURN_S: Final = 0.001
 _RECEIVE_BYTES: Final = 1 << 20
 
 
 class UdpServer:
-    """respond: takes a query for which no reply is kept, and the client's address."""
+    """Answers the queries that arrive at a UDP socket.
+
+    If no reply is cached, `respond` is called with the query and the client's address.
+    """
 
     def __init__(
         self,

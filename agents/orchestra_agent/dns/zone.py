@@ -18,7 +18,8 @@ from orchestra_agent.dns.messages import FAILURE, Answer, Name, is_valid, name_o
 from orchestra_agent.dns.replies import Topic
 from orchestra_agent.services.catalog import Key, ServiceCatalog
 
-# Of records and of negative answers. The server is on the client's own node, so asking again costs little.
+# The TTL of records and of negative answers. It is short, because the server is on the client's own node and
+# asking again costs little.
 TTL_S: Final = 5
 _SCHEMA_VERSION: Final = b"1.1.0"
 _NAME_SERVER: Final = (b"ns", b"dns")
@@ -28,7 +29,10 @@ T = TypeVar("T")
 
 
 class Zone:
-    """Answers from the catalog. A change of the domain or the ranges takes a new Zone."""
+    """Answers questions about the cluster's names from the catalog of Services.
+
+    When the domain or the ranges change, the caller makes a new Zone.
+    """
 
     def __init__(self, catalog: ServiceCatalog, network: wire.ClusterNetwork, own_address: str) -> None:
         self._catalog = catalog
@@ -42,13 +46,14 @@ class Zone:
         self._soa = SOA(_NAME_SERVER + self._domain, (b"hostmaster", *self._domain), times)
 
     def changed(self, key: Key) -> list[Topic]:
-        """A Service has changed. Returns the topics whose answers are outdated."""
+        """Takes note of a changed Service, and returns the topics whose answers are now outdated."""
         return [key, key[0], *self._hosts.changed(key)]
 
     def answer(self, name: Name, type_: int, most: int) -> tuple[Answer | None, Topic]:
-        """The answer, None for a name outside the cluster; and what either depends on.
+        """Returns the answer to a question, and the topic that the result depends on.
 
-        most: the number of records that is enough. They are chosen and ordered at random, to spread clients.
+        The answer is None for a name outside the cluster. It has no more than `most` records, which are
+        chosen and ordered at random in order to spread the clients.
         """
         topic: Topic
         if name[-len(self._domain) :] == self._domain:
@@ -69,7 +74,7 @@ class Zone:
         return Answer(found.code, found.records, authority, found.additional, authoritative=True), topic
 
     def _in_domain(self, name: Name, type_: int, most: int) -> tuple[Answer, Topic]:
-        # A name with others below it exists: NXDOMAIN would deny those too (RFC 8020).
+        # A name that has other names below it must exist, because NXDOMAIN would deny those too (RFC 8020).
         match name[: -len(self._domain)]:
             case (*prefix, service, namespace, b"svc"):
                 key = (namespace.decode("latin-1"), service.decode("latin-1"))
@@ -93,7 +98,7 @@ class Zone:
         return _NO_NAME, None
 
     def _of_service(self, key: Key, prefix: Sequence[bytes], name: Name, type_: int, most: int) -> Answer:
-        """prefix: the labels before the Service's name."""
+        """Answers for a Service's name or a name below it. `prefix` has the labels before the Service's."""
         service = self._catalog.service(key)
         if service is None or len(prefix) > 2:
             return _NO_NAME
@@ -126,7 +131,7 @@ class Zone:
         return Answer(RCODE.NOERROR, records, (), [each for some in additional.values() for each in some])
 
     def _targets(self, key: Key, service: core.Service) -> dict[bytes, Host]:
-        """Where clients of a Service connect to. b"" is the Service itself."""
+        """Returns the hosts that a Service's clients connect to, by host name. b"" is the Service itself."""
         if is_headless(service):
             return self._hosts.of(key, service)
         addresses = tuple(cluster_ips(service))
@@ -139,7 +144,10 @@ class Zone:
 
 
 def _names_port(prefix: Sequence[bytes], port: str, protocol: str) -> bool:
-    """Whether `_port._protocol` or `_protocol` stands for a port. No prefix stands for all, as in CoreDNS."""
+    """Returns whether the labels `_port._protocol` or `_protocol` name this port.
+
+    An empty prefix names all ports, as in CoreDNS.
+    """
     labels = [f"_{port}".encode(), f"_{protocol or 'TCP'}".lower().encode()]
     return not prefix or (bool(port) and labels[-len(prefix) :] == list(prefix))
 

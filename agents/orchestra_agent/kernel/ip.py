@@ -1,4 +1,4 @@
-"""An address and a range of either IP family."""
+"""Type aliases for an address and for a range of either IP family."""
 
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 

@@ -1,6 +1,8 @@
-"""Requests to the kernel over netlink, and its notifications.
+"""Sends requests to the kernel over netlink, and receives its notifications.
 
-pyroute2 would add 12 MB to the agent, for the dozen messages that it sends. Source: netlink(7).
+The library pyroute2 would add 12 MB to the agent, which sends only a dozen kinds of messages.
+
+Source: netlink(7).
 """
 
 import asyncio
@@ -30,7 +32,7 @@ _ANSWER_S: Final = 5.0
 
 
 def attribute(kind: int, value: bytes | str | int) -> bytes:
-    """One attribute. A number takes 32 bits, in the machine's byte order."""
+    """Encodes one attribute. A number takes 32 bits, in the machine's byte order."""
     if isinstance(value, int):
         value = struct.pack("=I", value)
     elif isinstance(value, str):
@@ -39,7 +41,7 @@ def attribute(kind: int, value: bytes | str | int) -> bytes:
 
 
 def attributes(data: bytes, at: int = 0) -> dict[int, bytes]:
-    """The attributes from an offset on, by type."""
+    """Decodes the attributes that begin at the offset `at`, and returns their values by type."""
     found = {}
     while at + 4 <= len(data):
         size, kind = _ATTRIBUTE.unpack_from(data, at)
@@ -49,7 +51,7 @@ def attributes(data: bytes, at: int = 0) -> dict[int, bytes]:
 
 
 class Netlink:
-    """A socket in the network namespace of the calling thread. Methods raise OSError."""
+    """A netlink socket, in the network namespace of the thread that made it. Its methods raise OSError."""
 
     def __init__(self, protocol: int = ROUTE) -> None:
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
@@ -63,11 +65,11 @@ class Netlink:
         self._socket.close()
 
     def ask(self, kind: int, body: bytes, flags: int = 0) -> list[bytes]:
-        """The bodies of the answers to a request."""
+        """Sends a request, and returns the bodies of all its answers."""
         return list(self.answers(kind, body, flags))
 
     def answers(self, kind: int, body: bytes, flags: int = 0) -> Iterator[bytes]:
-        """The same one by one, for long dumps."""
+        """Sends a request, and yields the bodies of its answers one by one, which suits long dumps."""
         self._sequence += 1
         size = _HEADER.size + len(body)
         self._socket.send(_HEADER.pack(size, kind, flags | _REQUEST | _ACK, self._sequence, 0) + body)

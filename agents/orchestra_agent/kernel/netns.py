@@ -14,15 +14,16 @@ _SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
 
 
 def current() -> int:
-    """A descriptor of this thread's namespace, the caller's to close."""
+    """Opens this thread's network namespace. The caller must close the descriptor."""
     return os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
 
 @contextmanager
 def entered(namespace: int | None) -> Iterator[None]:
-    """Moves this thread into a namespace and back. None: into a new one, with its loopback device up.
+    """Moves this thread into a network namespace for the length of a `with` block.
 
-    A coroutine must not await in it: other tasks would run there. Raises: OSError.
+    If `namespace` is None, it makes a new one, with its loopback device up. A coroutine must not await inside
+    the block, because other tasks would then run in that namespace. Raises: OSError.
     """
     home = current()
     try:

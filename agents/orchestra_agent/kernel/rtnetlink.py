@@ -1,4 +1,4 @@
-"""Links, addresses, routes and neighbours of a network namespace.
+"""Reads and changes the links, addresses, routes and neighbours of a network namespace, as `ip` does.
 
 Source: rtnetlink(7), linux/if_link.h, linux/neighbour.h.
 """
@@ -42,22 +42,25 @@ _NEIGHBOUR: Final = struct.Struct("=BxxxiHBx")
 
 
 class Link(NamedTuple):
-    """A network device. is_ethernet: it has neighbours, unlike loopback or WireGuard."""
+    """A network device."""
 
     number: int
     name: str
     mtu: int
     mac: bytes
+    # Whether the device has neighbours with MAC addresses, unlike loopback or WireGuard.
     is_ethernet: bool
     alias: str
 
 
 class Route(NamedTuple):
-    """link: the device's number, 0 for none. source: the address that the machine's own packets get."""
+    """An entry of a routing table."""
 
     to: Range
+    # The number of the outgoing device; 0 for none.
     link: int = 0
     via: Ip | None = None
+    # The source address that the machine's own packets get.
     source: Ip | None = None
     metric: int = 0
     kind: int = UNICAST
@@ -66,12 +69,15 @@ class Route(NamedTuple):
 
 
 def family_of(ip: Ip | Range) -> int:
-    """AF_INET or AF_INET6."""
+    """Returns the socket family of an address or a range: AF_INET or AF_INET6."""
     return socket.AF_INET if ip.version == 4 else socket.AF_INET6
 
 
 class Rtnetlink(Netlink):
-    """Methods raise OSError. Those that delete do nothing where there is nothing."""
+    """A netlink socket for the kernel's routing subsystem.
+
+    Its methods raise OSError. Deleting something that does not exist is no error.
+    """
 
     # -- links -----------------------------------------------------------------------------------
 
@@ -89,7 +95,10 @@ class Rtnetlink(Netlink):
         self._add_link(_named(name), "bridge", b"")
 
     def add_veth(self, ends: tuple[tuple[str, bytes], tuple[str, bytes]], mtu: int, namespace: int) -> None:
-        """ends: (name, MAC address) of the end that stays here, and of the one in `namespace`."""
+        """Makes a veth pair with one end here and the other in `namespace`.
+
+        `ends` has the name and the MAC address of each end, in that order.
+        """
         here, there = (
             _named(name) + attribute(_IFLA_ADDRESS, mac) + attribute(_IFLA_MTU, mtu) for name, mac in ends
         )
@@ -128,7 +137,7 @@ class Rtnetlink(Netlink):
         return [_route(body) for body in bodies if body[0] in (socket.AF_INET, socket.AF_INET6)]
 
     def route_to(self, ip: Ip) -> Route | None:
-        """The way that a packet to an address takes, None if there is none."""
+        """Returns the route that a packet to an address would take, or None if there is none."""
         head = _ROUTE.pack(family_of(ip), ip.max_prefixlen, 0, 0, 0, 0, 0)
         try:
             return _route(self.ask(_GETROUTE, head + attribute(_RTA_DST, ip.packed))[0])
@@ -157,7 +166,7 @@ class Rtnetlink(Netlink):
         self._delete(_DELNEIGH, _neighbour(family_of(ip), link, ip, mac))
 
     def set_tunnel_peer(self, link: int, mac: bytes, remote: Ip, vni: int) -> None:
-        """Has a VXLAN device send the frames for a MAC address to another machine."""
+        """Makes a VXLAN device send the frames for a MAC address to another machine."""
         body = _neighbour(socket.AF_BRIDGE, link, remote, mac) + attribute(_NDA_VNI, vni)
         self.ask(_NEWNEIGH, body, CREATE_OR_REPLACE)
 

@@ -1,4 +1,7 @@
-"""This node's part of LoadBalancer Services: gives each address to its link's speaker, and records events."""
+"""Does this node's part of serving LoadBalancer Services.
+
+It hands each address to the speaker of the link that the address belongs to, and records events about it.
+"""
 
 import asyncio
 import contextlib
@@ -23,7 +26,7 @@ log = get_logger("agent.announcer")
 _LINK_CHANGES: Final = 1
 # Every pod that starts changes links and routes. They are read once for all changes in this time.
 _BATCH_WAIT_S: Final = 0.5
-# How often a link that has failed is tried, and health checks look at the node's address.
+# How often a link that has failed is tried again, and how often health checks look at the node's address.
 _AGAIN_S: Final = 2.0
 _NO_ENDPOINT: Final = (
     "externalTrafficPolicy is Local, and no ready endpoint is on a node that has a pod network and is in "
@@ -32,7 +35,10 @@ _NO_ENDPOINT: Final = (
 
 
 class Announcer:
-    """Without LoadBalancer Services it has no socket, thread or timer. address: returns the node's."""
+    """Follows the LoadBalancer Services and the machine's interfaces, and runs a speaker on each link in use.
+
+    Without LoadBalancer Services it has no socket, thread or timer. `address` returns the node's address.
+    """
 
     def __init__(
         self,
@@ -48,9 +54,9 @@ class Announcer:
         self._wake = asyncio.Event()
         self._changed: set[Key] = set()
         self._addresses: dict[Key, set[bytes]] = {}
-        # Address -> its Services, and whether each lets this node hold it.
+        # Maps each address to its Services, and each of those to whether it lets this node hold the address.
         self._owners: dict[bytes, dict[Key, bool]] = {}
-        # Address -> its link, or why it has none.
+        # Maps each address to its link, or to the reason why it has none.
         self._places: dict[bytes, Link | str] = {}
         self._speakers: dict[Link, Speaker] = {}
         self._reported: dict[Link, Standing] = {}
@@ -87,7 +93,7 @@ class Announcer:
         self._wake.set()
 
     def _read_services(self, health: HealthChecks) -> set[bytes]:
-        """Returns the addresses that may have changed."""
+        """Takes in the Services that have changed, and returns the addresses that they may affect."""
         touched: set[bytes] = set()
         while self._changed:
             key = self._changed.pop()
@@ -107,7 +113,7 @@ class Announcer:
         return touched
 
     def _read_interfaces(self) -> set[bytes]:
-        """Returns the addresses that may have changed."""
+        """Reads the machine's interfaces if that is due. Returns the addresses to place again."""
         if not self._owners:
             self._stop_watching()
             return set()
@@ -156,7 +162,7 @@ class Announcer:
             self._tell(address, "Warning", "CannotAnnounce", message)
 
     def _open(self, link: Link) -> str:
-        """Sees that the link has a speaker. Returns why it has none."""
+        """Starts a speaker on the link unless it has one. Returns why it can have none, or ""."""
         if link not in self._speakers and link not in self._failed:
             try:
                 self._speakers[link] = Speaker(link, self._wake.set)

@@ -1,12 +1,13 @@
-"""Sets of IP addresses as bitmaps. Pure.
+"""Represents sets of IP addresses as bitmaps. Pure.
 
-A pool's addresses lie side by side, so that 256 of them cost as much to send and to compare as one.
+A block is the 256 addresses that differ only in their last byte. A pool's addresses lie side by side, so a
+whole block costs as little to send and to compare as one address.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TypeAlias
 
-# A packed address without its last byte -> a bit for each value of that byte.
+# Maps a block's prefix (a packed address without its last byte) to a bit for each value of that byte.
 Blocks: TypeAlias = dict[bytes, int]
 
 
@@ -39,10 +40,10 @@ def add(blocks: Blocks, prefix: bytes, bits: int) -> None:
 
 
 def without(blocks: Blocks, others: Blocks) -> Blocks:
-    """The difference."""
+    """Returns the addresses of `blocks` that are not in `others`."""
     return {prefix: left for prefix, bits in blocks.items() if (left := bits & ~others.get(prefix, 0))}
 
 
 def common(blocks: Blocks, others: Blocks) -> Blocks:
-    """The intersection."""
+    """Returns the addresses that are in both sets."""
     return {prefix: both for prefix, bits in blocks.items() if (both := bits & others.get(prefix, 0))}

@@ -8,7 +8,10 @@ from orchestra_agent.services.routes import endpoints_of
 
 
 def announced_addresses(service: core.Service) -> list[bytes]:
-    """Packed. A Service with a loadBalancerClass is another program's to announce."""
+    """Returns the packed addresses that the agents announce for a Service.
+
+    A Service with a loadBalancerClass has none, because another program announces it.
+    """
     if service.spec.type != "LoadBalancer" or service.spec.loadBalancerClass:
         return []
     found = []
@@ -24,7 +27,7 @@ def announced_addresses(service: core.Service) -> list[bytes]:
 
 
 def local_endpoints(service: core.Service, slices: Collection[discovery.EndpointSlice], node: str) -> int:
-    """How many ready endpoints the node has. One with several ports or IP families counts once."""
+    """Counts a Service's ready endpoints on a node. One with several ports or IP families counts once."""
     counts = [0]
     for port in service.spec.ports:
         found = endpoints_of(service, port, slices, node, local_only=True)
@@ -34,5 +37,5 @@ def local_endpoints(service: core.Service, slices: Collection[discovery.Endpoint
 
 
 def is_candidate(service: core.Service, slices: Collection[discovery.EndpointSlice], node: str) -> bool:
-    """Whether the node can serve the clients that the address brings."""
+    """Returns whether a node may hold a Service's addresses, which it may if it can serve their clients."""
     return service.spec.externalTrafficPolicy != "Local" or local_endpoints(service, slices, node) > 0

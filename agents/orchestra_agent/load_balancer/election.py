@@ -18,40 +18,44 @@ DEAD_MS: Final = 3 * INTERVAL_MS + 50
 SKEW_MS: Final = 50
 # Neighbours may miss an announcement: it is repeated after these times.
 _REPEATS_MS: Final = (INTERVAL_MS, 1000, 3000)
-# And at this interval: a rival may have come and gone on the other side of a partition.
+# Announcements are also repeated at this interval, because a rival may have come and gone on the other side
+# of a partition.
 _REFRESH_MS: Final = 10_000
-# How long a silence counts after its end. Two holders have met by then.
+# How long a silence is still advertised after it has ended. By then two holders have heard each other.
 _SILENCE_KEPT_MS: Final = 1000
 _SILENCE_MAX: Final = 0xFFFF
-# Blocks of other agents that are remembered.
+# At most this many blocks of other agents are remembered.
 CLAIMS_MAX: Final = 16_384
 
 
 @dataclass(frozen=True, slots=True)
 class Advertisement:
-    """What an agent holds of some blocks. A block without bits gives its addresses up.
+    """The message in which an agent tells the others which addresses it holds."""
 
-    silence: for how many intervals the sender's interface has lately received nothing. Of two holders the
-    one with the longer silence yields: it was cut off, and the other has the clients' connections.
-    """
-
+    # The identity of the agent.
     sender: int
+    # For how many intervals the sender's interface has lately received nothing. Of two holders, the one with
+    # the longer silence yields: it was cut off, and the other has the clients' connections.
     silence: int
+    # The addresses that the sender holds in each block. A block without bits gives its addresses up.
     blocks: Blocks
 
 
 @dataclass(slots=True)
 class Output:
-    """What to send. announce: addresses to tell the neighbours of."""
+    """What the caller of `Election.step` must send."""
 
+    # The message for the other agents.
     advertisement: Advertisement | None = None
+    # The addresses to announce to the neighbours with ARP or NDP.
     announce: Blocks = field(default_factory=dict)
 
 
 class Election:
-    """One agent's part. Call `elapse`, then give it all input that waits, then call `step`.
+    """One agent's state in the election.
 
-    identity: 64 bits that no other agent has.
+    Call `elapse`, then give it all input that waits, then call `step`. `identity` is a number of 64 bits that
+    no other agent has.
     """
 
     def __init__(self, identity: int) -> None:
@@ -60,9 +64,9 @@ class Election:
         self._wanted: Blocks = {}
         self._now = 0
         self._due = 0
-        # (sender, prefix) -> (bits, when they expire)
+        # What the other agents hold. It maps (sender, prefix) to (bits, when the claim expires).
         self._claims: dict[tuple[int, bytes], tuple[int, int]] = {}
-        # Prefix -> when to take its free addresses.
+        # When this agent will take the free addresses of each block, by prefix.
         self._take_at: dict[bytes, int] = {}
         self._announce_at: dict[int, Blocks] = {}
         self._refresh_at = _REFRESH_MS
@@ -73,7 +77,10 @@ class Election:
         self._silence_until = 0
 
     def elapse(self, ms: int) -> None:
-        """Time has passed. A stall counts as one interval: the holder may have stood still as well."""
+        """Advances the election's clock.
+
+        A stall counts as only one interval, because the holder may have stood still as well.
+        """
         self._now += min(ms, INTERVAL_MS)
 
     def wait_ms(self) -> int:
@@ -87,7 +94,7 @@ class Election:
         self._due = self._now
 
     def received(self) -> None:
-        """The interface has received a packet of any kind."""
+        """Records that the interface has received a packet of any kind, and so is not cut off."""
         self._received_at = self._now
 
     def hear(self, heard: Advertisement) -> None:
@@ -108,14 +115,14 @@ class Election:
                 self._advertise_at = self._now
 
     def unheld(self, addresses: Blocks) -> Blocks:
-        """Those of the addresses that no agent holds."""
+        """Returns the given addresses without the ones that some agent holds."""
         held = dict(self.held)
         for (_, prefix), (bits, _) in self._claims.items():
             add(held, prefix, bits)
         return without(addresses, held)
 
     def step(self) -> Output:
-        """Does what is due."""
+        """Expires claims, takes free addresses, and returns what is due to be sent."""
         now = self._now
         self._claims = {key: claim for key, claim in self._claims.items() if claim[1] > now}
         # A newcomer first listens for as long as a living holder may be unheard.
@@ -151,13 +158,16 @@ class Election:
             self._announce(prefix, bits)
 
     def _skew(self, prefix: bytes, bits: int) -> int:
-        """Depends on the addresses, so that Services spread over the nodes."""
+        """Returns how many milliseconds this agent waits before it takes free addresses.
+
+        The delay depends on the addresses, so that Services spread over the nodes.
+        """
         digest = blake2b(self._identity.to_bytes(8) + prefix + bits.to_bytes(32), digest_size=4).digest()
         return int.from_bytes(digest) % SKEW_MS
 
     def _announce(self, prefix: bytes, bits: int) -> None:
         if bits:
-            # Rounded, which bounds the number of entries.
+            # The time is rounded to an interval, which bounds the number of entries.
             start = self._now - self._now % INTERVAL_MS
             for after in (0, *_REPEATS_MS):
                 add(self._announce_at.setdefault(start + after, {}), prefix, bits)

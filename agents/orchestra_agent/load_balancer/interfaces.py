@@ -11,14 +11,16 @@ from orchestra_agent.kernel.rtnetlink import Link
 
 @dataclass(frozen=True, slots=True)
 class Interfaces:
-    """networks: those that the machine is on, the best match first. own: its addresses in them."""
+    """A snapshot of the Ethernet networks that the machine is on."""
 
+    # Each network with its interface, the best match first.
     networks: tuple[tuple[Range, Link], ...] = ()
+    # The machine's own addresses in these networks.
     own: frozenset[Ip] = frozenset()
 
     @classmethod
     def read(cls) -> Self:
-        """Asks the kernel. Raises: OSError."""
+        """Reads the current state from the kernel. Raises: OSError."""
         with rtnetlink.Rtnetlink() as kernel:
             links = {link.number: link for link in kernel.links() if link.is_ethernet}
             routes = [route for route in kernel.routes() if not route.to.is_link_local]
@@ -32,7 +34,7 @@ class Interfaces:
         return cls(networks, frozenset(ip for ip in local if any(ip in network for network, _ in networks)))
 
     def link_for(self, address: bytes) -> Link | str:
-        """The interface for a packed address, or why there is none."""
+        """Returns the interface for a packed address, or a sentence that says why there is none."""
         ip = ip_address(address)
         if ip in self.own:
             return "it is the machine's own address. Take it out of --load-balancer-pool"

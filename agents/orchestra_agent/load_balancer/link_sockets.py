@@ -1,4 +1,7 @@
-"""The packet sockets on one interface. No IP firewall lies in their way. Source: packet(7)."""
+"""Sends and receives the election's frames, ARP and NDP on one interface.
+
+It uses packet sockets, so no IP firewall is in the way. Source: packet(7).
+"""
 
 import errno
 import socket
@@ -14,10 +17,12 @@ from orchestra_agent.load_balancer import packets
 from orchestra_agent.load_balancer.blocks import Blocks, addresses_in, without
 from orchestra_agent.load_balancer.election import Advertisement
 
-# Frames that one call reads from a socket, so that a flood does not delay the next advertisement.
+# One call reads at most this many frames from a socket, so that a flood does not delay the next
+# advertisement.
 _READS_MAX: Final = 16
 _FRAME_BYTES: Final = 1500
-# The interface is busy, down or gone. Every frame is sent again, and the announcer follows interfaces.
+# These errors mean that the interface is busy, down or gone. They can be ignored, because every frame is sent
+# again later, and the announcer follows changes of interfaces.
 _PASSING: Final = (errno.EAGAIN, errno.ENOBUFS, errno.ENETDOWN, errno.ENXIO, errno.ENODEV)
 _SO_ATTACH_FILTER: Final = 26
 _RTM_GETSTATS, _IFLA_STATS_LINK_64 = 94, 1
@@ -34,7 +39,7 @@ _ONLY_SOLICITATIONS: Final = (
 
 
 class LinkSockets:
-    """No method blocks. All raise OSError. readers: the sockets to wait for."""
+    """The sockets that a speaker uses on one link. No method blocks, and all raise OSError."""
 
     def __init__(self, link: Link) -> None:
         self._link = link
@@ -45,6 +50,7 @@ class LinkSockets:
             self._questions = {kind: _open(stack, link.name, kind) for kind in (packets.ARP, packets.IPV6)}
             self._netlink = stack.enter_context(Netlink())
             self._stack = stack.pop_all()
+        # The sockets that the caller must poll for input.
         self.readers = (self._peers, self._siblings, *self._questions.values())
         self._link_tag = link.number.to_bytes(4)
         # A socket for each block, because the kernel limits the groups of one socket.
@@ -52,7 +58,7 @@ class LinkSockets:
         self._joined: Blocks = {}
 
     def advertise(self, advertisement: Advertisement) -> None:
-        """Sends to every agent on the link."""
+        """Sends an advertisement to every agent on the link."""
         for payload in packets.encode_advertisement(advertisement):
             self.send(packets.Frame(packets.ADVERTISEMENT, packets.BROADCAST, payload))
             self.send(packets.Frame(packets.ADVERTISEMENT, packets.BROADCAST, self._link_tag + payload), "lo")
@@ -66,7 +72,7 @@ class LinkSockets:
                 raise
 
     def advertisements(self) -> Iterator[Advertisement]:
-        """Some of those that wait."""
+        """Yields a bounded number of the advertisements that have arrived."""
         for reader, device, tag in (
             (self._peers, self._link.name, b""),
             (self._siblings, "lo", self._link_tag),
@@ -76,20 +82,23 @@ class LinkSockets:
                     yield found
 
     def questions(self) -> Iterator[packets.Question]:
-        """Some of those that wait."""
+        """Yields a bounded number of the ARP requests and neighbour solicitations that have arrived."""
         for kind, reader in self._questions.items():
             for payload, mac in _read(reader, self._link.name):
                 if found := packets.decode_question(kind, payload, mac):
                     yield found
 
     def packets_received(self) -> int:
-        """The interface's counter."""
+        """Returns how many packets the interface has received, from the kernel's counter."""
         request = struct.pack("=4xII", self._link.number, 1 << _IFLA_STATS_LINK_64 - 1)
         counters = attributes(self._netlink.ask(_RTM_GETSTATS, request)[0], len(request))
         return int(struct.unpack_from("=Q", counters[_IFLA_STATS_LINK_64])[0])
 
     def listen_for(self, addresses: Blocks) -> None:
-        """Has switches and the network card pass on the solicitations for these addresses, and no others."""
+        """Joins the multicast groups in which neighbours ask for these IPv6 addresses, and leaves the others.
+
+        Switches and the network card then pass on the solicitations for just these addresses.
+        """
         wanted = {prefix: bits for prefix, bits in addresses.items() if len(prefix) == 15}
         for prefix in wanted.keys() - self._members.keys():
             self._members[prefix] = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
@@ -123,7 +132,7 @@ def _open(stack: ExitStack, device: str, ether_type: int) -> socket.socket:
 
 
 def _read(reader: socket.socket, device: str) -> Iterator[tuple[bytes, bytes]]:
-    """(payload, the sender's hardware address) of frames that wait."""
+    """Yields the payload and the sender's hardware address of each waiting frame, up to _READS_MAX."""
     for _ in range(_READS_MAX):
         try:
             payload, (arrived_at, _, kind, _, mac) = reader.recvfrom(_FRAME_BYTES)

@@ -1,4 +1,4 @@
-"""Advertisements, ARP and NDP as the payloads of Ethernet frames. Pure.
+"""Encodes and decodes the election's advertisements, ARP and NDP as payloads of Ethernet frames. Pure.
 
 Source: RFC 826 and RFC 5227 (ARP), RFC 4861 (NDP), RFC 2464 (IPv6 over Ethernet).
 """
@@ -15,7 +15,8 @@ ADVERTISEMENT, ARP, IPV6 = 0x88B5, 0x0806, 0x86DD
 BROADCAST: Final = b"\xff" * 6
 ICMPV6, SOLICITATION = 58, 135
 
-# Magic with the version, sender, silence, number of blocks. A block: length of its prefix, prefix, bitmap.
+# An advertisement's header has the magic (with the version), the sender, the silence and the number of
+# blocks. Each block that follows has the length of its prefix, the prefix and the bitmap.
 _HEADER: Final = struct.Struct("!4sQHB")
 _MAGIC: Final = b"OLB1"
 _BITMAP_BYTES: Final = 32
@@ -31,24 +32,28 @@ _ALL_NODES_MAC: Final = b"\x33\x33" + _ALL_NODES[-4:]
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """to: a hardware address."""
+    """An Ethernet frame to send."""
 
     ether_type: int
+    # The hardware address of the receiver.
     to: bytes
     payload: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """A neighbour asks who has `target`. source, mac: its own addresses."""
+    """An ARP request or a neighbour solicitation, in which a neighbour asks who has an address."""
 
+    # The IP address that is asked for.
     target: bytes
+    # The neighbour's own IP address.
     source: bytes
+    # The neighbour's hardware address.
     mac: bytes
 
 
 def encode_advertisement(advertisement: Advertisement) -> list[bytes]:
-    """One payload for each 26 blocks. Each is an advertisement of its own."""
+    """Encodes an advertisement as one payload for every 26 blocks. Each is a complete advertisement."""
     blocks = [
         bytes([len(prefix)]) + prefix + bits.to_bytes(_BITMAP_BYTES)
         for prefix, bits in advertisement.blocks.items()
@@ -61,7 +66,7 @@ def encode_advertisement(advertisement: Advertisement) -> list[bytes]:
 
 
 def decode_advertisement(payload: bytes) -> Advertisement | None:
-    """None for anything else: other programs may use the same EtherType."""
+    """Decodes an advertisement. Returns None for anything else, as other programs may use the EtherType."""
     if len(payload) < _HEADER.size or not payload.startswith(_MAGIC):
         return None
     _, sender, silence, count = _HEADER.unpack_from(payload)
@@ -76,7 +81,10 @@ def decode_advertisement(payload: bytes) -> Advertisement | None:
 
 
 def decode_question(ether_type: int, payload: bytes, mac: bytes) -> Question | None:
-    """An ARP request or a neighbour solicitation, None for anything else. mac: the frame's source."""
+    """Decodes an ARP request or a neighbour solicitation, and returns None for anything else.
+
+    `mac` is the source address of the frame.
+    """
     if ether_type == ARP:
         source, target = payload[14:18], payload[24:28]
         # A request for the sender's own address is an announcement.
@@ -96,7 +104,7 @@ def decode_question(ether_type: int, payload: bytes, mac: bytes) -> Question | N
 
 
 def answer(question: Question, mac: bytes) -> Frame:
-    """Tells the neighbour that the address is at `mac`."""
+    """Returns the frame that tells the asking neighbour that the address is at `mac`."""
     if len(question.target) == 4:
         return Frame(ARP, question.mac, _ARP_REPLY + mac + question.target + question.mac + question.source)
     if not any(question.source):
@@ -107,7 +115,10 @@ def answer(question: Question, mac: bytes) -> Frame:
 
 
 def announcement(address: bytes, mac: bytes) -> Frame:
-    """A gratuitous ARP request or an unsolicited neighbour advertisement: the address has moved to `mac`."""
+    """Returns the frame that tells all neighbours that the address has moved to `mac`.
+
+    It is a gratuitous ARP request or an unsolicited neighbour advertisement.
+    """
     if len(address) == 4:
         return Frame(ARP, BROADCAST, _ARP_REQUEST + mac + address + bytes(6) + address)
     return Frame(IPV6, _ALL_NODES_MAC, _neighbour_advertisement(address, mac, _ALL_NODES, _OVERRIDE))
@@ -126,6 +137,6 @@ def _neighbour_advertisement(target: bytes, mac: bytes, to: bytes, flags: int) -
 
 
 def _checksum(addresses: bytes, message: bytes) -> int:
-    """Of an ICMPv6 message of even length; 0 if it has the right one already."""
+    """Returns the checksum of an ICMPv6 message of even length, or 0 if it already holds the right one."""
     # 2**16 is 1 modulo 0xFFFF, so the remainder of the whole is the one's complement sum of its words.
     return -(int.from_bytes(addresses + message) + len(message) + ICMPV6) % 0xFFFF

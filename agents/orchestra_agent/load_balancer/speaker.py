@@ -1,7 +1,7 @@
 """Runs the election on one link, and answers ARP and NDP for the addresses that this node holds.
 
-It has a thread of its own. The kernel goes on serving an address while the agent's loop is busy, and a
-takeover would break the clients' connections for nothing.
+This happens in a thread of its own, so that a busy event loop does not look like a dead node. The kernel goes
+on serving an address meanwhile, and a takeover would break the clients' connections for nothing.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from orchestra_agent.load_balancer.blocks import (
 from orchestra_agent.load_balancer.election import Election
 from orchestra_agent.load_balancer.link_sockets import LinkSockets
 
-# Announcements in each millisecond: neighbours drop longer bursts.
+# At most this many announcements are sent each millisecond, because neighbours drop longer bursts.
 _BURST: Final = 16
 _REPORT_MS: Final = 400
 # An address is reported as unheld after about five seconds, because a new Service's pods need a moment.
@@ -44,13 +44,14 @@ class Standing(NamedTuple):
 
 
 class Speaker:
-    """Starts at once. changed: called on the loop when `standing` or `error` is new. Raises: OSError.
+    """The thread that speaks for this node on one link. It starts as soon as the object is made.
 
-    error: why the thread has ended.
+    `changed` is called on the event loop when `standing` or `error` has changed. Raises: OSError.
     """
 
     def __init__(self, link: Link, changed: Callable[[], None]) -> None:
         self.standing = Standing({}, {})
+        # The exception that has ended the thread, if one has.
         self.error: Exception | None = None
         self._mac = link.mac
         self._changed = changed
@@ -58,7 +59,8 @@ class Speaker:
         self._ended = asyncio.Event()
         self._known: Blocks = {}
         self._wanted: Blocks = {}
-        # (known, wanted) for the thread, None to end it. Replaced, never changed in place.
+        # The known and the wanted addresses for the thread, or None to end it. The value is replaced, never
+        # changed in place.
         self._order: tuple[Blocks, Blocks] | None = ({}, {})
         self._sockets = LinkSockets(link)
         self._wake = os.eventfd(0, os.EFD_CLOEXEC)
@@ -75,7 +77,10 @@ class Speaker:
         return not self._known
 
     def set(self, address: bytes, *, known: bool, wanted: bool) -> None:
-        """known: a Service has the address. wanted: this node may hold it. `commit` follows."""
+        """Changes the state of one address, which takes effect at the next `commit`.
+
+        `known` says that a Service has the address, and `wanted` that this node may hold it.
+        """
         prefix, bit = address[:-1], 1 << address[-1]
         for blocks, member in ((self._known, known), (self._wanted, wanted)):
             add(blocks, prefix, blocks.pop(prefix, 0) & ~bit | bit * member)
@@ -88,7 +93,7 @@ class Speaker:
             os.eventfd_write(self._wake, 1)
 
     async def close(self) -> None:
-        """Hands the addresses over to other nodes."""
+        """Hands the addresses over to other nodes, ends the thread and closes its sockets."""
         self._order = None
         os.eventfd_write(self._wake, 1)
         await self._ended.wait()

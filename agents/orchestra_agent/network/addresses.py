@@ -1,6 +1,7 @@
-"""Gives each pod of a node its addresses. Pure.
+"""Allocates the addresses of a node's pods from the node's range. Pure.
 
-Nothing is stored here, so nothing can leak: pods have their addresses in their checkpoint and their status.
+A pod gets a number, which is its offset in the range of each IP family. Nothing is written to disk here, so
+no address can leak: each pod keeps its addresses in its checkpoint and its status.
 """
 
 from collections.abc import Collection, Sequence
@@ -15,18 +16,18 @@ class NoFreeAddress(OrchestraError):
 
 
 def addresses_of(layout: Layout, number: int) -> tuple[str, ...]:
-    """The addresses of the pod with a number, the primary one first."""
+    """Returns the addresses that belong to a pod number, one for each IP family, the primary one first."""
     return tuple(str(family.own[number]) for family in layout.families)
 
 
 def number_of(layout: Layout, address: str) -> int:
-    """The number of the pod with a primary address; 0 if the address is not of this node."""
+    """Returns the pod number of a primary address, or 0 if it is none of this node's pod addresses."""
     number = int(ip_address(address)) - int(layout.families[0].own.network_address)
     return number if number in layout.pod_numbers else 0
 
 
 class AddressPool:
-    """The primary addresses that pods have."""
+    """Records which pod has which primary address, and hands out the free ones."""
 
     def __init__(self) -> None:
         self._by_uid: dict[str, str] = {}
@@ -38,25 +39,29 @@ class AddressPool:
             self._by_uid.setdefault(uid, addresses[0])
 
     def take(self, uid: str, layout: Layout) -> tuple[str, ...]:
-        """A pod's reserved addresses, or free ones. Raises: NoFreeAddress."""
+        """Returns the addresses that are reserved for a pod, or else allocates free ones.
+
+        Raises: NoFreeAddress.
+        """
         number = number_of(layout, self._by_uid[uid]) if uid in self._by_uid else 0
         if not number:
             free = self.free(layout)
             if not free:
                 raise NoFreeAddress(f"every address of the node's range {layout.families[0].own} is in use")
-            # In turn: clients and other nodes may still know the pod that has just ended.
+            # Numbers are handed out in turn, not reused at once: clients and other nodes may still know the
+            # address of a pod that has just ended.
             number = self._last = next((each for each in free if each > self._last), free[0])
         addresses = addresses_of(layout, number)
         self._by_uid[uid] = addresses[0]
         return addresses
 
     def free(self, layout: Layout) -> list[int]:
-        """The numbers that no pod has."""
+        """Returns the pod numbers that are not in use."""
         used = {number_of(layout, address) for address in self._by_uid.values()}
         return [number for number in layout.pod_numbers if number not in used]
 
     def release(self, uid: str) -> None:
-        """A pod has ended."""
+        """Frees the addresses of a pod that has ended."""
         self._by_uid.pop(uid, None)
 
     def keep_only(self, uids: Collection[str]) -> None:

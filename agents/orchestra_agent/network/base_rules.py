@@ -1,10 +1,12 @@
-"""The part of a node's nftables table that no Service changes. Pure.
+"""Writes the fixed part of a node's nftables table, which no Service changes. Pure.
 
-The first packet of a connection looks its destination up in `services`, which names the chain for the number
-of its endpoints. That chain draws a number and looks the endpoint up in `tcp_endpoints`, say. Connection
-tracking translates all further packets.
+The first packet of a connection looks its destination up in the map `services`, which names the chain for
+that number of endpoints. The chain draws a random number and looks the endpoint up in a map such as
+`tcp_endpoints`. Connection tracking translates all further packets.
 
-A client's TCP sends an unanswered SYN again after a second. The rules use that as their retry.
+A client's TCP sends an unanswered SYN again after a second. The rules use that as their retry: they drop a
+packet in order to make the client try once more.
+
 Source: nft(8).
 """
 
@@ -14,22 +16,26 @@ from orchestra_agent.network.layout import GATEWAYS, PODS, VXLAN_PORT, Family, L
 
 PROTOCOL_NAMES: Final = {6: "tcp", 17: "udp", 132: "sctp"}
 WITH_PORTS: Final = "meta l4proto { 6, 17, 132 }"
-# The answer to a SYN for a closed port.
+# Matches the reset with which a host answers a SYN for a closed port.
 _REFUSAL: Final = "tcp flags & (rst | ack) == rst | ack tcp sequence 0"
 
 
 def keyword(version: int) -> str:
-    """The name of an IP family, and of its header."""
+    """Returns nft's keyword for an IP version, which names both the table's family and the IP header."""
     return "ip" if version == 4 else "ip6"
 
 
 def address_and_port(version: int, protocol: int) -> str:
-    """The destination in a packet of one protocol."""
+    """Returns the nft expression for the destination address and port of a packet of one protocol."""
     return f"{keyword(version)} daddr . {PROTOCOL_NAMES[protocol]} dport"
 
 
 def _endpoint_maps(version: int) -> str:
-    """One for each protocol: nft 1.0 cannot add a rule to a table whose map has `th dport` in its values."""
+    """Declares the maps from a frontend and a drawn number to an endpoint.
+
+    Each protocol has its own, because nft 1.0 cannot add a rule to a table whose map has `th dport` in its
+    values.
+    """
     return "\n".join(
         f"map {view}{name}_endpoints {{ typeof {to} . numgen random mod 1 : {to}; }}"
         for view in ("", "outside_")
@@ -39,7 +45,10 @@ def _endpoint_maps(version: int) -> str:
 
 
 def base_table(layout: Layout, family: Family, *, with_timeouts: bool) -> str:
-    """with_timeouts: the kernel has CONFIG_NF_CONNTRACK_TIMEOUT."""
+    """Returns the nft text of the table for one IP family, without any Service.
+
+    `with_timeouts` says that the kernel has CONFIG_NF_CONNTRACK_TIMEOUT.
+    """
     parts = (
         _sets(layout, family),
         _destinations(layout, family),
@@ -109,7 +118,10 @@ def _destinations(layout: Layout, family: Family) -> str:
 
 
 def _sources(layout: Layout, family: Family) -> str:
-    """A client keeps its address unless the answer would not come back through this node."""
+    """Returns the chains for source NAT.
+
+    A client keeps its own address unless the answer would then not come back through this node.
+    """
     ip = keyword(family.version)
     return f"""
     chain leaving {{
@@ -200,7 +212,7 @@ def _retries(layout: Layout, family: Family, with_timeouts: bool) -> str:
 
 
 def tunnel_guard(layout: Layout) -> str:
-    """VXLAN has no authentication: only nodes may send packets into the tunnel."""
+    """Returns the rules that let only nodes send packets into the tunnel, as VXLAN has no authentication."""
     version, vni = layout.address.version, tunnel_id(layout.families[0].own)
     return f"""table {keyword(version)} {layout.names.table} {{
     set nodes {{ type ipv{version}_addr; }}

@@ -1,4 +1,4 @@
-"""The node's condition PodNetwork."""
+"""Builds the Node condition PodNetwork, which tells users how a node's pods are connected, and why."""
 
 from collections.abc import Sequence
 
@@ -11,15 +11,16 @@ _NAMES_SHOWN = 3
 
 
 def host_network(why: str) -> core.NodeCondition:
-    """For a node without a pod network."""
+    """Returns the condition of a node that has no pod network, for the reason `why`."""
     message = f"pods share the node's network, and a userspace proxy serves Services: {why}"
     return core.NodeCondition(type=POD_NETWORK, status="False", reason="HostNetwork", message=message)
 
 
 def pod_network(layout: Layout, paths: Paths, error: str) -> core.NodeCondition:
-    """error: why the node's rules cannot be changed, or "".
+    """Returns the condition of a node that has a pod network.
 
-    It counts no nodes: each one that joins would change every Node.
+    `error` says why the node's rules cannot be changed, and is "" if they can. The message does not count the
+    other nodes, because each node that joins would then change every Node object.
     """
     if error:
         message = f"Services do not follow changes on this node: {error}"

@@ -1,6 +1,7 @@
-"""Deletes the kernel's UDP flows to endpoints that have left.
+"""Deletes the kernel's connection tracking entries for UDP flows to endpoints that have left.
 
-UDP has no end of a connection: a client that keeps sending would stay with a dead endpoint for ever.
+A UDP flow is never closed, so a client that keeps sending would otherwise stay with a dead endpoint.
+
 Source: linux/netfilter/nfnetlink_conntrack.h, net/netfilter/nf_conntrack_netlink.c.
 """
 
@@ -22,14 +23,17 @@ _TUPLE_IP, _TUPLE_PROTO = 1, 2
 _PROTO_NUM, _SOURCE_PORT, _DESTINATION_PORT = 1, 2, 3
 _FILTER_ORIGINAL, _BY_PROTO_NUM = 1, 1 << 3
 _UDP: Final = bytes((socket.IPPROTO_UDP,))
-# Kernels before 5.8 ignore it, and list all flows.
+# This filter asks for UDP flows only. Kernels before 5.8 ignore it, and list all flows.
 _ONLY_UDP: Final = attribute(
     _ORIGINAL | NESTED, attribute(_TUPLE_PROTO | NESTED, attribute(_PROTO_NUM, _UDP))
 ) + attribute(_FILTER | NESTED, attribute(_FILTER_ORIGINAL, _BY_PROTO_NUM))
 
 
 def delete_stale_flows(endpoints: Mapping[Frontend, Collection[Address]]) -> None:
-    """Deletes each flow to a frontend that leads to none of its endpoints. Blocks. Raises: OSError."""
+    """Deletes each flow that goes to one of these frontends but to none of that frontend's endpoints.
+
+    The call blocks. Raises: OSError.
+    """
     ports = {frontend.port.to_bytes(2, "big") for frontend in endpoints}
     with Netlink(NETFILTER) as listing, Netlink(NETFILTER) as deleting:
         for family in {family_of(frontend.ip) for frontend in endpoints}:
@@ -42,7 +46,7 @@ def delete_stale_flows(endpoints: Mapping[Frontend, Collection[Address]]) -> Non
                     and asked[_DESTINATION_PORT] in ports
                     and _is_stale(flow, endpoints)
                 ):
-                    # It may have expired meanwhile.
+                    # The flow may have expired since it was listed.
                     with contextlib.suppress(FileNotFoundError):
                         deleting.ask(_DELETE, head + attribute(_ORIGINAL | NESTED, flow[_ORIGINAL]))
 
@@ -58,7 +62,7 @@ def _is_stale(flow: Mapping[int, bytes], endpoints: Mapping[Frontend, Collection
 
 
 def _ends(encoded: bytes) -> list[Address]:
-    """The source and the destination of one direction."""
+    """Returns the source and the destination of one direction of a flow."""
     parts = attributes(encoded)
     ips, ports = sorted(attributes(parts[_TUPLE_IP]).items()), attributes(parts[_TUPLE_PROTO])
     return [

@@ -1,4 +1,7 @@
-"""Reports programs that listen on a node port: the rules come first, so such a program gets no clients."""
+"""Warns about programs of the machine that listen on a Service's node port.
+
+The nftables rules take the packets first, so such a program gets no clients and sees no error.
+"""
 
 import asyncio
 import contextlib
@@ -14,9 +17,9 @@ from orchestra_agent.services.catalog import Key, ServiceCatalog
 from orchestra_agent.services.netstat import listening_sockets, program_on_port
 from orchestra_agent.services.port_events import REPORT_AGAIN_S, covered_event
 
-# The kernel has no notification for a new listening socket.
+# The sockets are polled, because the kernel has no notification for a new listening socket.
 _LOOK_AGAIN_S: Final = 60.0
-# Many Services come at once, and the proxy may still be closing its own sockets.
+# The first look is delayed: many Services come at once, and the proxy may still be closing its own sockets.
 _BATCH_WAIT_S: Final = 0.5
 
 # A node port's protocol and number.
@@ -24,7 +27,11 @@ Port = tuple[str, int]
 
 
 class CoveredPorts:
-    """layout: the node's, None without a pod network. record: sends an event about a Service."""
+    """Compares the node ports with the machine's listening sockets, and records an event for each clash.
+
+    `layout` returns the node's layout, or None without a pod network. `record` sends an event about a
+    Service.
+    """
 
     def __init__(
         self,
@@ -36,7 +43,7 @@ class CoveredPorts:
         self._layout = layout
         self._record = record
         self._ports: dict[Key, set[Port]] = {}
-        # The loop time of the last report.
+        # When each clash was last reported, in the event loop's time.
         self._reported: dict[tuple[Key, Port], float] = {}
         self._has_new_port = asyncio.Event()
         catalog.subscribe(self._service_changed)
@@ -50,7 +57,10 @@ class CoveredPorts:
             self._has_new_port.set()
 
     async def run(self) -> None:
-        """Looks when a Service gets a node port, and once a minute while there are any. Endless."""
+        """Calls `look` when a Service gets a node port, and once a minute while there are node ports.
+
+        It runs until it is cancelled.
+        """
         while True:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._has_new_port.wait(), _LOOK_AGAIN_S if self._ports else None)
@@ -59,7 +69,7 @@ class CoveredPorts:
             await self.look()
 
     async def look(self) -> None:
-        """Reports the programs that are new, or whose event is about to expire."""
+        """Reports each clash that is new, or whose last event is about to expire."""
         if (layout := self._layout()) is None:
             return
         address, now = str(layout.address), asyncio.get_running_loop().time()

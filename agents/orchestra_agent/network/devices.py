@@ -1,4 +1,4 @@
-"""The devices of a node's pod network. All functions block, and raise OSError.
+"""Creates and removes the devices of a node's pod network. All functions block, and raise OSError.
 
 Each pod has a veth pair and a route to it. There is no bridge between pods: every packet is routed, so that
 answers from a Service pass connection tracking without the module br_netfilter.
@@ -24,7 +24,8 @@ def make_gateway(layout: Layout) -> None:
     """Makes the device with the node's gateway addresses, and lets the machine forward packets."""
     name = layout.names.gateway
     with Rtnetlink() as kernel:
-        # Every kernel has bridges; not every one has dummy devices.
+        # The device is a bridge without ports, because every kernel has bridges but not every one has dummy
+        # devices.
         with contextlib.suppress(FileExistsError):
             kernel.add_bridge(name)
         link = kernel.link(name).number
@@ -43,7 +44,10 @@ def make_gateway(layout: Layout) -> None:
 
 
 def prepare_link(name: str, layout: Layout) -> None:
-    """Sets up a new device of the node. No pod may become the machine's router by an advertisement."""
+    """Sets the IPv6 sysctls of a new device.
+
+    The device ignores router advertisements, so that no pod can make itself the machine's router.
+    """
     if layout.family(6):
         for setting, value in (("accept_ra", 0), ("accept_dad", 0), ("disable_ipv6", 0)):
             set_setting(f"ipv6/conf/{name}/{setting}", value)
@@ -54,11 +58,12 @@ def prepare_link(name: str, layout: Layout) -> None:
 
 
 def connect_pod(layout: Layout, number: int, namespace: int, mtu: int) -> None:
-    """Gives a network namespace the addresses with a number, and connects it to the node."""
+    """Connects a pod's network namespace to the node, and gives it the addresses of its pod number."""
     name, primary = f"{layout.names.pods}{number:03x}", layout.families[0]
     node_mac, pod_mac = mac_of(primary.gateway), mac_of(primary.own[number])
     with Rtnetlink() as node:
-        # Of an interrupted try, or of an ended pod: the kernel deletes a namespace and its devices later.
+        # A device of this name may be left from an interrupted attempt, or from a pod that has ended: the
+        # kernel deletes a namespace and its devices with a delay.
         node.delete_link(name)
         node.add_veth(((name, node_mac), (_IN_POD, pod_mac)), mtu, namespace)
         outer = node.link(name).number
@@ -81,7 +86,8 @@ def connect_pod(layout: Layout, number: int, namespace: int, mtu: int) -> None:
                 if family.version == 4 and layout.loopback_nodes is not None:
                     set_setting(f"ipv4/conf/{_IN_POD}/route_localnet", 1)
                     pod.set_route(Route(layout.loopback_nodes, inner, family.gateway, table=LOCAL_TABLE))
-        # The device drops packets until the kernel has noticed its carrier. Asking for it does that at once.
+        # The device drops packets until the kernel has noticed its carrier. Querying the device makes the
+        # kernel notice at once.
         node.link(outer)
         for family in layout.families:
             node.set_neighbour(outer, family.own[number], pod_mac)
@@ -89,7 +95,7 @@ def connect_pod(layout: Layout, number: int, namespace: int, mtu: int) -> None:
 
 
 def exists(names: Names) -> bool:
-    """Whether a node has a network in this kernel."""
+    """Returns whether the node with these names has a pod network in this kernel."""
     with Rtnetlink() as kernel:
         return any(link.name == names.gateway for link in kernel.links())
 
@@ -107,12 +113,12 @@ def remove(names: Names) -> None:
                 kernel.delete_route(route)
         if versions := [version for version in (4, 6) if nftables.has_table(version, names.table)]:
             nftables.commit(removal(names, versions))
-        # Last, because it tells that there is something to remove.
+        # The gateway goes last, because `exists` takes it as the sign that something is left to remove.
         kernel.delete_link(names.gateway)
 
 
 def remove_abandoned(own: Names) -> None:
-    """Removes the networks of other nodes on this machine whose spawner has ended, and their pods with it."""
+    """Removes the networks of other nodes on this machine whose spawner has ended, and so have no pods."""
     with Rtnetlink() as kernel:
         tags = [link.alias.rpartition(" ")[2] for link in kernel.links() if link.name.startswith(GATEWAYS)]
     for tag in (int(text) for text in tags if text.isdecimal()):

@@ -1,6 +1,7 @@
-"""Where the kernel sends a new connection to each address and port of a Service. Pure.
+"""Works out where the kernel sends a new connection to each address and port of a Service. Pure.
 
-Users' text reaches nftables only through here, as parsed addresses and numbers.
+Text that users wrote reaches nftables only through this module, and only as parsed addresses and numbers.
+
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
 
@@ -15,25 +16,26 @@ from orchestra_agent.kernel.ip import Ip, Range
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.services.routes import Address, affinity_seconds, endpoints_of
 
-# IANA's numbers.
+# IANA's protocol numbers, by the names that a port's spec uses.
 PROTOCOLS: Final = {"": 6, "TCP": 6, "UDP": 17, "SCTP": 132}
+# The namespace and name of the Service that leads to the masters.
 MASTERS: Final = ("default", "kubernetes")
 
 
 class Frontend(NamedTuple):
-    """What clients connect to. ip: unspecified for every address of the machine.
+    """An address, protocol and port that clients connect to."""
 
-    from_outside: only for clients outside of the cluster, and before the frontend for all.
-    """
-
+    # The unspecified address (0.0.0.0 or ::) stands for every address of the machine.
     ip: Ip
     protocol: int
     port: int
+    # If set, this frontend serves only clients outside of the cluster. For them it takes precedence over the
+    # same frontend without the flag.
     from_outside: bool = False
 
 
 class Rank(IntEnum):
-    """Who gets a frontend that several want: the lowest."""
+    """The kind of a claim to a frontend. If several claim the same frontend, the lowest rank gets it."""
 
     # A master's own address, which the kernel leaves alone: no Service may cut nodes off from it.
     MASTER = 0
@@ -45,17 +47,19 @@ class Rank(IntEnum):
 
 
 class Target(NamedTuple):
-    """What is behind a frontend. sources: the only clients that may connect; None for all."""
+    """Where the connections to a frontend go, and which clients may connect."""
 
     rank: Rank
     endpoints: tuple[Address, ...] = ()
+    # How long a client stays with its endpoint; 0 without session affinity.
     affinity_seconds: int = 0
+    # The address ranges of the only clients that may connect; None admits all.
     sources: tuple[Range, ...] | None = None
 
 
 @lru_cache(maxsize=1024)
 def parsed(text: str) -> Ip | None:
-    """An address without its zone, None for any other text."""
+    """Parses an IP address and drops its IPv6 zone. Returns None for text that is no address."""
     try:
         return ip_address(ip_address(text).packed)
     except ValueError:
@@ -69,7 +73,10 @@ def frontends_of(
     *,
     offline: bool = False,
 ) -> dict[Frontend, Target]:
-    """The frontends of one Service on one node. offline: see endpoints_of."""
+    """Returns the frontends of one Service on one node, each with its target.
+
+    `offline` is passed on to `endpoints_of`, which explains it.
+    """
     spec, found = service.spec, {}
     is_masters = (service.metadata.namespace, service.metadata.name) == MASTERS
 
@@ -101,7 +108,7 @@ def frontends_of(
 def serves_node_ports(
     service: core.Service, slices: Iterable[discovery.EndpointSlice], layout: Layout
 ) -> bool:
-    """Whether the kernel can serve a Service's node ports. The userspace proxy serves the others.
+    """Returns whether the kernel can serve a Service's node ports. If not, the userspace proxy does.
 
     The kernel does not translate between IP families, resolves no names, and routes packets with loopback
     addresses only to and from pods, and only in IPv4.
@@ -144,7 +151,11 @@ def _is_special(ip: Ip) -> bool:
 
 
 def _reachable(listed: Iterable[Address], version: int, *, on_loopback: bool) -> tuple[Address, ...]:
-    """on_loopback: whether endpoints may be there. A hand-made slice must not open the node's 127.0.0.1."""
+    """Returns the endpoints that the kernel may send connections to, sorted.
+
+    Loopback addresses count only with `on_loopback`: a hand-made EndpointSlice must not open the node's
+    127.0.0.1 to clients.
+    """
     found = {
         Address(str(ip), each.port)
         for each in listed

@@ -1,7 +1,8 @@
 """Chooses the node whose rules serve the machine's own connections to cluster IPs.
 
-Nodes may share a machine, and the rules of one whose agent has died grow old. The agent that holds an
-abstract Unix socket routes the Service ranges to its device. The others connect to it to hear of its end.
+Several nodes may share a machine, and the rules of a node whose agent has died go stale. So the agents
+compete for an abstract Unix socket, and the one that holds it routes the Service ranges to its device. The
+others connect to that socket in order to learn when its holder ends.
 """
 
 import asyncio
@@ -9,12 +10,12 @@ import contextlib
 import errno
 import socket
 
-# The holder may have bound its socket and not listen yet.
+# The pause between attempts. The holder may have bound its socket without listening yet.
 _RETRY_S = 0.05
 
 
 async def claim_host(cluster: str) -> socket.socket:
-    """Waits until no other agent of a cluster has the claim. It lasts until the socket is closed."""
+    """Waits until this agent holds its cluster's claim, which lasts until the returned socket is closed."""
     name = f"\0orchestra-host-{cluster}"
     while True:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as claim:

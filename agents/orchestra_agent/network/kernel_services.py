@@ -18,7 +18,7 @@ from orchestra_agent.services.catalog import ServiceCatalog
 
 log = get_logger("agent.network")
 
-# Services that are computed before other tasks get their turn.
+# After computing this many Services, the task lets other tasks run.
 _PER_TURN: Final = 100
 _RETRY_MS: Final = (200, 30_000)
 
@@ -26,13 +26,14 @@ Ports = Callable[[Layout], Mapping[Frontend, Target]]
 
 
 class KernelServices:
-    """One transaction runs at a time; the next one has all changes that came meanwhile.
+    """Writes changes of Services and hostPorts to the kernel, in nftables transactions.
 
-    error: why the last one failed, "" if it did not. on_error: called when that changes.
+    One transaction runs at a time. The next one carries all changes that came in the meantime.
     """
 
     def __init__(self, catalog: ServiceCatalog) -> None:
         self._catalog = catalog
+        # Called whenever `error` changes.
         self.on_error: Callable[[], None] = lambda: None
         self._layout: Layout | None = None
         # None while the tables are not known to be as wanted.
@@ -42,6 +43,7 @@ class KernelServices:
         self._nodes: Collection[Ip] = ()
         self._working = asyncio.Lock()
         self._wake = asyncio.Event()
+        # Why the last transaction failed; "" if it succeeded.
         self.error = ""
         catalog.subscribe(self._mark)
 
@@ -50,14 +52,21 @@ class KernelServices:
             self._changed.add(owner)
 
     async def use(self, layout: Layout | None, nodes: Collection[Ip] = ()) -> None:
-        """Takes effect at the next `sync`. None: leaves the kernel alone. nodes: their addresses."""
+        """Sets the node's layout and the addresses of all nodes, which take effect at the next `sync`.
+
+        While the layout is None, this object leaves the kernel alone.
+        """
         async with self._working:
             self._nodes = nodes
             if layout != self._layout:
                 self._layout, self._rules, self.error = layout, None, ""
 
     def set_ports(self, name: str, ports: Ports | None) -> None:
-        """Frontends that are no Service's, from the next `sync` on; None removes them soon."""
+        """Sets frontends that belong to no Service, such as a pod's hostPorts.
+
+        They take effect at the next `sync`. None removes the frontends of that name, and `run` soon syncs
+        that.
+        """
         if ports is not None:
             self._ports["", name] = ports
         elif self._ports.pop(("", name), None) is None:
@@ -91,7 +100,7 @@ class KernelServices:
         return why
 
     async def _commit(self, rules: Ruleset) -> str:
-        """Returns why it failed, "" if it did not."""
+        """Commits the pending changes. Returns why that failed, or "" if it succeeded."""
         changed, self._changed = self._changed, set()
         for count, owner in enumerate(changed, 1):
             rules.claim(owner, self._frontends(owner, rules.layout))
@@ -122,7 +131,10 @@ class KernelServices:
         return frontends_of(service, self._catalog.slices(owner), layout, offline=self._catalog.offline)
 
     async def run(self) -> None:
-        """Writes the tables again after a failure, and when a firewall's reload has flushed them. Endless."""
+        """Writes the tables again after a failure, and when a firewall's reload has flushed them.
+
+        It runs until it is cancelled.
+        """
         backoff = Backoff(*_RETRY_MS)
         with netlink.notifications(netlink.NETFILTER, nftables.CHANGES, self._wake.set):
             while True:
@@ -150,5 +162,8 @@ class KernelServices:
 
 
 def has_tables(layout: Layout) -> bool:
-    """Whether the kernel has the node's tables, of this agent or an earlier one. Raises: OSError."""
+    """Returns whether the kernel has the node's tables, written by this agent or an earlier one.
+
+    Raises: OSError.
+    """
     return all(nftables.has_rules(each.version, layout.names.table, "look_up") for each in layout.families)

@@ -19,12 +19,16 @@ _INFO: Final = 2
 _MESSAGE_BYTES: Final = 72
 _OWN_PORT, _ENDS = slice(4, 6), slice(4, 40)
 _DATA_SEGMENTS_SENT: Final = slice(156, 160)
-# The kernel has no notification for it. Together about a second.
+# The pauses between polls, about a second in all. The kernel has no notification for a first answer.
 _PAUSES_S: Final = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.3)
 
 
 async def wait_for_answers(diagnostics: Netlink, ports: Collection[int] | None) -> None:
-    """diagnostics: in the pod's namespace. ports: the pod's; None for all. Raises: OSError."""
+    """Waits, for about a second at most, until the pod has sent data on each connection that it has now.
+
+    `diagnostics` is a sock_diag socket in the pod's network namespace. Only connections to `ports` count, or
+    to all ports if that is None. Raises: OSError.
+    """
     waiting = _unanswered(diagnostics, ports)
     for pause in _PAUSES_S:
         if not waiting:

@@ -8,61 +8,65 @@ from typing import Final
 
 from orchestra_agent.kernel.ip import Ip, Range
 
-# How the names of all agents' devices begin.
+# The prefixes of device names, which are the same for all agents.
 GATEWAYS, PODS, TUNNELS = "orchg", "orchp", "orchv"
 VXLAN_PORT: Final = 4789
-# Pods of one node, whatever the size of its range.
+# The most pods that one node gives addresses to, however large its range is.
 PODS_MAX: Final = 1021
 
 
 @dataclass(frozen=True)
 class Names:
-    """What belongs to one node in a kernel that several may share. tag: see SpawnerFiles.node_tag."""
+    """The names of one node's devices and tables, which differ between nodes that share a kernel."""
 
+    # The number that identifies the node on its machine, from `SpawnerFiles.node_tag`.
     tag: int
 
     @cached_property
     def _id(self) -> str:
-        # A device's name has 15 characters.
+        # Seven digits are all that fit, because a device's name has at most 15 characters.
         return f"{zlib.crc32(str(self.tag).encode()) >> 4:07x}"
 
     @property
     def table(self) -> str:
-        """Its nftables table in each IP family."""
+        """The name of the node's nftables table, which is the same in each IP family."""
         return f"orchestra-{self._id}"
 
     @property
     def gateway(self) -> str:
-        """The device that has its gateway addresses."""
+        """The name of the device that has the node's gateway addresses."""
         return GATEWAYS + self._id
 
     @property
     def tunnel(self) -> str:
-        """Its VXLAN device."""
+        """The name of the node's VXLAN device."""
         return TUNNELS + self._id
 
     @property
     def pods(self) -> str:
-        """How the names of its pods' devices begin."""
+        """The prefix of the names of the devices that lead to the node's pods."""
         return PODS + self._id
 
     @property
     def metric(self) -> int:
-        """The metric of its routes."""
+        """The metric of the node's routes, which tells them from those of other nodes."""
         return 2048 + int(self._id, 16)
 
 
 @dataclass(frozen=True)
 class Family:
-    """The ranges of one IP family. own: this node's part of `pods`."""
+    """The address ranges of one IP family."""
 
+    # This node's part of `pods`.
     own: Range
+    # The range of all pods of the cluster.
     pods: Range
+    # The ranges of cluster IPs.
     services: tuple[Range, ...]
 
     @property
     def version(self) -> int:
-        """4 or 6."""
+        """The IP version, 4 or 6."""
         return self.own.version
 
     @property
@@ -73,41 +77,51 @@ class Family:
 
 @dataclass(frozen=True)
 class Layout:
-    """Everything that a node's rules depend on, but Services. families: the primary one first."""
+    """Everything that a node's rules depend on, apart from the Services."""
 
     names: Names
     node: str
     address: Ip
+    # The IP families in which pods get addresses, the primary one first.
     families: tuple[Family, ...]
     zone: str = ""
 
     def family(self, version: int) -> Family | None:
-        """None where pods have no such addresses."""
+        """Returns the ranges of an IP version, or None if pods have no addresses of that version."""
         return next((family for family in self.families if family.version == version), None)
 
     @property
     def pod_numbers(self) -> range:
-        """A pod has the address with its number in each of the node's ranges."""
+        """The numbers that pods can have. A pod's number is the offset of its address in each range."""
         return range(2, min(PODS_MAX + 2, *(family.own.num_addresses - 1 for family in self.families)))
 
     @property
     def loopback_nodes(self) -> Range | None:
-        """The node addresses of `orchestra up`. Pods reach them, unlike the machine's 127.0.0.1."""
+        """The loopback range in which `orchestra up` puts its nodes, or None if this node is not in one.
+
+        Pods can reach these addresses, unlike the machine's 127.0.0.1.
+        """
         if self.address.version == 6 or not self.address.is_loopback or self.address.packed[1:3] == b"\0\0":
             return None
         return ip_network((self.address.packed, 24), strict=False)
 
 
 def gateway_of(own: Range) -> Ip:
-    """The gateway of the node that has a range."""
+    """Returns the gateway address of the node whose range is `own`."""
     return own[1]
 
 
 def tunnel_id(own: Range) -> int:
-    """The VNI at which the node with this primary range receives. Nodes on one machine cannot share one."""
+    """Returns the VXLAN network identifier (VNI) at which the node with this primary range receives.
+
+    Each node has its own, because nodes on one machine cannot share one.
+    """
     return zlib.crc32(own.network_address.packed) & 0xFFFFFF
 
 
 def mac_of(ip: Ip) -> bytes:
-    """The MAC address of the device with an address of the pod network. Nobody has to ask for it."""
+    """Returns the MAC address of the device that has this address of the pod network.
+
+    Every node can compute it, so none has to ask with ARP or NDP.
+    """
     return b"\x02\x4f" + zlib.crc32(ip.packed).to_bytes(4, "big")

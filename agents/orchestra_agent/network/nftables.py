@@ -20,13 +20,14 @@ _ERROR_CHARS: Final = 300
 
 
 def program() -> str:
-    """The path of nft, "" if it is not installed."""
+    """Returns the path of nft, or "" if it is not installed."""
     return shutil.which("nft", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin") or ""
 
 
 def commit(commands: Iterable[str]) -> None:
-    """Carries out all commands or none. Raises: OSError."""
-    # Not a pipe: if the agent died while it wrote to one, nft would commit the first half.
+    """Runs the commands as one transaction, so that all of them take effect or none. Raises: OSError."""
+    # nft reads from a file, not a pipe: if the agent died while it wrote to a pipe, nft would commit the
+    # first half.
     with open(syscalls.memfd_create("rules"), "w+") as file:
         file.writelines(f"{command}\n" for command in commands)
         file.seek(0)
@@ -34,7 +35,7 @@ def commit(commands: Iterable[str]) -> None:
             done = subprocess.run(
                 [program() or "nft", "-f", "/proc/self/fd/0"],
                 stdin=file, capture_output=True, timeout=_TRANSACTION_S, check=False,
-                # Ctrl-C in the agent's terminal is for the agent.
+                # A Ctrl-C in the agent's terminal is meant for the agent, and must not reach nft.
                 start_new_session=True,
             )  # fmt: skip
         except subprocess.TimeoutExpired:
@@ -61,7 +62,7 @@ def _exists(kind: int, version: int, which: bytes, flags: int) -> bool:
         with Netlink(NETFILTER) as kernel:
             return bool(kernel.ask(kind, head + which, flags))
     except OSError as error:
-        # The others come from a kernel without nftables.
+        # ENOENT means that it does not exist. The other errors come from a kernel without nftables.
         if error.errno in (errno.ENOENT, errno.EINVAL, errno.EPROTONOSUPPORT, errno.EOPNOTSUPP):
             return False
         raise

@@ -1,6 +1,6 @@
-"""A node's network: decides whether its pods get addresses of their own, and keeps the parts in step.
+"""Decides whether a node's pods get addresses of their own, and coordinates the parts of its network.
 
-Devices, routes and rules are the kernel's, so they work on while the agent restarts.
+Devices, routes and rules live in the kernel, so they keep working while the agent restarts.
 """
 
 import asyncio
@@ -38,26 +38,30 @@ from orchestra_agent.settings import AgentSettings
 
 log = get_logger("agent.network")
 
-# One change of the machine's network causes many notifications, and each new pod causes one.
+# Notifications are handled in batches: one change of the machine's network causes many, and each new pod
+# causes one.
 _BATCH_WAIT_S: Final = 0.25
 
 
 @dataclass(frozen=True, slots=True)
 class NetworkListener:
-    """How the network tells the agent.
+    """The callbacks through which the network reports to the agent."""
 
-    changed: the condition is another. save: takes Topology.dump. record: sends an event about a Service.
-    ranges_changed: pods may have addresses that lead nowhere.
-    """
-
+    # Called when the PodNetwork condition has changed.
     changed: Callable[[], None]
+    # Saves the topology for the next agent. Its argument is the method `Topology.dump`.
     save: Callable[[Callable[[], bytes]], None]
+    # Sends an event about a Service.
     record: Callable[[core.Service, RecordEvent], None]
+    # Called when the node's ranges may have changed, so that pods may have addresses that lead nowhere.
     ranges_changed: Callable[[], Awaitable[None]]
 
 
 class NodeNetwork:
-    """Call `open`, then `start`. label: the value of the node's network label."""
+    """The network of one node: a pod network if the machine can have one, and otherwise the fallback.
+
+    Call `open`, then `start`.
+    """
 
     def __init__(
         self,
@@ -85,14 +89,15 @@ class NodeNetwork:
         )
         self._covered = CoveredPorts(self.catalog, lambda: self.pods.layout, listener.record)
         self._unable = obstacles.missing_privilege(settings.network, runtime.isolation)
+        # The value of the Node's network label.
         self.label = HOST if self._unable else VXLAN if settings.network == VXLAN else PODS
         self._why_not = self._unable or "no master has given the node a range of pod addresses"
-        # Ranges that this machine cannot have. They are not tried again.
+        # The ranges with which the setup has failed on this machine. They are not tried again.
         self._refused: tuple[Family, ...] = ()
         self._peers = PeerRoutes(always_vxlan=self.label == VXLAN)
         self._paths = Paths()
         self._serves_host = False
-        # Whether pods of the previous agent run, which may use its network.
+        # Whether pods of the previous agent still run, and so may be using its network.
         self._takes_over = False
         self._changing = asyncio.Lock()
         self._has_layout = asyncio.Event()
@@ -101,23 +106,26 @@ class NodeNetwork:
 
     @property
     def is_decided(self) -> bool:
-        """Whether the node knows which network its pods get. It may have to ask a master."""
+        """Whether the node knows which network its pods get. It may not know until a master has told it."""
         return bool(self._unable or self.topology.cluster.pod_cidrs)
 
     def condition(self) -> core.NodeCondition:
-        """PodNetwork, without its times."""
+        """Returns the Node condition PodNetwork, without its timestamps."""
         if self.pods.layout is None:
             return condition.host_network(self._why_not)
         return condition.pod_network(self.pods.layout, self._paths, self._rules.error)
 
     async def open(self, stored: bytes, *, has_pods: bool) -> None:
-        """Sets up what the previous agent knew. stored: its Topology.dump. has_pods: some still run."""
+        """Sets up the network from what the previous agent knew.
+
+        `stored` is that agent's `Topology.dump`, and `has_pods` says whether some of its pods still run.
+        """
         self._takes_over = has_pods
         self.topology.handle(wire.Orders.FromString(stored))
         await self.configure()
 
     def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
-        """Starts the tasks that follow the kernel. synced: a master has sent all Services."""
+        """Starts the network's background tasks. `synced` is set once a master has sent all Services."""
         self._servers.start(supervisor, synced)
         supervisor.start("network-fallback", self._fallback.run)
         for name, run in (
@@ -133,7 +141,7 @@ class NodeNetwork:
         await run()
 
     async def handle(self, orders: wire.Orders) -> bool:
-        """Carries out the orders about ranges and other nodes. Whether there were any."""
+        """Carries out the orders about ranges and other nodes. Returns whether there were any."""
         if not self.topology.handle(orders):
             return False
         self._listener.save(self.topology.dump)
@@ -141,7 +149,10 @@ class NodeNetwork:
         return True
 
     async def sync(self) -> asyncio.Task[None] | None:
-        """Puts changed Services into effect. Returns a task that ends when they are, None if they are."""
+        """Begins to put changed Services into effect.
+
+        Returns a task that ends when they are in effect, or None if they already are.
+        """
         answers = await self._proxy.sync()
         if self.pods.layout is None:
             return answers
@@ -157,7 +168,10 @@ class NodeNetwork:
         return task
 
     async def close(self, *, remove: bool) -> None:
-        """remove: the pods have ended, so the kernel need not keep their network."""
+        """Stops managing the network.
+
+        With `remove` the devices and rules are deleted too, which is right once the pods have ended.
+        """
         self._fallback.turn_off()
         for task in self._syncs:
             task.cancel()
@@ -168,7 +182,7 @@ class NodeNetwork:
     # -- the layout --------------------------------------------------------------------------------
 
     async def configure(self) -> None:
-        """Follows the topology and the node's address."""
+        """Brings the node's network in line with the current topology and the node's address."""
         if not self.is_decided:
             return
         async with self._changing:
@@ -193,7 +207,10 @@ class NodeNetwork:
             self._listener.changed()
 
     async def _choose_layout(self, before: Layout | None) -> Layout | None:
-        """The layout that the kernel has from here on; None with the reason in `_why_not`."""
+        """Sets up the layout that the topology asks for, and returns it.
+
+        If the node can have no pod network, it returns None and leaves the reason in `_why_not`.
+        """
         if self._unable:
             return None
         try:
@@ -214,11 +231,12 @@ class NodeNetwork:
         return None if why else layout
 
     async def _set_up(self, layout: Layout) -> str:
-        """Returns what keeps the machine from it, or "". Raises: OSError."""
+        """Creates the pod network in the kernel. Returns what prevents that, or "". Raises: OSError."""
         has_gateway = devices.exists(self._names) and is_assigned(str(layout.families[0].gateway))
         if has_gateway and (self._takes_over or self.pods.layout is not None):
             await in_thread(devices.make_gateway, layout)
-            # The kernel's rules are newer than the Services on the disk: they stay until a master has spoken.
+            # The kernel's rules are newer than the Services on the disk, so they stay until a master has sent
+            # the current Services.
             await self._use(layout, sync=not has_tables(layout))
             return ""
         if not has_gateway:
@@ -256,12 +274,15 @@ class NodeNetwork:
         try:
             self._paths = await in_thread(self._peers.sync, layout, nodes, serves_host=self._serves_host)
         except OSError as error:
-            # A device has gone meanwhile, say. The kernel's notification of that leads here again.
+            # For example, a device has just gone. The kernel's notification of that causes another attempt.
             self._paths = replace(self._paths, error=f"routes cannot be set ({error.strerror or error})")
         self.pods.mtu = self._paths.mtu
 
     async def _follow_routes(self) -> None:
-        """A device that goes down loses its routes, and a new route may change the way to a node. Endless."""
+        """Syncs the routes whenever the machine's addresses or routes change, until it is cancelled.
+
+        A device that goes down loses its routes, and a new route may change the way to a node.
+        """
         with netlink.notifications(netlink.ROUTE, ADDRESS_CHANGES | ROUTE_CHANGES, self._routes_changed.set):
             while True:
                 await self._routes_changed.wait()

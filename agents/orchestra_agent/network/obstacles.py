@@ -1,4 +1,7 @@
-"""What keeps a machine from having a pod network. Each function returns a sentence for users, or ""."""
+"""Checks whether something keeps a machine from having a pod network.
+
+Each check returns a sentence that tells users what is in the way, or "" if nothing is.
+"""
 
 import contextlib
 import os
@@ -15,14 +18,17 @@ from orchestra_agent.network import devices, nftables
 from orchestra_agent.network.layout import GATEWAYS, Layout
 from orchestra_agent.runtime.spawner.syscalls import is_host_root
 
-# Shorter prefixes are default routes, which VPNs split in halves.
+# Routes with shorter prefixes count as default routes, which VPNs split in halves.
 _NETWORK_BITS_MIN: Final = 8
 # The kernel delivers within a machine at once; only a new device may take a moment.
 _TRIES, _TRY_S = 10, 0.1
 
 
 def missing_privilege(wanted: str, isolation: str) -> str:
-    """wanted: the flag --network. isolation: the runtime's."""
+    """Checks that the agent is allowed and equipped to make a pod network.
+
+    `wanted` is the value of the flag --network, and `isolation` is how the runtime isolates pods.
+    """
     if wanted == HOST:
         return "the agent runs with --network=host"
     if not is_host_root():
@@ -35,14 +41,14 @@ def missing_privilege(wanted: str, isolation: str) -> str:
 
 
 def overlap(layout: Layout) -> str:
-    """Compares the cluster's ranges with the machine's networks. Blocks. Raises: OSError."""
+    """Checks that the cluster's ranges overlap none of the machine's networks. Blocks. Raises: OSError."""
     with Rtnetlink() as kernel:
         routes = kernel.routes()
         return overlap_with(layout, routes, {link.number: link.name for link in kernel.links()})
 
 
 def overlap_with(layout: Layout, routes: Iterable[Route], links: Mapping[int, str]) -> str:
-    """links: the names of devices by number."""
+    """Makes the check of `overlap` against the given routes. `links` maps device numbers to names."""
     for route in routes:
         family, device = layout.family(route.to.version), links.get(route.link, "")
         if family is None or route.protocol == OUR_PROTOCOL or route.to.prefixlen < _NETWORK_BITS_MIN:
@@ -65,9 +71,10 @@ def overlap_with(layout: Layout, routes: Iterable[Route], links: Mapping[int, st
 
 
 def firewall(layout: Layout, numbers: Sequence[int]) -> str:
-    """Sends datagrams as pods would. numbers: two that no pod has. Blocks. Raises: OSError.
+    """Checks that the machine's firewall lets pods' packets pass, by sending datagrams as two pods would.
 
     No rule of ours can accept what another table drops, and Docker, ufw and firewalld all drop by default.
+    `numbers` are two pod numbers that are not in use. The call blocks. Raises: OSError.
     """
     family = layout.families[0]
     with contextlib.ExitStack() as stack:

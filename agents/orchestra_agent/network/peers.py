@@ -1,4 +1,7 @@
-"""The routes from this node to the pods of other nodes: direct on a shared network, else through VXLAN."""
+"""Maintains the routes from this node to the pods of other nodes.
+
+A node on the same network is reached directly, and any other through a VXLAN tunnel.
+"""
 
 import errno
 from collections.abc import Iterable
@@ -16,33 +19,38 @@ from orchestra_agent.network.layout import VXLAN_PORT, Layout, gateway_of, mac_o
 _ETHERNET_MTU: Final = 1500
 # The outer IP, UDP and VXLAN headers and the inner Ethernet header, by the IP version between nodes.
 _VXLAN_BYTES: Final = {4: 50, 6: 70}
-# Below it the kernel switches IPv6 off on a device.
+# The kernel switches IPv6 off on a device whose MTU is smaller than this.
 _IPV6_MTU_MIN: Final = 1280
 
 
 @dataclass(frozen=True, slots=True)
 class Paths:
-    """The names of the other nodes, by how their pods are reached. mtu: for new pods."""
+    """The names of the other nodes, grouped by how their pods are reached."""
 
     direct: tuple[str, ...] = ()
     tunnelled: tuple[str, ...] = ()
     unreachable: tuple[str, ...] = ()
+    # The MTU that new pods get.
     mtu: int = _ETHERNET_MTU
+    # Why routes or the tunnel could not be set up; "" if they could.
     error: str = ""
 
 
 class _Remote(NamedTuple):
-    """A node behind the tunnel. primary: its first range. ranges: those that are reached that way."""
+    """A node that is reached through the tunnel."""
 
     address: Ip
+    # The node's first range, from which its VNI and MAC address are derived.
     primary: Range
+    # The ranges of the node that are routed through the tunnel.
     ranges: tuple[Range, ...]
 
 
 class PeerRoutes:
-    """Compares the kernel's routes with the wanted ones, so that it also mends what others have deleted.
+    """Makes the kernel's routes equal to the wanted ones, and so also restores routes that others deleted.
 
-    always_vxlan: for networks that drop packets with pods' addresses, as those of many clouds do.
+    `always_vxlan` tunnels even to nodes on the same network. It is for networks that drop packets with pods'
+    addresses, as those of many clouds do.
     """
 
     def __init__(self, *, always_vxlan: bool = False) -> None:
@@ -50,7 +58,11 @@ class PeerRoutes:
         self._remotes: set[_Remote] = set()
 
     def sync(self, layout: Layout, nodes: Iterable[wire.NodeNetwork], *, serves_host: bool) -> Paths:
-        """serves_host: see host_claim.py. Blocks. Raises: OSError."""
+        """Sets the routes and the tunnel for these nodes, and returns how each node is reached.
+
+        `serves_host` says that this node serves the machine's own connections to cluster IPs (see
+        host_claim.py). The call blocks. Raises: OSError.
+        """
         with Rtnetlink() as kernel:
             links, present = {link.number: link for link in kernel.links()}, kernel.routes()
             gateway, metric = kernel.link(layout.names.gateway).number, layout.names.metric
@@ -86,7 +98,7 @@ class PeerRoutes:
         return Paths(tuple(direct), tuple(remotes), tuple(sorted(unreachable)), mtu, why)
 
     def _sync_tunnel(self, kernel: Rtnetlink, layout: Layout, remotes: set[_Remote], mtu: int) -> set[Route]:
-        """Returns the routes into the tunnel."""
+        """Makes the tunnel lead to exactly these nodes, and returns the routes that should go into it."""
         if not remotes:
             kernel.delete_link(layout.names.tunnel)
             return set()
@@ -142,7 +154,10 @@ def _can_reach(layout: Layout, address: Ip) -> bool:
 
 
 def _ranges_of(node: wire.NodeNetwork, layout: Layout) -> list[Range]:
-    """Only parts of the cluster's range: a Node that somebody has edited must not divert other traffic."""
+    """Returns those ranges of a node that lie within the cluster's pod range.
+
+    The others are ignored, so that a Node that somebody has edited cannot divert other traffic.
+    """
     ranges = [ip_network(text, strict=False) for text in node.pod_cidrs]
     return [
         each
@@ -163,7 +178,10 @@ def _cluster_routes(layout: Layout, gateway: int, serves_host: bool) -> set[Rout
 
 
 def _uplink_mtu(layout: Layout, links: dict[int, Link], routes: list[Route]) -> int:
-    """Of the device with the node's address; for a node on loopback, of the one with the default route."""
+    """Returns the MTU of the device that has the node's address.
+
+    For a node on loopback, it is the MTU of the device with the default route.
+    """
     own = [route for route in routes if route.kind == LOCAL and layout.address in route.to]
     defaults = [route for route in routes if not route.to.prefixlen]
     found = (links[route.link] for route in (*own, *defaults) if route.link in links)

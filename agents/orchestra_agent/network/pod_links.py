@@ -1,4 +1,4 @@
-"""What a node's network does for each pod: addresses, a link, hostPorts."""
+"""Gives each pod its share of the node's network: its addresses, its link to the node and its hostPorts."""
 
 import asyncio
 from collections.abc import Sequence
@@ -19,26 +19,28 @@ from orchestra_agent.services.routes import Address
 
 
 class PodLinks:
-    """The part of NodeNetwork that workers use. layout: None while new pods share the node's network."""
+    """The part of NodeNetwork that the pods' workers use."""
 
     def __init__(self, catalog: ServiceCatalog | None = None) -> None:
         self._catalog = catalog or ServiceCatalog()
         self.rules = KernelServices(self._catalog)
         self.pool = AddressPool()
+        # None while new pods share the node's network.
         self.layout: Layout | None = None
         self.mtu = 1500
         self.domain = DEFAULT_DOMAIN
-        # The kernel does it one at a time anyway, and each thread costs memory.
+        # Pods are connected one at a time: the kernel serializes the work anyway, and each thread costs
+        # memory.
         self._connecting = asyncio.Lock()
 
     @property
     def nameserver(self) -> str:
-        """Where the node answers DNS, "" if it does not."""
+        """The address at which the node answers DNS queries, or "" if it does not."""
         return str(self.layout.families[0].gateway) if self.layout is not None else ""
 
     @property
     def masters_service(self) -> core.Service | None:
-        """The Service `kubernetes`."""
+        """The Service `kubernetes`, which leads to the masters."""
         return self._catalog.service(MASTERS)
 
     async def connect(self, addresses: Sequence[str], namespace: int) -> None:
@@ -49,16 +51,22 @@ class PodLinks:
             await in_thread(devices.connect_pod, self.layout, number, namespace, self.mtu)
 
     def publish(self, uid: str, addresses: Sequence[str], ports: Sequence[core.ContainerPort]) -> None:
-        """Leads hostPorts to a pod, from the next `rules.sync` on. containerPort: where it listens."""
+        """Forwards hostPorts to a pod, from the next `rules.sync` on.
+
+        The `containerPort` of each port must be the one on which the pod really listens.
+        """
         self.rules.set_ports(uid, lambda layout: host_port_frontends(layout, addresses, ports))
 
     def release(self, uid: str) -> None:
-        """A pod has ended. Its link goes with its namespace."""
+        """Frees the addresses and hostPorts of a pod that has ended. Its link goes with its namespace."""
         self.pool.release(uid)
         self.rules.set_ports(uid, None)
 
     def masters_for_pods(self, masters: str) -> str:
-        """The agent's list of masters, with the Service `kubernetes` for those on the node's loopback."""
+        """Rewrites the agent's list of masters so that a pod can use it.
+
+        A pod cannot reach a master on the node's loopback, so the Service `kubernetes` takes its place.
+        """
         service, found = self.masters_service, []
         for master in masters.split(","):
             host = master.rpartition(":")[0].strip("[]")
@@ -72,7 +80,11 @@ class PodLinks:
 def host_port_frontends(
     layout: Layout, addresses: Sequence[str], ports: Sequence[core.ContainerPort]
 ) -> dict[Frontend, Target]:
-    """Without hostIP a port is on every address of the machine, unless the node is on loopback."""
+    """Returns the frontends for a pod's hostPorts.
+
+    A port without hostIP is on every address of the machine. If the node is on loopback, such a port is only
+    on the node's address.
+    """
     found = {}
     for port in ports:
         for own in map(ip_address, addresses):

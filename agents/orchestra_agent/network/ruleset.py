@@ -1,7 +1,7 @@
-"""Turns changes of frontends into the nftables commands that change just those. Pure.
+"""Turns changes of frontends into nftables commands that touch only those frontends. Pure.
 
-base_rules.py explains the maps. The endpoints of a frontend have the numbers from 0 on, without a gap: the
-last one takes the place of one that leaves.
+base_rules.py explains the maps. The endpoints of a frontend are numbered from 0 without a gap, so when one
+leaves, the last one takes its number.
 """
 
 import hashlib
@@ -22,20 +22,21 @@ from orchestra_agent.network.frontends import PROTOCOLS, Frontend, Rank, Target
 from orchestra_agent.network.layout import Layout, Names
 from orchestra_agent.services.routes import Address
 
-# Who wants frontends: a Service's namespace and name, or "" and a pod's uid.
+# Identifies what claims frontends: a Service by its namespace and name, or a pod by "" and its uid.
 Owner = tuple[str, str]
 
 
 @dataclass(slots=True)
 class Transaction:
-    """udp: the endpoints of each UDP frontend that may have flows to others."""
+    """The nft commands of one change, and what to clean up after them."""
 
     commands: list[str] = field(default_factory=list)
+    # The current endpoints of each UDP frontend that has changed. Flows to other endpoints are stale.
     udp: dict[Frontend, set[Address]] = field(default_factory=dict)
 
 
 def removal(names: Names, versions: Iterable[int]) -> list[str]:
-    """The commands that delete a node's tables, whether they exist or not."""
+    """Returns the commands that delete a node's tables, and that also succeed if the tables do not exist."""
     return [f"{verb} table {keyword(each)} {names.table}" for each in versions for verb in ("add", "delete")]
 
 
@@ -47,9 +48,11 @@ def in_places(before: Sequence[Address], wanted: Sequence[Address]) -> tuple[Add
 
 
 class Ruleset:
-    """What a node's tables hold. Its first transaction replaces them; after a failed one, make a new Ruleset.
+    """A model of what a node's tables hold, which collects the commands for each change.
 
-    epoch: the name of a chain that only these tables have. Later transactions fail on any others.
+    Its first transaction replaces the tables. After a failed transaction the model is wrong, so make a new
+    Ruleset. `epoch` is the name of a chain that only these tables have. Every later transaction refers to
+    that chain, and so fails if the tables were replaced or flushed.
     """
 
     def __init__(self, layout: Layout, epoch: str, *, with_timeouts: bool = True) -> None:
@@ -70,14 +73,14 @@ class Ruleset:
             self._do("add chain", version, epoch)
 
     def take(self) -> Transaction:
-        """What has changed since the last call."""
+        """Returns the transaction for all changes since the last call."""
         for version in self.versions if self._next.commands else ():
             self._do("add rule", version, f"{self.epoch} return")
         found, self._next = self._next, Transaction()
         return found
 
     def set_nodes(self, addresses: Iterable[Ip]) -> None:
-        """The addresses of all nodes."""
+        """Sets the addresses of all nodes, which alone may send packets into the tunnel."""
         version = self.layout.address.version
         wanted = {ip for ip in addresses if ip.version == version}
         for ip in wanted ^ self._nodes:
@@ -85,7 +88,7 @@ class Ruleset:
         self._nodes = wanted
 
     def claim(self, owner: Owner, targets: Mapping[Frontend, Target]) -> None:
-        """Replaces the frontends that somebody wants."""
+        """Replaces all claims of one owner with these frontends and their targets."""
         before = self._owned.pop(owner, ())
         for frontend in before:
             del self._claims[frontend][owner]
@@ -100,7 +103,7 @@ class Ruleset:
                 self._settle(frontend)
 
     def _settle(self, frontend: Frontend) -> None:
-        """Gives a frontend to one owner, for clients inside and outside of the cluster."""
+        """Gives a frontend to the owner of the lowest rank, for clients inside and outside the cluster."""
         claims = self._claims.get(frontend, {})
         winner = min(claims, key=lambda owner: (claims[owner].rank, owner), default=("", ""))
         views = (frontend, frontend._replace(from_outside=True))
@@ -139,7 +142,10 @@ class Ruleset:
         return True
 
     def _elements(self, frontend: Frontend, target: Target | None) -> dict[tuple[str, str], str]:
-        """By set and key: what follows the key."""
+        """Returns the elements that a frontend needs in the table's sets and maps.
+
+        The result maps (name of the set or map, key) to the text that follows the key in an nft command.
+        """
         if target is None:
             return {}
         port = f"{frontend.protocol} . {frontend.port}"
@@ -163,7 +169,8 @@ class Ruleset:
         if target.endpoints and (version, draw) not in self._draws:
             self._draws.add((version, draw))
             to = address_and_port(version, frontend.protocol)
-            # A transaction between a packet's two look-ups may have removed the last number.
+            # The second rule falls back to endpoint 0, because a transaction between a packet's two look-ups
+            # may have removed the last number.
             rules = [
                 f"dnat to {to} . numgen random mod {count} map @{_kind(frontend)}_endpoints"
                 for count in (len(target.endpoints), 1)
@@ -205,7 +212,7 @@ def _kind(frontend: Frontend) -> str:
 
 
 def _draw(frontend: Frontend, target: Target) -> str:
-    """The chain that draws one of the endpoints."""
+    """Returns the name of the chain that picks one of the endpoints at random."""
     return f"{_kind(frontend)}_one_of_{len(target.endpoints)}" if target.endpoints else "no_endpoints"
 
 
@@ -218,7 +225,10 @@ def _has_chain(target: Target | None) -> bool:
 
 
 def _client_sets(frontend: Frontend, target: Target | None) -> dict[str, Address]:
-    """With session affinity each endpoint has a set of its clients, which goes when the endpoint goes."""
+    """Returns the names of the sets for session affinity, each with its endpoint.
+
+    Each endpoint has a set of its clients, which is deleted when the endpoint leaves.
+    """
     if target is None or not target.affinity_seconds:
         return {}
     return {_name("clients", frontend, each, target.affinity_seconds): each for each in target.endpoints}
@@ -238,5 +248,5 @@ def _own_rules(frontend: Frontend, target: Target, sets: Mapping[str, Address]) 
         yield f"{client} @{name} {send}"
     for before, send in enumerate(sends.values()):
         yield f"numgen random mod {len(sends) - before} == 0 {send}"
-    # Also for new clients when the sets are full.
+    # This last rule also serves new clients when the sets are full.
     yield f"goto {_draw(frontend, target)}"

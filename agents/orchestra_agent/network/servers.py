@@ -1,6 +1,6 @@
-"""What the agent itself answers on a pod network: DNS, and ARP and NDP for LoadBalancer addresses.
+"""Runs the servers that the agent itself provides on a pod network.
 
-Their code is loaded only on nodes that need it.
+They answer DNS, and ARP and NDP for LoadBalancer addresses. Their code is loaded only on nodes that need it.
 """
 
 import asyncio
@@ -27,13 +27,16 @@ if TYPE_CHECKING:
     from orchestra_agent.dns.server import DnsServer
 
 _DNS_PORT: Final = 53
-# The stored Services lack the last changes, and a client believes a "no such name". So queries wait this long
-# for the masters' Services after a start. glibc waits for 5 s.
+# After a start, queries wait up to this long for a master to send the Services. The stored Services lack the
+# last changes, and a client would believe a wrong "no such name". glibc waits for 5 s.
 _MASTERS_WAIT_S: Final = 3.0
 
 
 class NetworkServers:
-    """Runs both while the node has a pod network. record: sends an event about a Service."""
+    """Runs the DNS server and the LoadBalancer announcer while the node has a pod network.
+
+    `record` sends an event about a Service.
+    """
 
     def __init__(
         self,
@@ -51,7 +54,7 @@ class NetworkServers:
         self._rules = rules
         self._record = record
         self._gateway: Ip | None = None
-        # Set, and replaced, when the gateway changes.
+        # This event is set, and replaced by a new one, whenever the gateway changes.
         self._moved = asyncio.Event()
         self._cluster = wire.ClusterNetwork()
         self._dns: DnsServer | None = None
@@ -65,7 +68,10 @@ class NetworkServers:
             self._has_load_balancer.set()
 
     async def use(self, layout: Layout | None, cluster: wire.ClusterNetwork) -> None:
-        """Serves at the layout's gateway, which the machine has; None: nowhere. Raises: OSError."""
+        """Moves the servers to the layout's gateway, or stops them if the layout is None.
+
+        The machine must already have the gateway's address. Raises: OSError.
+        """
         if self._dns is not None and cluster != self._cluster:
             self._dns.set_network(cluster)
         self._cluster = cluster
@@ -79,7 +85,10 @@ class NetworkServers:
         self._moved = asyncio.Event()
 
     async def _lead_to_dns(self, gateway: Ip) -> None:
-        """Rules lead port 53 to other ports, so that a resolver such as Pi-hole can listen on 0.0.0.0:53."""
+        """Adds rules that forward port 53 of the gateway to the DNS server's sockets.
+
+        The server itself uses other ports, so that a resolver such as Pi-hole can listen on 0.0.0.0:53.
+        """
         frontends = {}
         sockets = await self._runtime.dns_sockets(str(gateway))
         for protocol, bound in zip((socket.IPPROTO_UDP, socket.IPPROTO_TCP), sockets, strict=True):
@@ -89,7 +98,7 @@ class NetworkServers:
         self._rules.set_ports("dns", lambda _: frontends)
 
     def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
-        """Starts a task for each. synced: a master has sent all Services."""
+        """Starts a task for each server. `synced` is set once a master has sent all Services."""
         supervisor.start("dns", lambda: self._run_dns(synced))
         supervisor.start("load-balancers", lambda: self._at_each_gateway(self._serve_load_balancers))
 

@@ -7,10 +7,12 @@ from orchestra_agent.network.layout import Family, Layout, Names
 
 
 class Topology:
-    """nodes: by name. cluster: empty until a master has sent it, which those of version 0.3.0 never do."""
+    """The ranges of the cluster and of its nodes, kept up to date from the masters' orders."""
 
     def __init__(self) -> None:
+        # Empty until a master has sent it, which masters of version 0.3.0 never do.
         self.cluster = wire.ClusterNetwork()
+        # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
         # The orders of an initial list that is not complete yet.
         self._listed: list[wire.Order] | None = None
@@ -20,9 +22,9 @@ class Topology:
         self._listed = []
 
     def handle(self, orders: wire.Orders) -> bool:
-        """Takes the orders about the network. Whether something may have changed."""
+        """Applies the orders that are about the network. Returns whether something may have changed."""
         kinds = ("cluster_network", "node_network")
-        # Copies, because a part of a message keeps all of it in memory.
+        # The orders are copied, because a reference to a part of a message keeps all of it in memory.
         found = [
             wire.Order.FromString(order.SerializeToString())
             for order in orders.orders
@@ -45,7 +47,7 @@ class Topology:
         return bool(found)
 
     def dump(self) -> bytes:
-        """Encoded Orders, for `handle` after a restart."""
+        """Encodes the topology as an Orders message, from which `handle` restores it after a restart."""
         found = wire.Orders()
         found.orders.add().object.cluster_network.CopyFrom(self.cluster)
         for name in sorted(self.nodes):
@@ -53,11 +55,11 @@ class Topology:
         return found.SerializeToString(deterministic=True)
 
     def node(self, name: str) -> wire.NodeNetwork:
-        """Empty for a node without ranges."""
+        """Returns what is known of a node's network, which is an empty message for a node without ranges."""
         return self.nodes.get(name) or wire.NodeNetwork()
 
     def layout(self, names: Names, node: str, address: str) -> Layout:
-        """A node's layout. Raises: ValueError with the reason why it has none."""
+        """Returns the layout of a node. Raises: ValueError, with the reason, if the node can have none."""
         told = self.node(node)
         if not told.pod_cidrs:
             raise ValueError(told.why_no_cidrs or "no master has given the node a range of pod addresses")
