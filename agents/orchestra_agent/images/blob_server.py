@@ -35,7 +35,10 @@ _RANGE: Final = re.compile(rb"bytes=(\d{1,18})-")
 
 
 class BlobServer:
-    """Listens on a free port of `address`. tls: returns the node's own, if it has one. Raises: OSError."""
+    """An HTTP server for the blobs in `folder`, which listens on a free port of `address`.
+
+    `tls` returns the node's own TLS credentials, if it has any. Raises: OSError.
+    """
 
     def __init__(self, folder: Path, address: str, tls: Callable[[], Tls | None]) -> None:
         self._folder, self._tls = folder, tls
@@ -74,7 +77,11 @@ class BlobServer:
             self._resuming = self._loop.call_later(_PAUSE_S, self._resume)
 
     def _begin(self, own: socket.socket, of_thread: socket.socket) -> None:
-        """Both are the same connection. The loop hangs up by its own descriptor, which TLS leaves alone."""
+        """Hands a connection to a thread, and starts the timers that cut it off.
+
+        `own` and `of_thread` are two descriptors of the same connection. The loop hangs up through `own`,
+        because TLS takes over the other.
+        """
         admitted = threading.Event()
         timers = (
             self._loop.call_later(_REQUEST_S, lambda: None if admitted.is_set() else _hang_up(own)),
@@ -143,6 +150,6 @@ class BlobServer:
 
 
 def _hang_up(connection: socket.socket) -> None:
-    # The other end may have been first.
+    # The other end may have hung up first.
     with contextlib.suppress(OSError):
         connection.shutdown(socket.SHUT_RDWR)

@@ -17,7 +17,10 @@ _PROGRESS_S: Final = 0.25
 async def run_command(
     call: StreamCall, command: wire.ImageCommand, images: Images, why_no_images: str
 ) -> None:
-    """Raises: ImageFailure."""
+    """Lists, prunes, removes or pulls images, as the command says, and sends the answer on `call`.
+
+    If `why_no_images` is not empty, a pull is refused with that reason. Raises: ImageFailure.
+    """
     answer: pb.ImageList | pb.PullProgress | pb.RemoveResponse
     try:
         match command.WhichOneof("command"):

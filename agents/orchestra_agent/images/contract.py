@@ -1,4 +1,4 @@
-"""What a pod's worker, and the rest of the agent, ask of the node's images. Pure."""
+"""The interface through which a pod's worker and the rest of the agent use the node's images. Pure."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -13,7 +13,7 @@ INVALID_NAME: Final = "InvalidImageName"
 
 
 class ImageFailure(OrchestraError):
-    """The node cannot have an image. str() says why, with the registry's own words."""
+    """The node cannot get an image. The message says why, in the registry's own words if it gave any."""
 
     def __init__(self, message: str, reason: str = PULL_ERROR) -> None:
         super().__init__(message)
@@ -26,72 +26,83 @@ class ImageConfig:
 
     entrypoint: tuple[str, ...] = ()
     cmd: tuple[str, ...] = ()
-    # NAME=VALUE
+    # Each variable has the form NAME=VALUE.
     env: tuple[str, ...] = ()
     working_dir: str = ""
     user: str = ""
     stop_signal: str = ""
     volumes: tuple[str, ...] = ()
-    # 80/tcp
+    # Each port has the form 80/tcp.
     exposed_ports: tuple[str, ...] = ()
     labels: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """An image that is whole on this node.
+    """An image that is complete and unpacked on this node."""
 
-    id: REPOSITORY@DIGEST. layers: directories for overlayfs, the base first. size_bytes: unpacked.
-    """
-
+    # The id has the form REPOSITORY@DIGEST.
     id: str
+    # The layers' directories for overlayfs, the base first.
     layers: tuple[str, ...]
     config: ImageConfig
+    # The size of the unpacked files.
     size_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class ListedImage:
-    """names: with tags. used_ns: when it was last pulled or held, by the wall clock."""
+    """An image as it appears in the list of a node's images."""
 
     id: str
+    # The image's names, each with its tag.
     names: tuple[str, ...]
     size_bytes: int
+    # When the image was last pulled or held, by the wall clock.
     used_ns: int
     is_held: bool
 
 
-# (bytes that have arrived, bytes to fetch). A pull begins with (0, 0); there is no call without a pull.
+# A callback that gets the bytes that have arrived and the bytes to fetch in all. A pull begins with a call of
+# (0, 0), and without a pull there is no call.
 Progress = Callable[[int, int], None]
 
 
 class Images(Protocol):
-    """A holder is any name. An image is never removed while it has a holder."""
+    """The node's images.
+
+    A user of an image holds it under any name of its choice, the holder. An image is never removed while it
+    has a holder.
+    """
 
     async def ensure(
         self, reference: str, policy: str, secrets: Sequence[bytes], holder: str, progress: Progress
     ) -> Image:
-        """Holds an image, in place of the holder's former one. Pulls it as imagePullPolicy says.
+        """Returns an image and holds it, after pulling it if the imagePullPolicy `policy` says so.
 
-        secrets: the contents of .dockerconfigjson or .dockercfg. A present image costs no I/O. A pull ends
-        when all its callers are cancelled. Raises: ImageFailure.
+        The holder's former image is released. `secrets` has the contents of the pod's pull secrets
+        (.dockerconfigjson or .dockercfg). An image that is present costs no I/O. A pull ends when all its
+        callers are cancelled. Raises: ImageFailure.
         """
         ...
 
     def hold(self, image_id: str, holder: str) -> Image | None:
-        """Holds a present image, for a container of the previous agent. None if it is not there."""
+        """Holds an image for a container of the previous agent. Returns None if the image is not there."""
         ...
 
     def release(self, holder: str) -> None:
-        """The holder needs its image no more."""
+        """Lets go of the holder's image, if it has one."""
         ...
 
     async def flattened(self, image: Image) -> str:
-        """One directory with the image's files, as hard links. It is read-only. Raises: ImageFailure."""
+        """Returns one read-only directory with all of the image's files, as hard links.
+
+        Raises: ImageFailure.
+        """
         ...
 
     def listed(self) -> list[ListedImage]:
-        """All images."""
+        """Returns all images of the node."""
         ...
 
     def subscribe(self, changed: Callable[[], None]) -> None:
@@ -103,5 +114,8 @@ class Images(Protocol):
         ...
 
     async def prune(self, enough: Callable[[], bool] = lambda: False) -> list[ListedImage]:
-        """Removes images without a holder, the longest unused first, until `enough`. Returns them."""
+        """Removes images that have no holder, the longest unused first, until `enough` returns True.
+
+        Returns the images that it has removed.
+        """
         ...

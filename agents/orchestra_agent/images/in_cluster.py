@@ -24,7 +24,10 @@ log = get_logger("agent.images")
 
 
 class ClusterImages(NodeImages):
-    """changed: is called when report() may have another answer."""
+    """The node's images, extended by what they need in a cluster: reports, peers and the masters' tags.
+
+    `changed` is called whenever the result of `report` may have changed.
+    """
 
     def __init__(
         self,
@@ -43,13 +46,17 @@ class ClusterImages(NodeImages):
         self.subscribe(changed)
 
     async def close(self) -> None:
-        """Also stops serving other nodes."""
+        """Stops serving layers to other nodes, and ends all pulls."""
         self._is_closed = True
         self._listen("")
         await super().close()
 
     def report(self, address: str) -> wire.ImageReport:
-        """What masters have to know. From then on it serves the shared images at the node's address."""
+        """Returns the report of the node's images for the masters.
+
+        It also starts, moves or stops the server that shares the masters' images at the node's `address`, so
+        that the report can say where they are.
+        """
         listed = sorted(self.listed(), key=lambda each: -each.used_ns)
         report = wire.ImageReport(
             largest=largest_images(
@@ -66,7 +73,10 @@ class ClusterImages(NodeImages):
         return report
 
     def follow_tags(self, orders: wire.Orders, pods: PodRegistry) -> None:
-        """Has new containers ask the masters for each tag that has moved. Those that wait ask at once."""
+        """Forgets each tag that the masters have moved, so that new containers ask the masters for it.
+
+        Containers that are waiting for such an image try again at once.
+        """
         tags = [order.object.image_tag for order in orders.orders if order.object.HasField("image_tag")]
         if not tags:
             return

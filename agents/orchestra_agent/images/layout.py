@@ -13,7 +13,7 @@ from typing import Final
 
 from orchestra_agent.volumes.removal import remove_tree
 
-# In a published folder: its tree of files, and what the puller knows about it.
+# A published folder holds a tree of files, and a file with what the puller knows about that tree.
 FILES: Final = "fs"
 FACTS: Final = "facts.json"
 _BOOT: Final = "boot"
@@ -21,19 +21,22 @@ _SYNCED: Final = "synced"
 
 
 class Layout:
-    """layers: by diff id. records, flat: by image. blobs: for other nodes. partial: unfinished downloads."""
+    """The paths of the image store, and the steps by which a folder enters and leaves it safely."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
+        # `layers` has a folder for each diff id. `records` and `flat` have one for each image.
         self.layers, self.records, self.flat = root / "layers", root / "records", root / "flat"
+        # `blobs` has the compressed layers that are served to other nodes. `partial` has unfinished
+        # downloads.
         self.blobs, self.partial = root / "blobs/sha256", root / "partial"
         self.staging, self.trash = root / "staging", root / "trash"
         self._boot = Path("/proc/sys/kernel/random/boot_id").read_bytes()
 
     def create(self) -> None:
-        """Raises: OSError."""
+        """Creates the store's folders, which only the agent's user may enter. Raises: OSError."""
         self.root.mkdir(mode=0o700, parents=True, exist_ok=True)
-        # Layers have setuid programs.
+        # Other users must stay out, because layers contain setuid programs.
         self.root.chmod(0o700)
         for each in (
             self.trash,
@@ -47,18 +50,18 @@ class Layout:
             each.mkdir(parents=True, exist_ok=True)
 
     def stage(self) -> Path:
-        """A new folder to build in."""
+        """Creates and returns a new folder in staging/, in which something can be built."""
         folder = self.staging / os.urandom(8).hex()
         folder.mkdir()
         return folder
 
     def publish(self, staged: Path, target: Path) -> None:
-        """Raises: OSError."""
+        """Marks a staged folder with this boot's id, and renames it into place. Raises: OSError."""
         (staged / _BOOT).write_bytes(self._boot)
         staged.rename(target)
 
     def unsynced(self) -> list[Path]:
-        """The published folders that a power cut may damage."""
+        """Returns the published folders that are not synced yet, and that a power cut may so damage."""
         return [
             each for each in entries(self.layers, self.records, self.flat) if not (each / _SYNCED).exists()
         ]
@@ -84,22 +87,23 @@ class Layout:
             (folder / _SYNCED).touch()
 
     def discard(self, paths: Iterable[Path]) -> None:
-        """Takes them out of use at once. empty_trash() frees the space of folders."""
+        """Takes files and folders out of use at once. A folder's space is freed later, by `empty_trash`."""
         for path in paths:
             with contextlib.suppress(FileNotFoundError):
                 if not path.is_dir():
                     path.unlink()
                     continue
-                # First frees a block, which the rename may need on a full disk.
+                # Deleting this file first frees a block, which the rename may need on a full disk.
                 (path / _BOOT).unlink(missing_ok=True)
                 self.trash.mkdir(exist_ok=True)
                 path.rename(self.trash / os.urandom(8).hex())
 
     def empty_trash(self) -> None:
-        """Raises: OSError."""
+        """Deletes the discarded folders for good. Raises: OSError."""
         if not (folders := entries(self.trash)):
             return
-        # A power cut must not bring back a folder that has lost some of its files.
+        # The renames are synced first: a power cut must not bring back a folder that has lost some of its
+        # files.
         for parent in (self.layers, self.records, self.flat):
             fd = os.open(parent, os.O_DIRECTORY)
             try:
@@ -111,5 +115,5 @@ class Layout:
 
 
 def entries(*folders: Path) -> list[Path]:
-    """What is in those of the folders that exist."""
+    """Lists the entries of these folders, and skips the folders that do not exist."""
     return [each for folder in folders if folder.is_dir() for each in folder.iterdir()]

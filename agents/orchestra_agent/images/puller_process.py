@@ -1,6 +1,7 @@
-"""The agent's end of the puller: a process that runs only while there is work, and so returns its memory.
+"""Starts the puller and talks to it, on the agent's side.
 
-They exchange lines of JSON, each with the number of its job. See puller/jobs.py.
+The puller is a separate process that runs only while there is work, so that its memory goes back to the
+machine. The two exchange lines of JSON, each with the number of its job. puller/jobs.py is the other side.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ _IDLE_S: Final = 5.0
 
 
 class DiskFull(ImageFailure):
-    """The image does not fit."""
+    """The image does not fit on the node's disk."""
 
 
 class Job:
@@ -32,13 +33,13 @@ class Job:
         self.inbox: asyncio.Queue[Message] = asyncio.Queue()
 
     def send(self, **message: Any) -> None:
-        """If the puller has ended, receive() says so."""
+        """Sends a message of this job. If the puller has ended, it does nothing, and `receive` says so."""
         pipe = self.process.stdin
         if pipe is not None and not pipe.is_closing():
             pipe.write(json.dumps({"job": self._number, **message}).encode() + b"\n")
 
     async def receive(self) -> Message:
-        """Raises: ImageFailure."""
+        """Returns the puller's next message for this job. Raises: ImageFailure if it reports an error."""
         message = await self.inbox.get()
         if "error" in message:
             raise (DiskFull if message.get("is_full") else ImageFailure)(message["error"])
@@ -59,12 +60,12 @@ class PullerProcess:
         self._until = 0.0
 
     def linger(self, seconds: float) -> None:
-        """Another job is likely within this time."""
+        """Keeps the puller running for at least this long, because another job is likely."""
         self._until = max(self._until, asyncio.get_running_loop().time() + seconds)
 
     @contextlib.asynccontextmanager
     async def job(self, **order: Any) -> AsyncIterator[Job]:
-        """Leaving cancels the job. Raises: OSError."""
+        """Sends an order to the puller, and yields its job. Leaving the block cancels it. Raises: OSError."""
         async with self._starting:
             process = self._process or await self._start()
         if self._idle is not None:
@@ -82,7 +83,7 @@ class PullerProcess:
                 self._idle = asyncio.get_running_loop().call_at(self._until, self._end)
 
     async def close(self) -> None:
-        """Returns when the puller has ended."""
+        """Ends the puller, and waits until it has exited."""
         if self._idle is not None:
             self._idle.cancel()
         self._end()
@@ -96,7 +97,7 @@ class PullerProcess:
     async def _start(self) -> asyncio.subprocess.Process:
         words = [sys.executable, "-P", "-X", "utf8", "-m", "orchestra_agent.images.puller", str(self._root)]
         pipe = asyncio.subprocess.PIPE
-        # In a session of its own, so that Ctrl-C reaches only the agent.
+        # The puller gets a session of its own, so that Ctrl-C reaches only the agent.
         self._process = await asyncio.create_subprocess_exec(
             *words, stdin=pipe, stdout=pipe, limit=LINE_BYTES_MAX, start_new_session=True
         )

@@ -26,15 +26,15 @@ from orchestra_agent.images.puller_process import DiskFull, Job, PullerProcess
 from orchestra_agent.images.records import Record
 
 log = get_logger("agent.images")
-# Who pushes once soon pushes again.
+# After a pull from the masters the puller stays this long, because a user who pushes once soon pushes again.
 _LINGER_S: Final = 60.0
-# The pods start first.
+# New images are synced to the disk after this delay, so that their pods start first.
 _SYNC_DELAY_S: Final = 2.0
 _PEERS_TIMEOUT_S: Final = 1.0
 
 
 class _Pull:
-    """Shared by the callers that want the same name with the same secrets."""
+    """A pull that is under way. Callers that want the same name with the same secrets share it."""
 
     task: asyncio.Task[Record]
 
@@ -44,7 +44,7 @@ class _Pull:
         self.number, self.reference, self.secrets = number, reference, tuple(secrets)
         self.known_id = known.image.id if known else ""
         self.callers: list[Progress] = []
-        # What must not be removed meanwhile.
+        # The files and folders that must not be removed while the pull runs.
         self.parts = [known.folder.name] if known else []
 
 
@@ -53,26 +53,28 @@ async def _no_peers(image_id: str) -> Sequence[str]:
 
 
 class NodeImages:
-    """Implements contract.Images.
+    """The node's store of images, which implements `contract.Images`.
 
-    masters: returns their addresses, and NodeIdentity.tls_files().
-    peers: for the id of an image of the masters, URLs below which other nodes serve its layers by digest.
+    `masters` returns the masters' addresses, and the result of `NodeIdentity.tls_files`.
     """
 
     def __init__(
         self, data_dir: Path, registries: Path, masters: Callable[[], tuple[Sequence[str], Sequence[str]]]
     ) -> None:
+        # Takes the id of an image of the masters, and returns the URLs below which other nodes serve its
+        # layers by digest.
         self.peers: Callable[[str], Awaitable[Sequence[str]]] = _no_peers
         self._layout = Layout(data_dir.resolve() / "images")
         self.registries, self._masters = registries, masters
         self._puller = PullerProcess(self._layout.root)
-        # By id, by name, and by holder.
+        # The records by image id, by name, and by holder.
         self._records: dict[str, Record] = {}
         self._named: dict[str, Record] = {}
         self._held: dict[str, Record] = {}
         self._pulls: list[_Pull] = []
         self._numbers = itertools.count(1)
-        # By name: the answers to pulls with lower numbers are out of date.
+        # For each name whose tag has moved, a pull number. The results of pulls with lower numbers are out of
+        # date.
         self._forgotten: dict[str, int] = {}
         self._subscribers: list[Callable[[], None]] = []
         self._unsaved: set[Record] = set()
@@ -113,7 +115,10 @@ class NodeImages:
     async def ensure(
         self, reference: str, policy: str, secrets: Sequence[bytes], holder: str, progress: Progress
     ) -> Image:
-        """See Images."""
+        """Returns an image and holds it, after pulling it if the policy says so or its tag has moved.
+
+        An image that was pulled with a secret counts as present only for callers that have such a secret.
+        """
         wanted = _parse(reference)
         record = self._find(wanted) or (self._find(wanted.qualified()) if policy == "Never" else None)
         lack = "is not present"
@@ -131,22 +136,25 @@ class NodeImages:
         return self._hold(record, holder)
 
     def forget_tag(self, name: str) -> None:
-        """The next ensure() asks the masters again, and keeps the present image if they do not answer."""
+        """Marks a tag as out of date, so that the next `ensure` asks the masters again.
+
+        If they do not answer, the present image is kept.
+        """
         wanted = _parse(name)
         if wanted.tag and (self._find(wanted) or any(pull.reference == wanted for pull in self._pulls)):
             self._forgotten[str(wanted)] = next(self._numbers)
 
     def hold(self, image_id: str, holder: str) -> Image | None:
-        """See Images."""
+        """Holds an image by its id, without pulling. Returns None if the image is not there."""
         return self._hold(self._records[image_id], holder) if image_id in self._records else None
 
     def release(self, holder: str) -> None:
-        """See Images."""
+        """Lets go of the holder's image, which counts as its last use."""
         if record := self._held.pop(holder, None):
             self._touch(record)
 
     async def flattened(self, image: Image) -> str:
-        """See Images."""
+        """Returns one directory with all of the image's files, which the puller builds on first use."""
         if image.id not in self._records:
             raise ImageFailure(f"the image {image.id} is not on this node")
         folder = self._layout.flat / self._records[image.id].folder.name
@@ -160,16 +168,19 @@ class NodeImages:
         return str(folder / FILES)
 
     def listed(self) -> list[ListedImage]:
-        """See Images."""
+        """Returns all images of the node."""
         held = set(self._held.values())
         return [_listed(record, record in held) for record in self._records.values()]
 
     def subscribe(self, changed: Callable[[], None]) -> None:
-        """See Images."""
+        """Calls `changed` whenever an image or a name has come or gone."""
         self._subscribers.append(changed)
 
     async def remove(self, reference: str) -> None:
-        """See Images."""
+        """Removes a name, and the image too if that was its last name or the reference has a digest.
+
+        Raises: ImageFailure if the image is unknown or in use.
+        """
         wanted = _parse(reference)
         async with self._tidying, self._saving:
             record = self._find(wanted) or self._find(wanted.qualified())
@@ -187,7 +198,10 @@ class NodeImages:
         await self._save()
 
     async def prune(self, enough: Callable[[], bool] = lambda: False) -> list[ListedImage]:
-        """See Images. What failed pulls have left goes first."""
+        """Removes unused images, the longest unused first, until `enough` returns True, and returns them.
+
+        What failed pulls have left behind is removed before any image.
+        """
         removed = []
         if not enough():
             await self._sweep()
@@ -208,7 +222,11 @@ class NodeImages:
     async def _join(
         self, wanted: Reference, secrets: Sequence[bytes], progress: Progress, present: Record | None
     ) -> Record:
-        """present: the answer, unless the masters have another one."""
+        """Waits for the result of a pull, and starts one unless an equal one is under way.
+
+        If `present` is given, only the masters are asked, and `present` is the result unless they have
+        another image.
+        """
         since = self._forgotten.get(str(wanted), 0)
         for pull in self._pulls:
             is_same = (pull.reference, pull.secrets) == (wanted, tuple(secrets))
@@ -243,7 +261,7 @@ class NodeImages:
             ) as job:
                 return await self._converse(job, pull, present)
         except DiskFull:
-            # Its finished layers would keep the disk full.
+            # The layers that the pull has finished are removed, or they would keep the disk full.
             pull.parts = []
             await self._sweep()
             raise

@@ -11,17 +11,15 @@ Key = tuple[str, str]
 
 
 class ServiceCatalog:
-    """The one copy that the kernel's rules, the proxy and DNS are made from.
-
-    offline: the objects come from this node's disk, and no master has confirmed them.
-    """
+    """The node's one copy of all Services, from which the kernel's rules, the proxy and DNS are made."""
 
     def __init__(self) -> None:
         self._services: dict[str, dict[str, core.Service]] = {}
-        # By their Service, then by their own name.
+        # The slices, by the key of their Service and then by their own name.
         self._slices: dict[Key, dict[str, discovery.EndpointSlice]] = {}
         self._service_of_slice: dict[Key, Key] = {}
         self._subscribers: list[Callable[[Key], object]] = []
+        # True while the objects come from this node's disk and no master has confirmed them.
         self.offline = False
 
     def subscribe(self, changed: Callable[[Key], object]) -> None:
@@ -31,11 +29,11 @@ class ServiceCatalog:
             changed(key)
 
     def service_keys(self) -> list[Key]:
-        """All Services."""
+        """Returns the namespace and name of every Service."""
         return [(namespace, name) for namespace, names in self._services.items() for name in names]
 
     def service(self, key: Key) -> core.Service | None:
-        """A Service, None if there is none."""
+        """Returns a Service, or None if there is none with this key."""
         return self._services.get(key[0], {}).get(key[1])
 
     def services(self, namespace: str) -> Collection[core.Service]:
@@ -47,13 +45,13 @@ class ServiceCatalog:
         return self._slices.get(key, {}).values()
 
     def set_service(self, service: core.Service) -> None:
-        """A Service was added or changed."""
+        """Adds or replaces a Service, and tells the subscribers."""
         meta = service.metadata
         self._services.setdefault(meta.namespace, {})[meta.name] = service
         self._tell((meta.namespace, meta.name))
 
     def remove_service(self, namespace: str, name: str) -> None:
-        """A Service was deleted."""
+        """Removes a Service, and tells the subscribers."""
         names = self._services.get(namespace, {})
         if names.pop(name, None) is not None:
             if not names:
@@ -61,7 +59,7 @@ class ServiceCatalog:
             self._tell((namespace, name))
 
     def set_slice(self, found: discovery.EndpointSlice) -> None:
-        """An EndpointSlice was added or changed."""
+        """Adds or replaces an EndpointSlice, and tells the subscribers."""
         meta = found.metadata
         own, key = (meta.namespace, meta.name), (meta.namespace, meta.labels.get(SERVICE_NAME_LABEL, ""))
         if self._service_of_slice.get(own, key) != key:
@@ -71,7 +69,7 @@ class ServiceCatalog:
         self._tell(key)
 
     def remove_slice(self, namespace: str, name: str) -> None:
-        """An EndpointSlice was deleted."""
+        """Removes an EndpointSlice, and tells the subscribers."""
         key = self._service_of_slice.pop((namespace, name), None)
         if key is not None:
             del self._slices[key][name]
@@ -80,7 +78,7 @@ class ServiceCatalog:
             self._tell(key)
 
     def keep_only(self, services: Collection[Key], slices: Collection[Key]) -> None:
-        """Removes all other objects. A master has sent every one that exists."""
+        """Removes all objects but these, and ends `offline`. Call it once a master has sent a full list."""
         was_offline, self.offline = self.offline, False
         for key in self.service_keys():
             if key not in services:
@@ -91,13 +89,16 @@ class ServiceCatalog:
             self.remove_slice(*key)
 
     def dump(self) -> bytes:
-        """The Services and their slices, for `load`."""
+        """Encodes the Services and their slices, so that the next agent can `load` them."""
         keys = sorted(self.service_keys())
         slices = [slice_ for key in keys for slice_ in self.slices(key)]
         return encode_services([self._services[namespace][name] for namespace, name in keys], slices)
 
     def load(self, content: bytes) -> None:
-        """Takes what an earlier agent has stored, until a master sends objects. Raises: ValueError."""
+        """Loads what an earlier agent has stored, to serve until a master sends objects.
+
+        Raises: ValueError.
+        """
         services, slices = decode_services(content)
         self.offline = True
         for service in services:

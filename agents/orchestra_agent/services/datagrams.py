@@ -1,4 +1,7 @@
-"""UDP through the proxy. Each client has a flow: a socket of its own, where its endpoint's answers arrive."""
+"""Proxies UDP for Services.
+
+Each client gets a flow: a socket of its own towards one endpoint, at which that endpoint's answers arrive.
+"""
 
 import asyncio
 import socket
@@ -20,14 +23,14 @@ _DATAGRAM_BYTES: Final = 65_535
 
 
 class Flows:
-    """The flows of all ports. Ends idle ones, and the least recently used when there are too many."""
+    """Tracks the flows of all ports. It ends idle ones, and the least recently used if there are too many."""
 
     def __init__(self) -> None:
         self._used: OrderedDict[_Flow, float] = OrderedDict()
         self._timer: asyncio.TimerHandle | None = None
 
     def touch(self, flow: "_Flow") -> None:
-        """A flow has carried a datagram."""
+        """Records that a flow has just carried a datagram."""
         self._used[flow] = asyncio.get_running_loop().time()
         self._used.move_to_end(flow)
         if len(self._used) > FLOWS_MAX:
@@ -36,7 +39,7 @@ class Flows:
             self._expire()
 
     def forget(self, flow: "_Flow") -> None:
-        """A flow has ended."""
+        """Stops tracking a flow that has ended."""
         self._used.pop(flow, None)
 
     def _expire(self) -> None:
@@ -50,7 +53,7 @@ class Flows:
 
 
 class DatagramPort:
-    """Serves a bound socket until `close`. Nothing is queued: what finds a buffer full is lost."""
+    """Serves a bound UDP socket until `close`. Nothing is queued: a datagram is lost if a buffer is full."""
 
     def __init__(self, bound: socket.socket, balancer: Callable[[], Balancer | None], flows: Flows) -> None:
         self.socket = bound
@@ -76,7 +79,8 @@ class DatagramPort:
         if flow is not None:
             if flow.endpoint in balancer.route.addresses:
                 return flow
-            # Not before the client's next datagram, so that the endpoint's last answer arrives.
+            # The flow to an endpoint that has left is closed only now, at the client's next datagram, so that
+            # the endpoint's last answer could still arrive.
             flow.close()
         endpoint = balancer.choose(client[0], set(), asyncio.get_running_loop().time())
         return None if endpoint is None else _Flow(self, client, balancer, endpoint)
@@ -103,7 +107,8 @@ class _Flow:
         self._balancer = balancer
         port.clients[client] = self
         balancer.connecting(endpoint)
-        # Many protocols never answer, so a pod that stops does not wait for that.
+        # The flow counts as answered at once. Many protocols never answer, and a pod that stops must not wait
+        # for that.
         balancer.answered(endpoint)
         asyncio.get_running_loop().add_reader(self._socket.fileno(), self._read)
 

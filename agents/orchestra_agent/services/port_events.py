@@ -1,4 +1,4 @@
-"""The events about a Service's node port."""
+"""Builds the events that tell users when a Service and another program want the same node port."""
 
 from orchestra_agent.life.instructions import RecordEvent
 
@@ -7,7 +7,10 @@ REPORT_AGAIN_S = 1800.0
 
 
 def port_event(node: str, port: int, why: str) -> RecordEvent:
-    """why: what keeps the node from serving the port; "" once it serves it again."""
+    """Returns the event that a node cannot serve a node port, or that it serves the port again.
+
+    `why` is what keeps the node from serving it, and "" once nothing does.
+    """
     where = f"port {port} of node {node}"
     if why:
         return RecordEvent("Warning", "NodePortTaken", f"{where} does not lead to the service: {why}", "")
@@ -15,7 +18,10 @@ def port_event(node: str, port: int, why: str) -> RecordEvent:
 
 
 def covered_event(node: str, port: int, program: str) -> RecordEvent:
-    """program: the one that listens behind the kernel's rules; "" if it is not known."""
+    """Returns the warning that the kernel's rules for a node port take the clients of another program.
+
+    `program` names that program, and is "" if it is not known.
+    """
     message = (
         f"port {port} of node {node} leads to the service, so {program or 'another program'} gets no clients "
         "there: give one of them another port"

@@ -1,4 +1,7 @@
-"""Decompresses a layer in pieces of bounded size. The first bytes name the format: media types often err."""
+"""Decompresses a layer in pieces of bounded size.
+
+The format is recognized by the first bytes, because media types are often wrong.
+"""
 
 import itertools
 import sys
@@ -12,14 +15,17 @@ PIECE_BYTES: Final = 1 << 18
 
 
 def decompressed(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """gzip, zstd or plain. The diff id shows whether the result is whole. Raises: Refused."""
+    """Returns the uncompressed pieces of a gzip, zstd or plain stream.
+
+    A stream that is cut short is not noticed here, but by the check of the diff id. Raises: Refused.
+    """
     start = b""
     while len(start) < 4 and (chunk := next(chunks, b"")):
         start += chunk
     chunks = itertools.chain([start], chunks)
     if start.startswith(b"\x1f\x8b\x08"):
         chunks = _gzip(chunks)
-    # A frame, or a skippable one. Source: RFC 8878 §3.1.
+    # A zstd stream begins with a frame, or with a skippable frame. Source: RFC 8878 §3.1.
     elif start.startswith(b"\x28\xb5\x2f\xfd") or (start[1:4] == b"\x2a\x4d\x18" and start[0] >> 4 == 5):
         chunks = _zstd(chunks)
     return filter(None, chunks)
@@ -44,7 +50,7 @@ def _zstd(chunks: Iterator[bytes]) -> Iterator[bytes]:
     else:
         from backports import zstd
 
-    # It refuses a window of more than 128 MiB.
+    # The decompressor refuses a window of more than 128 MiB, which bounds its memory.
     frame = zstd.ZstdDecompressor()
     try:
         for data in chunks:

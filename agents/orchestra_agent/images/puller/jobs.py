@@ -1,4 +1,4 @@
-"""Carries out the agent's orders.
+"""The puller's main loop, which carries out the orders that the agent sends to its standard input.
 
 A pull has two steps. The puller says which image the reference names, and what it consists of. If the agent
 lacks the image, it protects these parts from removal and answers with peers; then the puller fetches them.
@@ -40,13 +40,13 @@ _RESOLVE_TIMEOUT_S: Final = 120
 
 
 def _say(job: int, **message: Any) -> None:
-    # Without an agent the input ends too.
+    # If the agent has gone, the input ends too, and that ends this process.
     with suppress(BrokenPipeError):
         print(json.dumps({"job": job, **message}), flush=True)
 
 
 class Jobs:
-    """All jobs of this process."""
+    """Runs each order of the agent, a pull or a flattening, as a task of its own."""
 
     def __init__(self, root: Path) -> None:
         self._layout = Layout(root)
@@ -56,7 +56,7 @@ class Jobs:
         self._building: defaultdict[Path, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def serve(self) -> None:
-        """Returns at the end of standard input."""
+        """Reads and carries out orders until standard input ends."""
         self._layout.discard(entries(self._layout.staging))
         loop, orders = asyncio.get_running_loop(), asyncio.StreamReader(LINE_BYTES_MAX)
         # Threads that wait for a download must leave some for the name look-ups of that download.
@@ -145,7 +145,7 @@ class Jobs:
         finally:
             for task in tasks:
                 task.cancel()
-            # A second cancellation would leave their threads running.
+            # The wait is shielded, because a second cancellation would leave the tasks' threads running.
             await asyncio.shield(asyncio.gather(*tasks, return_exceptions=True))
         await self._build(self._layout.records / plan.key, partial(self._describe, plan))
 
@@ -182,7 +182,10 @@ def _offer(job: int, plan: Plan, source: Source) -> None:
 
 
 async def _ask_masters(registry: Registry, source: Source) -> Plan | None:
-    """None only if they say that they lack it: a stranger may have the same name at docker.io."""
+    """Resolves a reference at the masters. Returns None only if they say that they lack the image.
+
+    Any other failure ends the pull, because a stranger's image may have the same name at docker.io.
+    """
     try:
         return await _resolve(registry, source)
     except RegistryError as error:
@@ -195,7 +198,10 @@ async def _ask_masters(registry: Registry, source: Source) -> Plan | None:
 
 
 async def _is_unchanged(registry: Registry, source: Source, known: str) -> bool:
-    """Whether the reference names the image with this id. Asking so spares the registry's rate limit."""
+    """Returns whether the reference still names the image whose id is `known`.
+
+    It asks only for the manifest's digest, which spares the registry's rate limit.
+    """
     if not known:
         return False
     try:
@@ -203,7 +209,7 @@ async def _is_unchanged(registry: Registry, source: Source, known: str) -> bool:
     except RegistryError as error:
         if error.is_transient:
             raise
-        # The answer to a GET also says why.
+        # The caller goes on with a GET, whose answer also says what is wrong.
         return False
     return known == f"{source.reference.name}@{digest}"
 

@@ -1,4 +1,7 @@
-"""Fetches layers, each once. A download goes to a file, which a thread unpacks while it grows."""
+"""Fetches and unpacks layers, each only once even if several pulls need it.
+
+A download goes to a file, which a thread unpacks while it grows.
+"""
 
 import asyncio
 import errno
@@ -26,7 +29,7 @@ from orchestra_agent.volumes.removal import remove_tree
 
 log = get_logger("agent.images")
 LAYERS_AT_ONCE: Final = 8
-# So that a slow registry leaves room for the others.
+# One registry gets only some of the slots, so that a slow one leaves room for the others.
 _LAYERS_PER_REGISTRY: Final = 4
 _CHUNK_BYTES: Final = 1 << 16
 _PEERS_MAX: Final = 3
@@ -56,7 +59,7 @@ class _Download:
         self._changed.set()
 
     def unpack(self, layer: Layer, folder: Path) -> None:
-        # An error's traceback would keep the file open, and its space in use.
+        # The generator is closed here, or an error's traceback would keep the file open and its space in use.
         with closing(self._chunks()) as chunks:
             unpack(chunks, layer, folder)
 
@@ -75,7 +78,7 @@ class _Download:
 
 
 class Layers:
-    """The layers of all pulls."""
+    """Fetches the layers for all pulls, and limits how many are fetched at once."""
 
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
@@ -86,11 +89,11 @@ class Layers:
         )
 
     def has(self, layer: Layer) -> bool:
-        """Whether it is unpacked."""
+        """Returns whether a layer is already unpacked on this node."""
         return (self._layout.layers / layer.key).exists()
 
     def arrived(self, layer: Layer) -> int:
-        """The bytes of its blob that need no fetching."""
+        """Returns how many bytes of a layer's blob need no more fetching."""
         try:
             return (
                 layer.blob.size if self.has(layer) else (self._layout.partial / layer.download).stat().st_size
@@ -99,8 +102,9 @@ class Layers:
             return 0
 
     async def ensure(self, layer: Layer, registry: Registry, source: Source, peers: Sequence[str]) -> None:
-        """Waits for a pull that fetches the same layer, and takes over if that one fails.
+        """Fetches and unpacks a layer, unless it is there.
 
+        If another pull is fetching the same layer, it waits for that one, and takes over if that one fails.
         Raises: RegistryError, FormatError, ImageFailure, OSError.
         """
         path = self._layout.partial / layer.download
@@ -114,7 +118,8 @@ class Layers:
                     path.unlink()
                     if not offset and not peers:
                         raise FormatError(f"the layer {layer.blob.digest[:19]} is refused: {error}") from None
-                    # A power cut or a peer may have damaged it.
+                    # A power cut or a peer may have damaged the download, so it starts again from the
+                    # registry alone.
                     peers = ()
                 except OSError as error:
                     if error.errno in (errno.ENOSPC, errno.EDQUOT):
@@ -156,7 +161,7 @@ class Layers:
 async def _chunks(
     blob: Descriptor, offset: int, registry: Registry, source: Source, peers: Sequence[str]
 ) -> AsyncGenerator[bytes, None]:
-    """The rest of a blob: what peers give, and then from the registry."""
+    """Yields a blob from `offset` on: first as much as peers give, then the rest from the registry."""
     for peer in peers[:_PEERS_MAX]:
         if offset >= blob.size:
             return
@@ -173,7 +178,8 @@ async def _chunks(
 
 
 async def _from_peer(url: str, source: Source, blob: Descriptor, offset: int) -> AsyncGenerator[bytes, None]:
-    # The peer checks this node's certificate. Its own is not for servers: the digest vouches for the bytes.
+    # The peer checks this node's certificate. The peer's own is not a server certificate and is not verified:
+    # the digest vouches for the bytes.
     tls = source.endpoints[0].tls if url.startswith("https:") else None
     session = Session(Endpoint(url, tls=tls, verifies=False, in_cluster=True, redirects=False))
     deadline = asyncio.get_running_loop().time() + _PEER_PATIENCE_S

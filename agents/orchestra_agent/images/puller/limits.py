@@ -1,10 +1,13 @@
-"""What a layer may unpack to. The ratios stop a small hostile archive long before the absolute limits."""
+"""The limits on what a layer may unpack to, which protect the node from hostile archives.
+
+The limits that grow with the compressed size stop a small hostile archive long before the absolute ones.
+"""
 
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
 
-# The options of an overlay's mount have one page. Docker builds at most 127.
+# The mount options of an overlay, which name all layers, must fit into one page. Docker builds at most 127.
 LAYERS_MAX: Final = 200
 LAYER_BYTES_MAX: Final = 128 << 30
 _BYTES_FREE: Final = 1 << 30
@@ -16,9 +19,9 @@ _ENTRIES_FREE: Final = 50_000
 _COMPRESSED_BYTES_PER_ENTRY: Final = 64
 DEPTH_MAX: Final = 200
 PATH_BYTES_MAX: Final = 3500
-# Long names and extended attributes, of one entry.
+# The most bytes that the long names and extended attributes of one entry may take.
 HEADER_BYTES_MAX: Final = 1 << 17
-# The unpacker remembers each directory.
+# The unpacker keeps each directory of a layer in memory, and may use this much for it.
 DIRECTORY_MEMORY_MAX: Final = 64 << 20
 
 
@@ -27,7 +30,7 @@ class Refused(OrchestraError):
 
 
 def check_bytes(unpacked: int, compressed: int) -> None:
-    """Raises: Refused."""
+    """Raises Refused if so few compressed bytes have unpacked to too many bytes."""
     if unpacked > (limit := min(LAYER_BYTES_MAX, _BYTES_FREE + _EXPANSION_MAX * compressed)):
         raise Refused(
             f"it unpacks to more than {limit >> 20} MiB, the limit for {compressed} compressed bytes"
@@ -35,6 +38,6 @@ def check_bytes(unpacked: int, compressed: int) -> None:
 
 
 def check_entries(count: int, compressed: int) -> None:
-    """Raises: Refused."""
+    """Raises Refused if so few compressed bytes have held too many entries."""
     if count > (limit := min(_ENTRIES_MAX, _ENTRIES_FREE + compressed // _COMPRESSED_BYTES_PER_ENTRY)):
         raise Refused(f"it has more than {limit} entries, the limit for {compressed} compressed bytes")

@@ -1,4 +1,7 @@
-"""How a layer's directory marks deletions. Source: Linux, Documentation/filesystems/overlayfs.rst."""
+"""Writes and reads the marks by which an overlayfs layer deletes files of the layers below it.
+
+Source: Linux, Documentation/filesystems/overlayfs.rst.
+"""
 
 import errno
 import os
@@ -15,13 +18,13 @@ _USER: Final = "user.overlay.opaque"
 
 @cache
 def keeps_owners() -> bool:
-    """Whether this process can give files to others: root can, unless it is its namespace's only user."""
+    """Returns whether this process can chown files: root can, unless it is its namespace's only user."""
     ids = Path("/proc/self/uid_map")
     return os.geteuid() == 0 and (not ids.exists() or ids.read_text().split()[2:] != ["1"])
 
 
 def make_whiteout(path: bytes) -> None:
-    """Hides the lower layers' file. Raises: OSError, ImageFailure."""
+    """Makes a whiteout, which hides the lower layers' file at this path. Raises: OSError, ImageFailure."""
     try:
         os.mknod(path, stat.S_IFCHR, 0)
     except OSError as error:
@@ -34,7 +37,7 @@ def make_opaque(path: bytes) -> None:
         try:
             os.setxattr(path, _TRUSTED, b"y")
         except PermissionError:
-            # Who may not set it mounts overlays with userxattr.
+            # An agent that may not set trusted attributes mounts its overlays with the option userxattr.
             os.setxattr(path, _USER, b"y")
     except OSError as error:
         raise _explained(error) from None
@@ -51,10 +54,10 @@ def _explained(error: OSError) -> Exception:
 
 
 def is_whiteout(status: os.stat_result) -> bool:
-    """Layers have no other devices."""
+    """Returns whether a file is a whiteout. Any character device is, since layers have no other devices."""
     return stat.S_ISCHR(status.st_mode)
 
 
 def is_opaque(path: str) -> bool:
-    """Raises: OSError."""
+    """Returns whether a directory hides what the lower layers have in it. Raises: OSError."""
     return not {_TRUSTED, _USER}.isdisjoint(os.listxattr(path))

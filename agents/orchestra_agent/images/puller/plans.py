@@ -1,4 +1,4 @@
-"""What an image consists of, from its manifest and its config. Pure."""
+"""Works out what an image consists of, from its manifest and its config. Pure."""
 
 from typing import Final, NamedTuple
 
@@ -11,53 +11,59 @@ from orchestra.images.oci.platforms import Platform
 from orchestra_agent.images.contract import ImageConfig
 from orchestra_agent.images.puller.limits import LAYER_BYTES_MAX, LAYERS_MAX
 
-# The agent keeps it in memory.
+# The config is limited, because the agent keeps it in memory.
 _CONFIG_BYTES_MAX: Final = 1 << 20
 
 
 def hex_of(digest: str) -> str:
-    """As a file name."""
+    """Returns the hexadecimal part of a digest, which serves as a file name."""
     return digest.partition(":")[2]
 
 
 class Layer(NamedTuple):
-    """diff_id: the digest of its uncompressed archive."""
+    """One layer of an image."""
 
+    # The compressed archive, as the manifest describes it.
     blob: Descriptor
+    # The digest of the uncompressed archive.
     diff_id: str
 
     @property
     def key(self) -> str:
-        """The name of its folder."""
+        """The name of the layer's folder."""
         return hex_of(self.diff_id)
 
     @property
     def download(self) -> str:
-        """The name of its unfinished download, which no image with a false digest or size shares."""
+        """The file name of the layer's unfinished download.
+
+        It depends on both digests and the size, so an image that lies about one of them gets another file.
+        """
         return hex_of(digest_of(f"{self.diff_id} {self.blob.digest} {self.blob.size}".encode()))
 
 
 class Plan(NamedTuple):
-    """layers: the base first."""
+    """An image that is to be pulled: its id, its layers and how to run it."""
 
     id: str
+    # The layers, the base first.
     layers: tuple[Layer, ...]
     config: ImageConfig
 
     @property
     def key(self) -> str:
-        """The name of its folders."""
+        """The name of the image's folders in records/ and flat/."""
         return hex_of(digest_of(self.id.encode()))
 
     @property
     def parts(self) -> list[str]:
-        """The names of all that it may have on the disk."""
+        """The names of all files and folders that the image may have on the disk."""
         names = ((each.key, each.download, hex_of(each.blob.digest)) for each in self.layers)
         return [self.key, *(name for each in names for name in each)]
 
 
 def check_manifest(manifest: Manifest) -> None:
-    """Raises: FormatError for what no node can run."""
+    """Raises FormatError if a manifest describes something that no node can run."""
     if manifest.config.media_type not in (*media_types.CONFIGS, "application/octet-stream"):
         raise FormatError(f"it is not a container image, but {manifest.config.media_type!r:.100}")
     if len(manifest.layers) > LAYERS_MAX:
@@ -70,9 +76,10 @@ def check_manifest(manifest: Manifest) -> None:
 
 
 def plan_of(image_id: str, manifest: Manifest, config: bytes, platform: Platform) -> Plan:
-    """Raises: FormatError."""
+    """Checks an image's config against its manifest, and returns the plan for it. Raises: FormatError."""
     document = load_object(config, "the image's config", MANIFEST_BYTES_MAX)
-    # Not the architecture: many images name a wrong one, and a node may emulate others.
+    # Only the operating system is checked: many images name a wrong architecture, and a node may emulate
+    # others.
     if member(document, "os", str) not in ("", platform.os):
         raise FormatError(f"the image is built for {document['os']!r:.50}, and not for {platform.os}")
     diff_ids = [check_digest(each) for each in member(member(document, "rootfs", dict), "diff_ids", list)]

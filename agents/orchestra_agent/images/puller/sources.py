@@ -1,4 +1,4 @@
-"""Where to ask for an image, and with which credentials, in order."""
+"""Lists where to ask for an image, and with which credentials, in the order in which to try."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -16,20 +16,22 @@ from orchestra_agent.images.contract import ImageFailure
 
 
 class Source(NamedTuple):
-    """repository: its name there. secret: the digest of the pod's secret that has the login, or ""."""
+    """One place to ask for an image, with one login or none."""
 
     reference: Reference
+    # The name of the repository at this place.
     repository: str
     endpoints: Sequence[Endpoint]
+    # The digest of the pod's pull secret that the login came from; "" if it came from none.
     secret: str = ""
 
     @property
     def is_masters(self) -> bool:
-        """Whether it is the cluster's own registry."""
+        """Whether the source is the cluster's own registry."""
         return not self.reference.host
 
     def explain(self, error: Exception) -> str:
-        """The error, and what to do about it."""
+        """Returns the text of an error from this source, with a hint at what to do about it."""
         if isinstance(error, RegistryError) and error.status in (401, 403):
             if login := self.endpoints[0].login:
                 return f"{error} (as {login.username!r} of {'a pull secret' if self.secret else 'the node'})"
@@ -42,7 +44,11 @@ class Source(NamedTuple):
 
 
 def masters_source(reference: Reference, addresses: Sequence[str], tls_files: Sequence[str]) -> Source:
-    """Raises: ImageFailure."""
+    """Returns the source for the masters' registry.
+
+    `tls_files` is empty without TLS. Otherwise it has the server name, and then the paths of the authorities,
+    the node's certificate and its key. Raises: ImageFailure.
+    """
     tls = None
     if tls_files:
         try:
@@ -56,11 +62,12 @@ def masters_source(reference: Reference, addresses: Sequence[str], tls_files: Se
 def registry_sources(
     reference: Reference, registries: Path, secrets: Mapping[str, str], problems: list[str]
 ) -> Iterator[list[Source]]:
-    """For each mirror, and then for the registry: a source for each login, and one without.
+    """Yields a list of sources for each mirror, and then one for the registry itself.
 
-    secrets: by digest. problems: gets those of credentials, which matter only if the pull fails.
+    Each list has a source for each login, and last one without a login. `secrets` maps digests to the pod's
+    pull secrets. Faults in credentials are appended to `problems`, since they matter only if the pull fails.
     """
-    # Pulls from the masters need no YAML.
+    # The import is late, because pulls from the masters need no YAML.
     from orchestra.images.distribution.registries import load_registries
 
     for place in load_registries(registries).places(reference):

@@ -1,4 +1,4 @@
-"""Looks at an image's layers together, as overlayfs does."""
+"""Combines an image's layers as overlayfs does, in order to repair directories' modes or to flatten them."""
 
 import json
 import os
@@ -12,15 +12,16 @@ from orchestra_agent.images.puller import overlay
 
 
 class Unpacked(NamedTuple):
-    """implied: the directories that its archive does not list."""
+    """A layer that is unpacked on the disk."""
 
     files: Path
     size_bytes: int
+    # The directories that the layer's archive has files in, but does not list itself.
     implied: frozenset[str]
 
 
 def visible(folders: Sequence[Path]) -> list[Unpacked]:
-    """The layers that no higher one hides as a whole, the base first."""
+    """Returns the layers that no higher layer hides as a whole, the base first."""
     stack: list[Unpacked] = []
     for folder in folders:
         facts = json.loads((folder / FACTS).read_bytes())
@@ -31,12 +32,14 @@ def visible(folders: Sequence[Path]) -> list[Unpacked]:
 
 
 def restore_parents(stack: Sequence[Unpacked], top: Path) -> bool:
-    """Makes a layer of directories at `top`, if the image needs it. Returns whether it does.
+    """Makes an extra layer at `top` that restores the owners and modes of directories, if one is needed.
 
-    overlayfs shows a directory's owner and mode from the highest layer, also if that one only implies it:
-    a layer with just tmp/x would close /tmp. The layer itself cannot be mended, since images share it.
+    overlayfs shows a directory's owner and mode from the highest layer, even if that layer only implies the
+    directory: a layer with just tmp/x would close /tmp. The layer itself cannot be mended, since images share
+    it. Returns whether the extra layer was made.
     """
-    # By directory: the layers that have files in it, the highest first; and the status that it should have.
+    # For each directory, `merged` has the layers with files in it, the highest first, and `wanted` has the
+    # status that it should show.
     merged = {"": list(reversed(stack))}
     wanted: dict[str, os.stat_result] = {}
     spoiled = []
@@ -74,7 +77,7 @@ def restore_parents(stack: Sequence[Unpacked], top: Path) -> bool:
 def flatten(layers: Sequence[str], target: Path) -> None:
     """Makes a directory of hard links to what an overlay of the layers shows. The base is first."""
     target.mkdir()
-    # By name: the directories that merge into one, the base first; or the file.
+    # Maps each name to its file, or to the directories that merge into one, the base first.
     shown: dict[str, list[str] | str] = {}
     for layer in layers:
         with os.scandir(layer) as listing:
@@ -94,7 +97,7 @@ def flatten(layers: Sequence[str], target: Path) -> None:
 
 
 def _with_parents(paths: Sequence[str]) -> set[str]:
-    """Without the root."""
+    """Returns the paths together with all their parent directories, except the root."""
     found: set[str] = set()
     for path in paths:
         while path and path not in found:

@@ -1,7 +1,9 @@
-"""Reads a tar stream: ustar, pax and GNU. Pure. Source: POSIX, pax, "pax Interchange Format".
+"""Reads a tar stream in the ustar, pax or GNU format. Pure.
 
-tarfile does not do for strangers' archives: it reads extended headers of any size into memory, and keeps
-every entry.
+Python's tarfile is not safe for untrusted archives: it reads extended headers of any size into memory, and
+keeps every entry.
+
+Source: POSIX, pax, "pax Interchange Format".
 """
 
 import struct
@@ -19,7 +21,7 @@ _GNU_NAMES: Final = {ord("L"): b"path", ord("K"): b"linkpath"}
 
 
 class Entry(NamedTuple):
-    """As the archive has it: nothing about its paths is checked."""
+    """The header of one entry, as the archive has it. Its paths are not checked yet."""
 
     path: bytes
     kind: int
@@ -33,15 +35,16 @@ class Entry(NamedTuple):
 
 
 class TarReader:
-    """Iterates over the entries. Raises: Refused.
+    """Iterates over the entries of an archive that arrives in `pieces`, none of which may be empty.
 
-    pieces: none is empty. count: called for each entry, and for as much work in extended headers.
+    `count` lets the caller limit the work: it is called for each entry, and again whenever extended headers
+    have cost about as much as an entry. Raises: Refused.
     """
 
     def __init__(self, pieces: Iterator[bytes], count: Callable[[], None]) -> None:
         self._pieces, self._count = pieces, count
         self._piece = memoryview(b"")
-        # Of the current entry's contents.
+        # How many bytes of the current entry's contents are still unread.
         self._left = 0
 
     def __iter__(self) -> Iterator[Entry]:
@@ -57,7 +60,7 @@ class TarReader:
             raise Refused("it is not a tar archive, or a damaged one") from None
 
     def contents(self) -> Iterator[memoryview]:
-        """Of the current entry."""
+        """Yields the contents of the current entry, piece by piece."""
         while self._left:
             if not (part := self._take(self._left)):
                 raise Refused("it ends within a file")
@@ -104,7 +107,7 @@ def _text(field: bytes) -> bytes:
 
 def _number(field: bytes) -> int:
     if field[0] & 0x80:
-        # GNU's base 256.
+        # GNU tar writes large numbers in base 256.
         return int.from_bytes(field if field[0] == 0xFF else field[1:], signed=field[0] == 0xFF)
     return int(field.strip(b" \0") or b"0", 8)
 
@@ -129,7 +132,7 @@ def _parse_header(block: bytes) -> Entry:
 
 
 def _records(data: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Each is `LENGTH KEY=VALUE` and a newline."""
+    """Yields the keys and values of a pax header, whose records are `LENGTH KEY=VALUE` and a newline."""
     at = 0
     while at < len(data):
         space = data.index(b" ", at, at + 20)

@@ -35,7 +35,10 @@ _ARCHIVES_FAULT: Final = (
 
 
 class Tree:
-    """count: called for each directory that the archive implies and does not list."""
+    """The directory into which one layer is unpacked.
+
+    `count` is called for each directory that the archive implies and does not list.
+    """
 
     def __init__(self, root: Path, count: Callable[[], None]) -> None:
         root.mkdir()
@@ -45,11 +48,12 @@ class Tree:
         # Parents come before their children.
         self._directories = {b"": _IMPLIED}
         self._memory = 0
-        # It hides all lower layers. overlayfs ignores that mark on a root.
+        # Whether the layer hides all lower layers. It is kept here, because overlayfs ignores the opaque mark
+        # on a root.
         self.is_opaque = False
 
     def add(self, entry: Entry, contents: Iterator[memoryview]) -> None:
-        """Raises: Refused, OSError, ImageFailure."""
+        """Writes one entry of the archive into the tree. Raises: Refused, OSError, ImageFailure."""
         try:
             try:
                 self._add(_clean(entry.path), entry, contents)
@@ -61,7 +65,10 @@ class Tree:
             raise Refused(f"{_shown(entry.path)}: {error}") from None
 
     def finish(self) -> list[str]:
-        """Gives directories their modes, which may forbid writing. Returns the implied ones."""
+        """Gives the directories their modes, last of all because a mode may forbid writing.
+
+        Returns the directories that the archive only implied.
+        """
         for path, entry in reversed(self._directories.items()):
             # An ordinary user has to read them for a flattened copy.
             mode = entry.mode if self._keeps_owners else entry.mode | 0o500
@@ -132,7 +139,7 @@ class Tree:
             self.is_opaque = True
 
     def _white_out(self, parent: bytes, name: bytes) -> None:
-        """A whiteout applies to lower layers only."""
+        """Hides a name of the lower layers. What this layer itself has under the name stays."""
         if name in (b"", b".", b".."):
             raise Refused("the whiteout names no file")
         path = os.path.join(parent, name)
@@ -164,7 +171,7 @@ class Tree:
             self._describe(full, entry._replace(xattrs={}))
         elif entry.kind not in (tar.CHARACTER_DEVICE, tar.BLOCK_DEVICE):
             raise Refused(f"entries of type {chr(entry.kind)!r} are not supported")
-        # Base images have devices there, and each container gets its own /dev.
+        # Devices in /dev are skipped: base images have some there, but each container gets its own /dev.
         elif not path.startswith(b"dev/"):
             raise Refused("it is a device outside /dev")
 
@@ -177,7 +184,7 @@ class Tree:
             raise Refused(f"it is a hard link to {_shown(target)}, which is no file of this layer")
 
     def _describe(self, file: int | bytes, entry: Entry) -> None:
-        # The owner first: a change of it clears setuid bits and capabilities.
+        # The owner is set first, because a change of owner clears setuid bits and capabilities.
         if self._keeps_owners:
             os.chown(file, entry.uid, entry.gid)
         for name, value in entry.xattrs.items():
@@ -188,7 +195,8 @@ class Tree:
                 try:
                     os.setxattr(file, name, value)
                 except OSError as error:
-                    # Programs run without notes that the file system has no place for.
+                    # A user attribute that the file system has no place for is dropped: programs run without
+                    # it.
                     if not is_plain or error.errno not in (errno.EOPNOTSUPP, errno.ENOSPC):
                         raise
         os.chmod(file, entry.mode)
@@ -196,7 +204,7 @@ class Tree:
 
 
 def _write(fd: int, contents: Iterator[memoryview]) -> None:
-    """Leaves holes for long runs of zeros."""
+    """Writes a file's contents, and leaves holes for long runs of zeros."""
     at = written = 0
     for part in contents:
         if len(part) >= _HOLE_BYTES_MIN and _ZEROS.startswith(part):
@@ -211,7 +219,7 @@ def _write(fd: int, contents: Iterator[memoryview]) -> None:
 
 
 def _clean(path: bytes) -> bytes:
-    """Relative to the layer's root, also if it is absolute."""
+    """Returns an entry's path relative to the layer's root, even if it was absolute. Raises: Refused."""
     if len(path) > PATH_BYTES_MAX or path.count(b"/") > DEPTH_MAX:
         raise Refused(f"a path may have {PATH_BYTES_MAX} bytes and {DEPTH_MAX} levels")
     parts = [part for part in path.split(b"/") if part and part != b"."]

@@ -29,7 +29,10 @@ class _Meter:
 
 
 def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path) -> None:
-    """The folder may be used only if this returns. Raises: Refused, OSError, ImageFailure."""
+    """Unpacks a blob into `folder`, and checks its digest and its diff id.
+
+    The folder may be used only if this returns. Raises: Refused, OSError, ImageFailure.
+    """
     blob, archive = _Meter(layer.blob.digest), _Meter(layer.diff_id)
     entries = size_bytes = 0
 

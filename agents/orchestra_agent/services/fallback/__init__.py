@@ -1,1 +1,4 @@
-"""Services on a node without a pod network: loopback addresses for cluster IPs, /etc/hosts for DNS."""
+"""Serves Services on a node without a pod network.
+
+Loopback addresses stand in for cluster IPs, and /etc/hosts stands in for DNS.
+"""

@@ -1,6 +1,7 @@
 """Gives each Service a loopback address in place of its cluster IP, and decides on which ports to listen.
 
-The Service's own port is used only where that takes it from nobody. Else the port gets a substitute.
+The proxy listens on the Service's own port only if that takes the port from no other program. Otherwise it
+listens on a substitute port.
 """
 
 import errno
@@ -19,40 +20,46 @@ from orchestra_agent.services.routes import Place, proxied_ports
 from orchestra_agent.services.sockets import bind_error
 
 PORTS_MAX: Final = 512
-# Below the ports of containers. Port 80 becomes 18080.
+# Substitute ports lie below the ports of containers. Port 80 becomes 18080.
 _SUBSTITUTES: Final = range(18_000, 20_000)
 
 
 @dataclass(slots=True)
 class Assignment:
-    """What running pods may know of a Service, so that it has to last. Ports are named as `80/TCP`.
+    """The address and ports that a Service was given. They are saved, because running pods may know them.
 
-    low: the last two bytes of its address. size: its number of ports. ceded: own ports that it leaves alone,
-    and why. It does not take one back, because the other program may only be restarting.
+    The dictionaries name ports in the form `80/TCP`.
     """
 
+    # The last two bytes of the Service's loopback address.
     low: int
+    # How many ports the Service has.
     size: int = 0
+    # The substitute for each port that has one.
     substitutes: dict[str, int] = field(default_factory=dict)
+    # The Service's own ports that are left to other programs, each with the reason. A port is not taken back
+    # when it becomes free, because the other program may only be restarting.
     ceded: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
 class Plan:
-    """told: where clients find each port. listen: where the proxy listens.
+    """How one Service is served at its loopback address."""
 
-    waits: a pod is about to listen on one of the ports, and the plan is to be made again soon.
-    """
-
+    # The loopback address.
     host: str
+    # Where clients are told to find each port.
     told: list[tuple[Place, core.ServicePort]] = field(default_factory=list)
+    # Where the proxy listens.
     listen: list[tuple[Place, core.ServicePort]] = field(default_factory=list)
+    # The Service's own ports that are left to other programs, each with the reason.
     ceded: dict[str, str] = field(default_factory=dict)
+    # True if a pod is about to listen on one of the ports, so that the plan must be made again soon.
     waits: bool = False
 
 
 def decode_assignments(content: bytes) -> tuple[int, dict[Key, Assignment]]:
-    """The block and the assignments of `LoopbackAddresses.dump`. Raises: ValueError."""
+    """Decodes `LoopbackAddresses.dump` into the block's number and the assignments. Raises: ValueError."""
     try:
         block, rows = json.loads(content)
         return int(block), {
@@ -69,7 +76,7 @@ def decode_assignments(content: bytes) -> tuple[int, dict[Key, Assignment]]:
 
 
 class LoopbackAddresses:
-    """The addresses in 127.<block>.0.0/16. Bound: 512 ports."""
+    """Hands out the addresses in 127.<block>.0.0/16 to Services. Bound: 512 ports in all."""
 
     def __init__(self, block: int, assignments: dict[Key, Assignment]) -> None:
         self._block = block
@@ -78,7 +85,7 @@ class LoopbackAddresses:
         self.room = PORTS_MAX - sum(each.size for each in assignments.values())
 
     def dump(self) -> bytes:
-        """For the next agent."""
+        """Encodes the block's number and the assignments, for the next agent."""
         rows = [(*key, *astuple(each)) for key, each in sorted(self._assignments.items())]
         return json.dumps([self._block, rows]).encode()
 
@@ -91,7 +98,10 @@ class LoopbackAddresses:
     def plan(
         self, service: core.Service, slices: Collection[discovery.EndpointSlice], awaited: Collection[Place]
     ) -> Plan | None:
-        """None if there is no room. awaited: where pods of this machine are about to listen."""
+        """Decides where a Service is served, or returns None if there is no room for its ports.
+
+        `awaited` has the places where pods of this machine are about to listen.
+        """
         ports = {f"{port.port}/{port.protocol or 'TCP'}": port for port in proxied_ports(service)}
         assignment = self._assign(service, ports)
         if assignment is None:
@@ -154,7 +164,10 @@ class LoopbackAddresses:
         return next((n for n in numbers if not self._error(own._replace(port=n))), _SUBSTITUTES[first])
 
     def _error(self, place: Place) -> int:
-        """Why the proxy cannot have a port. No Service has the address that is tried."""
+        """Returns the errno that keeps the proxy from binding a port, or 0.
+
+        It tries the block's first address, which no Service has.
+        """
         return bind_error(self._host(0), place.port, place.protocol)
 
     def _host(self, low: int) -> str:
@@ -170,7 +183,7 @@ def _low_bytes(service: core.Service) -> int:
 
 
 def _local_endpoints_on(place: Place, slices: Collection[discovery.EndpointSlice]) -> set[str]:
-    """The addresses on this machine at which endpoints have that very port, ready or not."""
+    """Returns this machine's addresses at which endpoints, ready or not, have the port of `place`."""
     hosts = {
         host
         for slice_ in slices

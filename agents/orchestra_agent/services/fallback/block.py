@@ -1,8 +1,8 @@
-"""One agent's loopback addresses for Services, 127.<number>.0.0/16, and how pods get a port back from it.
+"""Reserves an agent's block of loopback addresses, 127.<number>.0.0/16, and frees ports in it for pods.
 
 A block is reserved by an abstract Unix socket, which ends with the process. While anything listens on a port
 at one address, no program can listen on it at 0.0.0.0. So before a pod with a fixed port starts, its agent
-asks at these sockets that every agent of the machine leave the port.
+connects to these sockets and asks every agent of the machine to give the port up.
 """
 
 import asyncio
@@ -19,14 +19,14 @@ from orchestra_agent.services.routes import Place
 
 log = get_logger("agent.proxy")
 
-# Clear of 127.0 and 127.1, which other programs use, and of the nodes of `orchestra up`.
+# The numbers stay clear of 127.0 and 127.1, which other programs use, and of the nodes of `orchestra up`.
 NUMBERS: Final = range(128, 255)
 _ANSWER_S: Final = 2.0
 _REQUEST_BYTES: Final = 128
 
 
 class Block:
-    """Reserves the block `wanted`, or the next free one. Raises: OSError."""
+    """A reservation of the block with the number `wanted`, or of the next free one. Raises: OSError."""
 
     def __init__(self, wanted: int) -> None:
         self._socket = _unix_socket()
@@ -42,15 +42,16 @@ class Block:
         raise OSError(errno.EADDRINUSE, f"{len(NUMBERS)} other agents on this machine have all blocks")
 
     async def serve(self, leave: Callable[[Place], Awaitable[None]]) -> None:
-        """Calls `leave` with each place where a pod is about to listen. Endless."""
+        """Calls `leave` with each place where a pod is about to listen. It runs until it is cancelled."""
         loop = asyncio.get_running_loop()
         while True:
-            # A copy, because `close` may come while the loop waits for it.
+            # The loop waits on a copy of the socket, because `close` may be called meanwhile.
             with self._socket.dup() as listening:
                 peer, _ = await loop.sock_accept(listening)
             with peer:
                 _, user, _ = struct.unpack("iII", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
-                # Another user could take the port, and with it the Service's clients.
+                # Requests of other users are ignored: they could take the port, and with it the Service's
+                # clients.
                 if user not in (0, os.geteuid()):
                     continue
                 try:
@@ -68,7 +69,7 @@ class Block:
 
 
 async def make_way(place: Place) -> None:
-    """Returns when no Service's loopback address has the port. Bound: 2 s."""
+    """Asks all agents of the machine to stop listening on a port, and waits until they have. Bound: 2 s."""
     loop = asyncio.get_running_loop()
     until = loop.time() + _ANSWER_S
     for number in NUMBERS:

@@ -1,4 +1,4 @@
-"""How a node without routes to pod addresses reaches the pods of other nodes. Pure."""
+"""Lets a node without routes to pod addresses reach the pods of other nodes, through node ports. Pure."""
 
 from collections.abc import Iterable
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
@@ -8,7 +8,10 @@ from orchestra_agent.services.routes import Address
 
 
 class Detours:
-    """nodes: all that have ranges. own: this node's name."""
+    """Knows which other node each pod address belongs to, and sends connections to that node instead.
+
+    `nodes` are all nodes that have ranges, and `own` is this node's name.
+    """
 
     def __init__(self, nodes: Iterable[wire.NodeNetwork] = (), own: str = "") -> None:
         self._owners: dict[IPv4Network | IPv6Network, str] = {}
@@ -20,7 +23,7 @@ class Detours:
         self._sizes = {(network.version, network.prefixlen) for network in self._owners}
 
     def node_of(self, host: str) -> str | None:
-        """The address of the other node that has a pod address; None for an address that needs no detour."""
+        """Returns the address of the other node whose range has `host`, or None if no detour is needed."""
         # A node's own address may lie in a range: that is one reason to have no pod network.
         if host in self._nodes:
             return None
@@ -35,7 +38,10 @@ class Detours:
         return next((self._owners[each] for each in ranges if each in self._owners), None)
 
     def reachable(self, endpoints: Iterable[Address], node_port: int) -> frozenset[Address]:
-        """Replaces each pod address by the node port at its node. Leaves it out if node_port is 0."""
+        """Replaces each endpoint in another node's range by the node port of that node.
+
+        If `node_port` is 0, such endpoints are left out.
+        """
         found = set()
         for endpoint in endpoints:
             node = self.node_of(endpoint.host)

@@ -11,9 +11,10 @@ _HEADING: Final = "\n# Services. The node's agent rewrites everything below.\n"
 
 
 class Name(NamedTuple):
-    """name: `web`, or `web-0.web` for a pod of a headless Service."""
+    """One name of a Service, with the address that it stands for."""
 
     address: str
+    # The name within the namespace: `web`, or `web-0.web` for a pod of a headless Service.
     name: str
     namespace: str
 
@@ -25,7 +26,7 @@ def wants_names(pod: core.Pod) -> bool:
 
 
 def headless_names(service: core.Service, slices: Iterable[discovery.EndpointSlice]) -> list[Name]:
-    """Those of a headless Service and its ready pods."""
+    """Returns the names of a headless Service and of its ready pods."""
     meta, found = service.metadata, set()
     for endpoint in (each for slice_ in slices if slice_.addressType != "FQDN" for each in slice_.endpoints):
         if endpoint.addresses and (service.spec.publishNotReadyAddresses or is_ready(endpoint)):
@@ -36,10 +37,11 @@ def headless_names(service: core.Service, slices: Iterable[discovery.EndpointSli
 
 
 def with_names(text: str, names: Iterable[Name], namespace: str, domain: str) -> str:
-    """The file with these names and no other Services. namespace: the pod's.
+    """Returns the text of a hosts file with these names of Services in place of the earlier ones.
 
-    The file is written in place while programs read it piece by piece. So a line that stays keeps its offset,
-    and one that goes leaves blank lines, which a later call fills.
+    `namespace` is the pod's, whose Services also get their short names. The file is written in place while
+    programs read it piece by piece. So a line that stays keeps its offset, and one that goes leaves blank
+    lines, which a later call fills.
     """
     head, _, before = text.partition(_HEADING)
     # The pod's host name and hostAliases win, as they do over DNS.

@@ -18,7 +18,11 @@ _BATCH_WAIT_S: Final = 0.1
 
 
 class HostsFiles:
-    """open_file: (pod's uid, path) -> a descriptor; None if the pod has no such file of its own."""
+    """Rewrites the /etc/hosts of the node's pods whenever the names of Services change.
+
+    `open_file` takes a pod's uid and a path. It returns a descriptor, or None if the pod has no such file of
+    its own.
+    """
 
     def __init__(
         self,
@@ -33,7 +37,7 @@ class HostsFiles:
         self._domain = domain
 
     async def run(self) -> None:
-        """Endless."""
+        """Writes the files of all pods after each change of the names, until it is cancelled."""
         while True:
             await self._services.names_changed.wait()
             self._services.names_changed.clear()
@@ -42,7 +46,7 @@ class HostsFiles:
             await asyncio.sleep(_BATCH_WAIT_S)
 
     async def write(self, pod: core.Pod) -> None:
-        """Writes in place, because containers would not see a file that is replaced."""
+        """Updates one pod's file. It writes in place, because containers would not see a replaced file."""
         meta = pod.metadata
         try:
             descriptor = await self._open_file(meta.uid, "/etc/hosts") if wants_names(pod) else None

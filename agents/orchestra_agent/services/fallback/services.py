@@ -36,10 +36,11 @@ _LEFT_OUT: Final = (
 
 
 class LoopbackServices:
-    """Supplies the proxy's routes until `close`. Raises: OSError.
+    """Supplies the proxy's routes on a node without a pod network, until `close`.
 
-    seed: tells this agent from others on the machine. stored: what an earlier agent gave to `save`.
-    idle: no container runs, so that none knows a port. names_changed: set when `names` has changed.
+    `seed` chooses the block of addresses, and differs between the agents of a machine. `stored` is what an
+    earlier agent gave to `save`. `idle` says that no container runs, so that none knows a port and the ports
+    may be chosen again. Raises: OSError.
     """
 
     def __init__(
@@ -69,18 +70,19 @@ class LoopbackServices:
         self._plans: dict[Key, Plan] = {}
         self._headless: dict[Key, list[Name]] = {}
         self._without_room: dict[Key, None] = {}
-        # Place -> the loop time until which it is left to a pod.
+        # The places that are left to pods, each with the loop time until which it is.
         self._awaited: dict[Place, float] = {}
-        # (Service, reason) -> the last message.
+        # The message of the last event, by Service and reason.
         self._said: dict[tuple[Key, str], str] = {}
         self._wake = asyncio.Event()
+        # This event is set when the result of `names` has changed.
         self.names_changed = asyncio.Event()
         proxy.route_by(self._routes)
         for key in kept:
             proxy.reroute(key)
 
     def set_nodes(self, nodes: Collection[wire.NodeNetwork]) -> None:
-        """Takes the ranges of all nodes. The proxy's `sync` follows."""
+        """Takes the ranges of all nodes. The caller must then `sync` the proxy."""
         self._detours = Detours(nodes, self._node)
         self._zone = next((node.zone for node in nodes if node.name == self._node), "")
         self._proxy.route_by(self._routes)
@@ -99,11 +101,11 @@ class LoopbackServices:
         return [*(Name(plan.host, key[1], key[0]) for key, plan in self._plans.items()), *headless]
 
     async def run(self) -> None:
-        """Leaves ports to pods that need them, and takes them again where that works. Endless."""
+        """Leaves ports to pods that need them, and takes them back where it can, until it is cancelled."""
         await first_of(self._block.serve(self._leave), self._look_again())
 
     def close(self) -> None:
-        """The proxy's next `sync` closes the loopback addresses."""
+        """Withdraws the routes and gives the block back. The proxy's next `sync` closes the sockets."""
         self._proxy.route_by(None)
         self._block.close()
 
@@ -155,7 +157,7 @@ class LoopbackServices:
         self._say(key, "Normal", "ServedOnLoopback", _describe(plan) if plan else "")
 
     def _say(self, key: Key, kind: str, reason: str, message: str) -> None:
-        """Records an event, unless it is the same as the last one. message: "" if there is nothing to say."""
+        """Records an event, unless it repeats the last one. An empty `message` only forgets the last one."""
         before, service = self._said.pop((key, reason), ""), self._catalog.service(key)
         if message and service is not None:
             self._said[key, reason] = message
@@ -171,7 +173,10 @@ class LoopbackServices:
         await self._reroute(lambda plan: any(own[:2] == place[:2] for own, _ in plan.listen))
 
     async def _look_again(self) -> None:
-        """Polls, because the kernel does not tell when a program begins to listen."""
+        """Plans the Services again that wait for a pod to listen on one of their ports.
+
+        It polls, because the kernel does not tell when a program begins to listen.
+        """
         while True:
             if not self._awaited:
                 await self._wake.wait()

@@ -1,4 +1,4 @@
-"""Runs the fallback while the node has no pod network. Other nodes do not load its code."""
+"""Switches the fallback on while the node has no pod network. Nodes that have one do not load its code."""
 
 import asyncio
 import os
@@ -23,7 +23,10 @@ log = get_logger("agent.proxy")
 
 
 class Fallback:
-    """pods: returns the node's. See LoopbackServices for the other arguments."""
+    """Starts and stops the two parts of the fallback: the loopback addresses and the pods' hosts files.
+
+    `pods` returns the node's pods. The other arguments are passed on to LoopbackServices.
+    """
 
     def __init__(
         self,
@@ -45,11 +48,11 @@ class Fallback:
         self._switched = asyncio.Event()
 
     def restore(self, stored: bytes, *, idle: bool) -> None:
-        """Takes what the previous agent has saved, before `turn_on`."""
+        """Takes what the previous agent has saved. Call it before `turn_on`."""
         self._stored, self._idle = stored, idle
 
     def turn_on(self, runtime: LocalRuntime, nodes: Collection[wire.NodeNetwork], domain: str) -> None:
-        """Starts it, or tells it of changes. The proxy's `sync` follows."""
+        """Starts the fallback, or tells a running one of changes. The caller must then `sync` the proxy."""
         from orchestra_agent.services.fallback.hosts_files import HostsFiles
         from orchestra_agent.services.fallback.services import LoopbackServices
 
@@ -76,14 +79,14 @@ class Fallback:
             self._services.names_changed.set()
 
     def turn_off(self) -> None:
-        """The proxy's next `sync` closes the loopback addresses."""
+        """Stops the fallback. The proxy's next `sync` closes the loopback addresses."""
         if self._services is not None:
             self._services.close()
             self._services = self._files = None
             self._switched.set()
 
     async def run(self) -> None:
-        """Endless."""
+        """Runs the tasks of the two parts whenever the fallback is on, until it is cancelled."""
         while True:
             self._switched.clear()
             parts = (part.run() for part in (self._services, self._files) if part is not None)
