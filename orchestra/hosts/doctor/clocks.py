@@ -1,4 +1,4 @@
-"""Judges clocks. A wrong one is never fatal: neither consensus nor certificates depend on it."""
+"""Finds wrong clocks. A wrong clock is never fatal: neither consensus nor certificates depend on it."""
 
 from collections.abc import Iterator, Sequence
 from statistics import median
@@ -8,16 +8,16 @@ from orchestra.hosts.doctor.facts import Facts, Offset
 from orchestra.hosts.doctor.findings import Finding
 from orchestra.objects.printers.ages import duration
 
-# Masters' clocks date objects and start CronJobs. Those of other machines only date logs.
+# How far a clock may be off. Masters' clocks date objects and start CronJobs; other clocks only date logs.
 _MASTER_SECONDS_MAX: Final = 2
 _OTHER_SECONDS_MAX: Final = 30
-# More than a hardware clock in the wrong time zone explains.
+# A difference of a day is more than a hardware clock in the wrong time zone can explain.
 _DAY: Final = 86_400
 _SET_NTP: Final = "timedatectl set-ntp true"
 
 
 def own_clock(facts: Facts, is_master: bool) -> Iterator[Finding]:
-    """What shows without a second clock."""
+    """Yields the faults of a machine's clock that show without comparing it with another clock."""
     if facts.system_age < -_DAY:
         behind = duration(-facts.system_age)
         yield _finding(facts, f"the clock is {behind} behind the date of the machine's own files")
@@ -26,7 +26,10 @@ def own_clock(facts: Facts, is_master: bool) -> Iterator[Finding]:
 
 
 def common_time(offsets: Sequence[Offset]) -> Offset:
-    """The range that holds the median clock. Our own breaks a tie, and judges a single host."""
+    """Returns the range of offsets in which the median of the hosts' clocks lies.
+
+    This machine's clock breaks a tie, and is the reference if there is only one host.
+    """
     if len(offsets) == 1:
         return Offset()
     odd = offsets if len(offsets) % 2 else [*offsets, Offset()]
@@ -34,7 +37,10 @@ def common_time(offsets: Sequence[Offset]) -> Offset:
 
 
 def apart(facts: Facts, other: Offset, whose: str, is_master: bool) -> Iterator[Finding]:
-    """A finding if the clock differs from the other one at whichever moments the two were read."""
+    """Yields a finding if a machine's clock is too far from `other`, however slowly the two were read.
+
+    `whose` names the other clock in the message.
+    """
     ahead, behind = facts.clock.least - other.most, other.least - facts.clock.most
     seconds = max(ahead, behind)
     if seconds > (_MASTER_SECONDS_MAX if is_master else _OTHER_SECONDS_MAX):

@@ -10,7 +10,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 
 _THERE: Final = "run `orchestra doctor` as root there"
-# By a condition's type and the status that is a fault: what it means, and the remedy.
+# Maps a node condition's type and faulty status to what it means and its remedy.
 _CONDITIONS: Final = {
     ("MemoryPressure", "True"): ("memory is short", "see `orchestra top pods -A`, and limit the largest"),
     ("DiskPressure", "True"): ("disk space is short", "make room on the disk of the agent's data directory"),
@@ -23,7 +23,7 @@ _CONDITIONS: Final = {
 
 
 def master_findings(members: Sequence[api.ClusterMember]) -> Iterator[Finding]:
-    """members: empty for masters on etcd."""
+    """Yields the faults of the masters as a group. `members` is empty if they keep their data in etcd."""
     if members and not any(member.leader for member in members):
         remedy = "start more than half of the masters; if they are lost, see docs/masters.md"
         yield Finding("no master leads, so nothing can change", remedy, True)
@@ -51,7 +51,7 @@ def actor_findings(status: api.ClusterStatusResponse) -> Iterator[Finding]:
 
 
 def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
-    """One finding for each kind of fault, however many nodes have it."""
+    """Yields the faults of the nodes: one finding for each kind of fault, however many nodes have it."""
     if not nodes:
         remedy = (
             "run `orchestra agent --join STRING` on a machine; `orchestra token create` prints the string"
@@ -82,7 +82,7 @@ def _conditions(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     messages: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
     for node in nodes:
         for each in node.status.conditions:
-            # What the owner has asked for is no fault.
+            # A condition that results from --network=host is what the owner asked for, and not a fault.
             if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):
                 messages[each.type, each.status][node.metadata.name] = each.message
     for key, by_name in messages.items():
@@ -105,7 +105,10 @@ def _copies(nodes: Sequence[core.Node]) -> Iterator[Finding]:
 
 
 def version_findings(own: str, masters: Mapping[str, str], nodes: Sequence[core.Node]) -> Iterator[Finding]:
-    """own: that of this command. masters: their versions by name."""
+    """Yields a finding if the masters, the nodes and this command do not all have the same version.
+
+    `own` is this command's version, and `masters` maps each master's name to its version.
+    """
     users = defaultdict(list)
     for name, version in masters.items():
         users[version].append(f"master {name}")
@@ -121,7 +124,7 @@ def version_findings(own: str, masters: Mapping[str, str], nodes: Sequence[core.
 
 
 def pod_findings(waiting: Sequence[core.Pod]) -> Iterator[Finding]:
-    """waiting: pods without a node."""
+    """Yields a finding if any of the `waiting` pods, which have no node yet, is unschedulable."""
     stuck = [
         pod.metadata for pod in waiting if any(c.reason == "Unschedulable" for c in pod.status.conditions)
     ]

@@ -1,4 +1,4 @@
-"""Facts: what a machine is and has, read from the output of `script.SCRIPT`."""
+"""Parses the output of `script.SCRIPT` into Facts, the description of a machine that the doctor judges."""
 
 import re
 from collections import defaultdict
@@ -10,21 +10,25 @@ from typing import Final, NamedTuple
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor.firewalls import Firewall, firewalls_of
 
-# By e_machine of the ELF header.
+# Architectures by the bytes of the field e_machine in an ELF header.
 _ARCHITECTURES: Final = {"0300": "i686", "2800": "armv7l", "3e00": "x86_64", "b700": "aarch64"}
 
 
 class Disk(NamedTuple):
-    """The file system that holds a folder. options: its type, and how it is mounted."""
+    """The file system that holds a folder."""
 
     mount: str
     free_bytes: int
     has_inodes: bool = True
+    # The file system's type and its mount options.
     options: frozenset[str] = frozenset()
 
 
 class Offset(NamedTuple):
-    """A clock is ahead of ours by some seconds between these two: a slow answer only widens the range."""
+    """How many seconds another machine's clock is ahead of this machine's.
+
+    It is a range, so that a slow answer makes it less precise but not wrong.
+    """
 
     least: float = 0.0
     most: float = 0.0
@@ -32,7 +36,7 @@ class Offset(NamedTuple):
 
 @dataclass(frozen=True)
 class Facts:
-    """What could not be read is empty."""
+    """A description of one machine. A fact that could not be read is empty."""
 
     hostname: str = ""
     machine_id: str = ""
@@ -45,16 +49,16 @@ class Facts:
     python: str = ""
     python_version: tuple[int, ...] = ()
     address: str = ""
-    # Those that it reaches without a router.
+    # The networks that the machine reaches without a router.
     networks: tuple[IPv4Network, ...] = ()
-    # The name of the program, if known, by protocol and number.
+    # The ports in use, by protocol and number, each with the name of its program if that is known.
     ports: Mapping[tuple[str, int], str] = field(default_factory=dict)
     firewalls: tuple[Firewall, ...] = ()
     programs: frozenset[str] = frozenset()
     controllers: frozenset[str] = frozenset()
     missing_modules: tuple[str, ...] = ()
     kernel_line: str = ""
-    # A Raspberry Pi's cmdline.txt, and what it holds.
+    # The path of a Raspberry Pi's cmdline.txt, and its first line.
     boot_file: str = ""
     boot_line: str = ""
     disks: Mapping[str, Disk] = field(default_factory=dict)
@@ -66,7 +70,12 @@ class Facts:
 
 
 def parse_facts(output: str, asked: float, answered: float) -> Facts:
-    """asked, answered: our own Unix time before and after the script ran. Raises: OrchestraError."""
+    """Parses the script's output into Facts.
+
+    `asked` and `answered` are this machine's Unix time before and after the script ran.
+
+    Raises: OrchestraError.
+    """
     lines: defaultdict[str, list[str]] = defaultdict(list)
     for line in output.splitlines():
         key, _, value = line.partition(" ")
@@ -124,14 +133,21 @@ def _version(text: str) -> tuple[int, ...]:
 
 
 def _user_arch(header: str, kernel_arch: str) -> str:
-    """Raspberry Pi OS with 32 bits boots a kernel with 64, so that `uname` does not tell."""
+    """Returns the architecture of the machine's programs, from the ELF header of /bin/sh.
+
+    `uname` cannot tell it, because the 32-bit Raspberry Pi OS boots a 64-bit kernel.
+    """
     if kernel_arch.startswith(("armv5", "armv6")):
         return kernel_arch
     return _ARCHITECTURES.get("".join(header.split()[18:20]), kernel_arch)
 
 
 def _is_reachable(text: str) -> bool:
-    """SSH arrives at loopback through a tunnel, and at a link-local address through mDNS."""
+    """Whether `text` is an address at which other hosts could reach the machine.
+
+    The address of the SSH connection may not be: it is loopback through a tunnel, and link-local through
+    mDNS.
+    """
     try:
         address = ip_address(text)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Finding: a fault, and how to mend it."""
+"""Defines Finding, in which every check of the doctor reports a fault and how to mend it."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -8,17 +8,19 @@ _NAMES_MAX = 4
 
 @dataclass(frozen=True)
 class Finding:
-    """A fault. Both texts begin in lower case and have no full stop; str() joins them as sentences.
+    """A fault and its remedy.
 
-    is_fatal: the cluster cannot work with it.
-    fix: an sh script for root that is safe to run, also twice; "" if a person has to decide.
-    needs_reboot: the fix takes effect at the next boot.
+    Both texts begin in lower case and have no full stop; str() joins them as sentences.
     """
 
     problem: str
     remedy: str
+    # Whether the fault keeps the cluster from working.
     is_fatal: bool
+    # An sh script that mends the fault. Root can run it safely, even twice. It is "" if a person has to
+    # decide.
     fix: str = ""
+    # Whether the fix takes effect only at the next boot.
     needs_reboot: bool = False
 
     def __str__(self) -> str:
@@ -26,11 +28,11 @@ class Finding:
 
 
 def worst_first(findings: Iterable[Finding]) -> list[Finding]:
-    """Without repetitions."""
+    """Returns the findings without duplicates, the fatal ones first."""
     return sorted(dict.fromkeys(findings), key=lambda finding: not finding.is_fatal)
 
 
 def some(names: Sequence[str]) -> str:
-    """`a, b, c, d and 3 more`."""
+    """Joins the first few names for a message, as in `a, b, c, d and 3 more`."""
     more = len(names) - _NAMES_MAX
     return ", ".join(names[:_NAMES_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -7,25 +7,26 @@ from typing import NamedTuple
 from orchestra.hosts.doctor.purpose import Port
 
 _OWNERS = {"ufw-before": "ufw", "firewalld": "firewalld", "DOCKER-USER": "Docker"}
-# By their devices, or by their default range.
+# Matches a rule that names pods, by their network devices or by their default address range.
 _NAMES_PODS = re.compile(r"\borch[*+]|\b10\.244\.0\.0/16|\b10\.0\.0\.0/8")
 _NFT_DROPS = re.compile(r'policy drop;|^(counter )?(drop|reject|xt target "?REJECT)', re.MULTILINE)
 
 
 class Firewall(NamedTuple):
-    """A chain that drops whatever no rule accepts.
+    """A packet filter's chain that drops every packet which no rule accepts."""
 
-    hook: input or forward. chain: as nft or iptables takes it. knows_pods: its table has a rule for them.
-    """
-
+    # The tool that manages the chain, such as ufw or Docker.
     owner: str
+    # The netfilter hook: "input" or "forward".
     hook: str
+    # The chain's name, in the form that nft or iptables takes.
     chain: str
+    # Whether the chain's table has a rule for pods.
     knows_pods: bool
 
 
 def firewalls_of(nft: Iterable[str], iptables: Sequence[str]) -> tuple[Firewall, ...]:
-    """From the stripped lines of `nft -s list ruleset` and of `iptables-save`."""
+    """Finds the dropping chains in the stripped lines of `nft -s list ruleset` and `iptables-save`."""
     found = []
     for table in re.split(r"(?m)^table ", "\n".join(nft)):
         name = table.partition(" {")[0]

@@ -1,4 +1,4 @@
-"""The faults that show only between machines, and the paths to try for them. Pure."""
+"""Pure functions that find the faults which show only between machines, and choose the ports to probe."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,7 +19,7 @@ NEW_MACHINE_ID = (
 
 
 class Peer(NamedTuple):
-    """A machine among others."""
+    """One of the machines that are examined together."""
 
     name: str
     address: str
@@ -28,7 +28,7 @@ class Peer(NamedTuple):
 
 
 class Path(NamedTuple):
-    """From one peer to a port of another, by their positions."""
+    """A route to probe, from one peer to a port of another. Peers are given by their index in the list."""
 
     source: int
     target: int
@@ -36,7 +36,10 @@ class Path(NamedTuple):
 
 
 def group_findings(peers: Sequence[Peer]) -> Iterator[tuple[int, Finding]]:
-    """Duplicates and clocks, each with the position of its peer."""
+    """Yields duplicate names, addresses and machine ids, wrong clocks and unknown addresses.
+
+    Each finding comes with the index of its peer.
+    """
     for at, first in _repeated(peers, (peer.name for peer in peers)):
         problem = f'the name "{first.name}" is also that of the host at {first.address}'
         remedy = "give it a `name` in the inventory, or rename it: `hostnamectl set-hostname NAME`"
@@ -58,7 +61,7 @@ def group_findings(peers: Sequence[Peer]) -> Iterator[tuple[int, Finding]]:
 
 
 def _repeated(peers: Sequence[Peer], values: Iterable[str]) -> Iterator[tuple[int, Peer]]:
-    """Each position whose value an earlier peer has, and that peer."""
+    """Yields the index of each value that an earlier peer has too, together with that earlier peer."""
     first: dict[str, int] = {}
     for at, value in enumerate(values):
         if value and first.setdefault(value, at) != at:
@@ -66,7 +69,10 @@ def _repeated(peers: Sequence[Peer], values: Iterable[str]) -> Iterator[tuple[in
 
 
 def paths_to_try(peers: Sequence[Peer]) -> list[Path]:
-    """From each host to the few masters, and from each node to the next one: linear in hosts."""
+    """Returns the paths to probe: from each host to the masters, and from each node to the next one.
+
+    Masters are few, so the number of paths grows linearly with the number of hosts.
+    """
     known = [at for at, peer in enumerate(peers) if peer.address]
     masters = [at for at in known if MASTER in peers[at].purpose.roles]
     nodes = [at for at in known if peers[at].purpose.has_pod_network]
@@ -79,7 +85,7 @@ def paths_to_try(peers: Sequence[Peer]) -> list[Path]:
 
 
 def blocked_findings(peers: Sequence[Peer], blocked: Iterable[Path]) -> Iterator[tuple[int, Finding]]:
-    """One finding for each port, at the host that has it."""
+    """Yields one finding for each blocked port, with the index of the host that has the port."""
     sources = defaultdict(list)
     for path in blocked:
         sources[path.target, path.port].append(peers[path.source])
@@ -93,7 +99,7 @@ def blocked_findings(peers: Sequence[Peer], blocked: Iterable[Path]) -> Iterator
 
 
 def _needs_tunnel(peer: Peer, other: Peer) -> bool:
-    """False also where the addresses do not tell."""
+    """Whether two nodes need the VXLAN tunnel between them. It is False if their addresses do not tell."""
     if any(each.purpose.flag(AGENT, "network") == "vxlan" for each in (peer, other)):
         return True
     try:

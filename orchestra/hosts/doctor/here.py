@@ -16,13 +16,13 @@ from orchestra.hosts.doctor.purpose import Purpose
 from orchestra.hosts.doctor.script import SCRIPT
 from orchestra.hosts.services.layout import AGENT, ROLES, Layout
 
-# `orchestra ROLE`, also as a script or a module of Python.
+# Matches the command line `orchestra ROLE`, also when it is run as a Python script or module.
 _ROLE: Final = re.compile(r"(?:^|[/\0])orchestra(?:\.[\w.]+)?\0(master|agent)\0")
 _FLAG: Final = re.compile(r"\0--(data-dir|network)[=\0]([^\0]*)")
 
 
 def _sh(script: str, *args: str, seconds: int) -> str:
-    """Raises: OrchestraError."""
+    """Runs an sh script on this machine, and returns its output. Raises: OrchestraError."""
     try:
         done = subprocess.run(
             ["/bin/sh", "-c", script, "sh", *args],
@@ -40,13 +40,13 @@ def _sh(script: str, *args: str, seconds: int) -> str:
 
 
 def own_facts(purpose: Purpose) -> Facts:
-    """Raises: OrchestraError."""
+    """Returns the facts of this machine. Raises: OrchestraError."""
     asked = time.time()
     return parse_facts(_sh(SCRIPT, "", *purpose.folders, seconds=120), asked, time.time())
 
 
 def apply_fix(finding: Finding) -> None:
-    """Raises: OrchestraError."""
+    """Runs a finding's fix on this machine. Raises: OrchestraError."""
     _sh(finding.fix, seconds=600)
 
 
@@ -68,7 +68,7 @@ def _is_in_container(process: Path) -> bool:
     try:
         return not (process / "ns/net").samefile("/proc/self/ns/net")
     except OSError:
-        # Only root and its owner can tell.
+        # Only root and the process's owner may look at its namespace.
         return False
 
 
@@ -92,6 +92,6 @@ def own_purpose() -> tuple[Purpose, list[Finding]]:
         if role not in running:
             remedy = f"see why with `orchestra service logs {role}`, then `orchestra service start {role}`"
             found.append(Finding(f"the {role} is set up here but does not run", remedy, True))
-    # The tunnel outlives its agent.
+    # A configured agent counts as installed even when it is stopped, because its tunnel keeps the port.
     installed = running.keys() | (flags.keys() & {AGENT})
     return Purpose(frozenset(flags), frozenset(installed), flags), found

@@ -16,7 +16,8 @@ _DATA_BYTES_MIN: Final = 64 * MIB
 _DATA_BYTES_AMPLE: Final = 1024 * MIB
 _MEMORY_ON: Final = "cgroup_enable=memory"
 _MEMORY_WORDS: Final = f"{_MEMORY_ON} cgroup_memory=1"
-# A Pi does not boot from half a file, so a whole new one takes its place.
+# Turns the memory controller on in cmdline.txt. The file is replaced atomically, because a Raspberry Pi does
+# not boot from a half-written one.
 _ENABLE_MEMORY: Final = rf"""set -e
 sed -e '1s/ *cgroup_disable=memory\( \|[[:space:]]*$\)/\1/' -e '1s/ *{_MEMORY_ON}//g' \
     -e '1s/ *cgroup_memory=[01]//g' -e '1s/[[:space:]]*$/ {_MEMORY_WORDS}/' "$file" >"$file.new"
@@ -33,7 +34,7 @@ _INSTALL_NFT: Final = {
 
 
 def host_findings(facts: Facts, purpose: Purpose) -> list[Finding]:
-    """What keeps the machine from serving its purpose well."""
+    """Returns the faults that keep a machine from serving its purpose well, the fatal ones first."""
     if not purpose.roles:
         return []
     if facts.system != "Linux":
@@ -101,7 +102,10 @@ def _ports(facts: Facts, purpose: Purpose) -> Iterator[Finding]:
 
 
 def unwritable(disk: Disk, needed_bytes: int) -> Finding | None:
-    """Why so many bytes cannot be written. Folders on one disk give equal findings."""
+    """Returns a finding if `needed_bytes` cannot be written to a disk.
+
+    The finding names the disk and not a folder, so folders on one disk give equal findings.
+    """
     named, mount = f"the disk at {disk.mount}", shlex.quote(disk.mount)
     if "ro" in disk.options:
         remedy = f"look for disk errors in `dmesg`; if there are none: `mount -o remount,rw {mount}`"

@@ -36,7 +36,7 @@ def _bound(protocol: str, number: int) -> socket.socket:
 
 
 def listen(token: str, ports: Any) -> Any:
-    """Leaves a process that listens. Returns for each [protocol, number] whether it does."""
+    """Forks a process that listens on the ports. Returns for each [protocol, number] whether it is bound."""
     control = socket.socket(socket.AF_UNIX)
     control.bind("\0" + token)
     control.listen(1)
@@ -73,7 +73,7 @@ def _serve(token: str, control: socket.socket, sockets: "list[socket.socket]") -
 
 
 def stop(token: str, _: Any) -> Any:
-    """Frees the ports. Returns whether a datagram came, or None if no listener was left."""
+    """Ends the listener. Returns whether it received a datagram, or None if it had ended already."""
     with socket.socket(socket.AF_UNIX) as control:
         try:
             control.connect("\0" + token)

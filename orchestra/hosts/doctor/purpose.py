@@ -1,4 +1,4 @@
-"""Purpose: what a machine is to run. It decides what counts as a fault there."""
+"""Defines Purpose, which says what a machine is meant to run and so what counts as a fault there."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -25,10 +25,12 @@ TUNNEL: Final = Port("udp", 4789, AGENT, "the pods' VXLAN tunnel")
 
 @dataclass(frozen=True)
 class Purpose:
-    """installed: the roles whose ports are rightly taken. flags: those of each role, by name."""
+    """The roles that a machine is meant to have, and their flags."""
 
     roles: frozenset[str] = frozenset((MASTER, AGENT))
+    # The roles that are installed already, so that it is no fault if their ports are in use.
     installed: frozenset[str] = frozenset()
+    # The flags of each role, by name.
     flags: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
 
     def flag(self, role: str, name: str) -> str:
@@ -53,15 +55,15 @@ class Purpose:
 
     @property
     def new_ports(self) -> list[Port]:
-        """The ports that have to be free."""
+        """The ports of the roles that are not installed yet, which have to be free."""
         ports = (self.api, self.peer, TUNNEL) if self.has_pod_network else (self.api, self.peer)
         return [port for port in ports if port.role in self.roles - self.installed]
 
     def data(self, role: str) -> str:
-        """The data directory."""
+        """Returns the data directory of a role."""
         return self.flag(role, "data-dir") or DATA_DIRS[role]
 
     @property
     def folders(self) -> tuple[str, ...]:
-        """Those whose disks matter."""
+        """The folders whose disks the doctor examines."""
         return (PROGRAMS, self.data(MASTER), self.data(AGENT))

@@ -17,7 +17,10 @@ from orchestra.hosts.services.layout import AGENT, MASTER
 
 
 async def bring(bundles: Bundles, remote: Remote) -> str:
-    """Puts a release beside the one that runs, and returns its name. Raises: OrchestraError."""
+    """Installs a release on a host beside the running one, and returns its name.
+
+    Raises: OrchestraError.
+    """
     release = await bundles.release()
     remote.step(f"copying {release}")
     await releases.unpack(remote.shell, await bundles.for_host(remote.facts))
@@ -26,19 +29,25 @@ async def bring(bundles: Bundles, remote: Remote) -> str:
 
 @dataclass
 class Changes:
-    """settle_seconds: how long a changed host must keep running. force: a drain also ends unowned pods.
+    """Upgrades, reconfigures and reboots hosts, and checks each one's health before it goes on.
 
     All methods raise OrchestraError.
     """
 
     fleet: Operation
+    # How long a changed host must keep running to count as healthy.
     settle_seconds: float
+    # Whether a host is drained before its services restart. A reboot always drains it.
     drain: bool = False
+    # Whether a drain also ends pods that no controller owns.
     force: bool = False
     _was_unhealthy: bool = False
 
     async def upgrade(self, targets: Mapping[Remote, str]) -> None:
-        """Takes each host to its release. If one is not healthy with it, those before it go back too."""
+        """Moves each host to its release, one at a time.
+
+        If a host is not healthy with the new release, the hosts upgraded before it are rolled back too.
+        """
         fleet, done = self.fleet, list[tuple[Remote, str]]()
         for remote in await fleet.in_turn(targets):
             former = remote.installed.fallback or remote.installed.release
@@ -52,7 +61,7 @@ class Changes:
         await fleet.each(targets, lambda each: releases.prune(each.shell))
 
     async def apply(self, remote: Remote, release: str = "", settings: Mapping[str, Settings] = {}) -> None:
-        """Restarts a host's services with a release or settings, and undoes that unless it is healthy."""
+        """Restarts a host's services with another release or settings, and rolls back if it is unhealthy."""
         control, before = self.fleet.control, remote.installed
         former, release = before.fallback or before.release, release or before.release
         async with control.drained(remote, force=self.force) if self.drain else nullcontext():
@@ -92,7 +101,11 @@ class Changes:
         return {pod for pod, is_ready in (await self.fleet.control.pods(remote.name)).items() if is_ready}
 
     async def _check(self, remote: Remote, ready: Collection[str]) -> None:
-        """ready: the pods that were ready before."""
+        """Raises OrchestraError unless a changed host is healthy.
+
+        Its node must run a test pod, its services must not crash, and the pods in `ready`, which were ready
+        before the change, must be ready again or gone.
+        """
         control = self.fleet.control
         remote.step("checking its health")
         pids = {role: await remote.pid(role) for role in remote.installed.roles}
@@ -110,7 +123,7 @@ class Changes:
                 raise OrchestraError(f"its {role} has crashed: there, run `orchestra service logs {role}`")
 
     async def reboot(self, remotes: Sequence[Remote]) -> None:
-        """Stops at the first host that does not come back."""
+        """Reboots hosts one at a time, and stops at the first one that does not come back healthy."""
         for remote in await self.fleet.in_turn(remotes):
             if not await self.fleet.one(remote, self._reboot):
                 return
@@ -122,7 +135,7 @@ class Changes:
             await remote.reboot()
             for role in remote.installed.roles:
                 await control.until_in_cluster(remote.name, role)
-            # The node's status may be that of before the reboot.
+            # The node's status may date from before the reboot, so only a pod proves that it works.
             if AGENT in remote.installed.roles:
                 await control.try_pod(remote.name)
         await self._check(remote, ready)

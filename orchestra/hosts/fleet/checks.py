@@ -31,13 +31,14 @@ _PROBE_PYTHON: Final = (3, 6)
 
 @dataclass(frozen=True)
 class Candidate:
-    """A host, and what it is to be. installed: the roles that it has already."""
+    """A host to be examined, with the name, the address and the roles that it is to get."""
 
     shell: Shell
     facts: Facts
     name: str
     address: str
     roles: frozenset[str]
+    # The roles that the host has already.
     installed: frozenset[str] = frozenset()
 
 
@@ -46,8 +47,8 @@ def _flags(shell: Shell) -> dict[str, Any]:
 
 
 async def gather(shell: Shell) -> Facts:
-    """Raises: OrchestraError."""
-    # Also opens the connection, whose time would blur the reading of the clock.
+    """Runs the doctor's script on a host, and returns the host's facts. Raises: OrchestraError."""
+    # This also opens the connection, so that the time for that does not blur the reading of the clock.
     said = await shell.run('printf "\\n%s" "${SSH_CONNECTION:-}"', root=False)
     asked = time.time()
     result = await shell.run(SCRIPT, said.out.rpartition("\n")[2], *Purpose(flags=_flags(shell)).folders)
@@ -55,7 +56,7 @@ async def gather(shell: Shell) -> Facts:
 
 
 async def examine(candidates: Sequence[Candidate]) -> list[list[Finding]]:
-    """The faults of each, the fatal ones first. Changes nothing."""
+    """Returns the faults of each candidate, the fatal ones first. It changes nothing on the hosts."""
     peers = [
         Peer(each.name, each.address, each.facts, Purpose(each.roles, each.installed, _flags(each.shell)))
         for each in candidates
@@ -67,7 +68,7 @@ async def examine(candidates: Sequence[Candidate]) -> list[list[Finding]]:
 
 
 def obstacles(peer: Peer) -> Iterator[Finding]:
-    """What keeps Orchestra from being installed."""
+    """Yields the faults that keep Orchestra from being installed on a host."""
     if dns_subdomain(peer.name):
         remedy = "give it a `name` in the inventory, of lower-case letters, digits and hyphens"
         yield Finding(f'"{peer.name}" cannot be the name of a node', remedy, True)
@@ -87,7 +88,7 @@ def obstacles(peer: Peer) -> Iterator[Finding]:
 
 
 class _Trial:
-    """Sends real packets between the hosts, with at most three commands on each."""
+    """Finds blocked ports by sending real packets between the hosts, with at most three commands on each."""
 
     def __init__(self, candidates: Sequence[Candidate], peers: Sequence[Peer]) -> None:
         self._candidates, self._peers = candidates, peers
@@ -121,15 +122,16 @@ class _Trial:
     def _is_blocked(self, path: Path) -> bool:
         outcome = self._outcomes.get(path, "open")
         if path.port == TUNNEL:
-            # The receiver decides: its answer may be late, or dropped on a way that VXLAN does not take.
+            # Only the receiver knows whether a datagram came. Its answer may be late, or be dropped on a path
+            # that VXLAN does not use.
             return outcome != "open" and path.target in self._deaf
         # Where nothing is known to listen, a refusal may be the kernel's own.
         return outcome == "lost" or (outcome == "refused" and self._has_listener(path))
 
     async def _listen(self, at: int) -> None:
-        # An installed role may want its port at any moment.
+        # The ports of an installed role are left alone, because it may bind them at any moment.
         if ports := self._peers[at].purpose.new_ports:
-            # Noted first, so that an interrupted run stops the listener too.
+            # The listener is recorded before it starts, so that an interrupted run stops it too.
             self._listening[at] = []
             bound = await self._step(at, "listen", [port[:2] for port in ports]) or ()
             self._listening[at] = [port for port, is_bound in zip(ports, bound, strict=False) if is_bound]
@@ -150,7 +152,10 @@ class _Trial:
             self._deaf.add(at)
 
     async def _step(self, at: int, step: str, given: object) -> Any:
-        """None if the host cannot take it: one such host must not hide the faults of the others."""
+        """Runs one step of the probe on a host, and returns its result.
+
+        Returns None if the host cannot run it, because one such host must not hide the faults of the others.
+        """
         host = self._candidates[at]
         has_own = host.facts.python_version >= _PROBE_PYTHON
         if not (has_own or host.installed):

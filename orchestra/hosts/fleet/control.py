@@ -1,4 +1,4 @@
-"""Asks and changes a fleet's cluster, by the command line on its masters' hosts.
+"""Queries and changes a fleet's cluster by running `orchestra` on the hosts of its masters.
 
 So a fleet needs only SSH: no credentials, and no route to the API from behind a jump host.
 """
@@ -21,12 +21,12 @@ from orchestra.objects.pods.readiness import is_ready
 
 # sshd allows ten sessions on a connection, and a small master has little memory to spare.
 _COMMANDS_AT_ONCE: Final = 4
-# A new leader has heard from all running masters by then.
+# Within this time a new leader has heard from all running masters.
 _ELECTION_S: Final = 15.0
 
 
 class Control:
-    """All methods raise OrchestraError."""
+    """A client of the cluster that works over SSH. All methods raise OrchestraError."""
 
     def __init__(self, remotes: Sequence[Remote], seconds: float) -> None:
         self._remotes = remotes
@@ -35,12 +35,12 @@ class Control:
         self._turns = asyncio.Semaphore(_COMMANDS_AT_ONCE)
 
     def masters(self) -> list[Remote]:
-        """The hosts that can be asked."""
+        """Returns the hosts whose master has joined: the last one that answered first, failed ones last."""
         found = [each for each in self._remotes if each.installed.has_joined(MASTER)]
         return sorted(found, key=lambda each: (each is not self._last, bool(each.failure)))
 
     async def ask(self, *words: str, stdin: bytes = b"") -> str:
-        """The output of a command, from the first host whose master runs."""
+        """Runs an `orchestra` command on the first host whose master runs, and returns its output."""
         why = "no master's host is reachable"
         async with self._turns:
             for master in self.masters():
@@ -58,16 +58,16 @@ class Control:
         raise OrchestraError(why)
 
     async def objects(self, *words: str) -> list[ApiObject]:
-        """What `orchestra get` lists."""
+        """Returns the objects that `orchestra get` lists for these arguments."""
         items = json.loads(await self.ask("get", *words, "-o", "json"))["items"]
         return [from_manifest(item, strict=False)[0] for item in items]
 
     async def node(self, name: str) -> ApiObject:
-        """A node, None if there is none."""
+        """Returns the node of this name, or None if there is none."""
         return next(iter(await self.objects("nodes", f"--field-selector=metadata.name={name}")), None)
 
     async def members(self) -> dict[str, Member]:
-        """The masters by name. Only the leader knows who is away, so its host is asked."""
+        """Returns the masters by name. It asks the leader's host, since only the leader knows who is away."""
         members = await self._members()
         leaders = [name for name, member in members.items() if member.role == "leader"]
         leader = next((each for each in self.masters() if each.name in leaders), self._last)
@@ -84,7 +84,7 @@ class Control:
         }
 
     async def check_may_stop(self, name: str) -> None:
-        """Never two masters at once."""
+        """Raises OrchestraError if stopping this host would leave two masters down at once."""
 
         async def why_not() -> str:
             away = ", ".join(other_masters_away(name, await self.members()))
@@ -108,7 +108,7 @@ class Control:
         await until(why_not, self._seconds)
 
     async def pods(self, node: str) -> dict[str, bool]:
-        """Whether each pod that is to keep running on a node is ready."""
+        """Returns, for each pod that is meant to keep running on a node, whether it is ready."""
         found = await self.objects("pods", "-A", f"--field-selector=spec.nodeName={node}")
         return {
             name_of(pod): is_ready(pod)
@@ -117,7 +117,7 @@ class Control:
         }
 
     async def try_pod(self, node: str) -> None:
-        """Runs a pod to its end on a node."""
+        """Proves that a node works by running a small pod to completion on it."""
         name = f"fleet-check-{secrets.token_hex(4)}"
         spec = {
             "nodeName": node,
@@ -143,7 +143,7 @@ class Control:
             await self.ask("delete", "-nkube-system", "pod", name, "--wait=false", "--ignore-not-found")
 
     async def drain(self, remote: Remote, *, force: bool) -> None:
-        """Returns when the host's work is ready elsewhere."""
+        """Drains a host's node, and returns when the replacements of its pods are ready elsewhere."""
         remote.step("moving its pods away")
         await self.ask(
             "drain", remote.name, "--ignore-daemonsets", "--delete-emptydir-data", "--wait-for-replacements",
@@ -152,7 +152,7 @@ class Control:
 
     @asynccontextmanager
     async def drained(self, remote: Remote, *, force: bool) -> AsyncIterator[None]:
-        """A node that a person has cordoned stays so."""
+        """Drains a host's node for the block, and uncordons it afterwards unless it was cordoned before."""
         node = await self.node(remote.name)
         try:
             if node is not None:
@@ -163,7 +163,7 @@ class Control:
                 await self.ask("uncordon", remote.name)
 
     async def forget(self, name: str, role: str) -> None:
-        """Takes a master out of the cluster, or ends a node's credentials."""
+        """Removes a master from the cluster's members, or revokes a node's credentials."""
         if role == MASTER:
             members = await self.members()
             if name in members:

@@ -20,7 +20,10 @@ from orchestra.objects.pods.readiness import is_ready
 
 @dataclass
 class Launch:
-    """Each step reads the hosts first, so a second run finishes what the first has left."""
+    """Brings a fleet up: checks the hosts, installs what is missing, and applies changed settings.
+
+    Each step starts from what it finds on the hosts, so a second run finishes an interrupted one.
+    """
 
     fleet: Operation
     bundles: Bundles
@@ -28,7 +31,7 @@ class Launch:
     _said: set[str] = field(default_factory=set)
 
     async def check(self, masters: int, *, fix: bool) -> None:
-        """Gives each host its roles. Raises: OrchestraError unless the launch can begin."""
+        """Examines the hosts and assigns their roles. Raises: OrchestraError unless the launch can begin."""
         fleet = self.fleet
         for each in fleet.remotes:
             each.step("checking")
@@ -96,7 +99,12 @@ class Launch:
         await self.fleet.each(self.fleet.remotes, say)
 
     async def install(self) -> None:
-        """Masters join one at a time, as Raft needs it; agents all at once. Raises: OrchestraError."""
+        """Installs Orchestra on the hosts, lets them join the cluster, and applies changed settings.
+
+        Masters join one at a time, as Raft requires, and agents all at once.
+
+        Raises: OrchestraError.
+        """
         fleet = self.fleet
         is_new = not fleet.control.masters()
         await fleet.each(fleet.remotes, self._prepare)
@@ -145,7 +153,10 @@ class Launch:
         await remote.configure(role, settings)
 
     async def _free_name(self, name: str, role: str) -> None:
-        """A host with a new disk takes the place of its former self."""
+        """Frees a name that a stopped master or node still has, so that a reinstalled host can join.
+
+        Raises: OrchestraError if a running one has the name.
+        """
         control = self.fleet.control
         known = (await control.members()).get(name) if role == MASTER else await control.node(name)
         if known is None:
@@ -163,7 +174,10 @@ class Launch:
 
 
 async def _fix(remote: Remote, finding: Finding) -> bool:
-    """Whether it worked. The next check decides whether the host can do without."""
+    """Runs a finding's fix on a host, and returns whether it worked.
+
+    A failure is only a warning: the next check decides whether the host can do without the fix.
+    """
     remote.note(f"fixing: {finding.problem}")
     try:
         await remote.shell.run(finding.fix, seconds=remote.seconds)

@@ -16,7 +16,10 @@ _HOSTS_AT_ONCE: Final = 32
 
 
 class Operation:
-    """seconds: the limit of each step."""
+    """Runs one command's steps on the hosts of a fleet, and leaves out the hosts that have failed.
+
+    `seconds` is the time limit of each step.
+    """
 
     def __init__(self, hosts: Sequence[Host], ssh: Ssh, progress: Progress, seconds: float) -> None:
         self.remotes = [Remote(host, ssh.shell(host), progress, seconds) for host in hosts]
@@ -31,7 +34,10 @@ class Operation:
         return [each for each in self.remotes if not each.failure]
 
     def named(self, words: Sequence[str]) -> list[Remote]:
-        """Hosts by name or address; all without words. Raises: OrchestraError."""
+        """Returns the hosts with these names or addresses, or all if none is given.
+
+        Raises: OrchestraError.
+        """
         known = {word: each for each in self.remotes for word in (each.name, each.label)}
         wanted = [word.rpartition("@")[2] for word in words]
         if unknown := [word for word in wanted if word not in known]:
@@ -40,7 +46,7 @@ class Operation:
         return list(dict.fromkeys(known[word] for word in wanted)) or list(self.remotes)
 
     async def survey(self) -> None:
-        """Connects to all hosts."""
+        """Connects to all hosts, and reads their facts and what is installed on them."""
         await self.each(self.remotes, Remote.survey)
 
     async def each(self, remotes: Iterable[Remote], work: Callable[[Remote], Awaitable[object]]) -> None:
@@ -48,7 +54,10 @@ class Operation:
         await asyncio.gather(*(self.one(each, work) for each in remotes))
 
     async def one(self, remote: Remote, work: Callable[[Remote], Awaitable[object]]) -> bool:
-        """Whether the work is done. A host that fails says why, and takes no further part."""
+        """Runs `work` on one host, and returns whether it succeeded.
+
+        If it fails, the error is shown and the host takes no further part in the command.
+        """
         if remote.failure:
             return False
         try:
@@ -61,7 +70,10 @@ class Operation:
         return not remote.failure
 
     async def in_turn(self, remotes: Iterable[Remote]) -> list[Remote]:
-        """Those that have not failed, in the order in which they may stop. Raises: OrchestraError."""
+        """Returns the hosts that have not failed, in the order in which they may stop.
+
+        Raises: OrchestraError.
+        """
         working = [each for each in remotes if not each.failure]
         members = await self.control.members() if working else {}
         return sorted(working, key=lambda each: turn_of(each.name, members))

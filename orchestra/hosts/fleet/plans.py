@@ -1,4 +1,4 @@
-"""Decides which host is what, with which settings, and in which order hosts change. Pure."""
+"""Pure functions that decide each host's roles and settings, and the order in which hosts change."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -23,33 +23,32 @@ Settings = Mapping[str, object]
 
 @dataclass(frozen=True, slots=True)
 class Installed:
-    """What is on a host. settings: by role.
-
-    fallback: the release to go back to, while a change has not proved healthy.
-    """
+    """The state of Orchestra's installation on a host."""
 
     release: str = ""
+    # The release to roll back to. It is set only while a change has not yet proved healthy.
     fallback: str = ""
+    # The content of each installed role's configuration file, by role.
     settings: Mapping[str, Settings] = field(default_factory=dict)
 
     @property
     def roles(self) -> tuple[str, ...]:
-        """In the order in which they start."""
+        """The installed roles, in the order in which they start."""
         return tuple(role for role in ROLES if role in self.settings)
 
     @property
     def name(self) -> str:
-        """Its name in the cluster, "" if it has none."""
+        """The host's name in the cluster, or "" if it has none."""
         return next((str(each.get("name", "")) for each in self.settings.values()), "")
 
     @property
     def address(self) -> str:
-        """The address at which the cluster knows its master, "" without one."""
+        """The address that the host's master advertises, or "" if it has no master."""
         advertised = self.settings.get(MASTER, {}).get("advertise")
         return host_and_port(str(advertised))[0] if advertised else ""
 
     def has_joined(self, role: str) -> bool:
-        """A join string stays in the settings until the cluster has the host."""
+        """Whether the role has joined the cluster. Until it has, its settings contain a join string."""
         return role in self.settings and "join" not in self.settings[role]
 
 
@@ -62,19 +61,20 @@ class Member(NamedTuple):
 
     @property
     def is_healthy(self) -> bool:
-        """Whether it counts for a majority."""
+        """Whether the master runs and votes, so that it counts towards a majority."""
         return self.status == "started" and self.role != "learner"
 
 
 def key_of(host: Host) -> tuple[str, int]:
-    """What tells hosts apart."""
+    """Returns the key that identifies a host within a fleet."""
     return host.target, host.port
 
 
 def merged(known: Sequence[Host], given: Sequence[Host], *, are_words: bool) -> list[Host]:
-    """The known hosts with what is given about them, and the new ones.
+    """Returns the known hosts, updated from `given`, followed by the new hosts of `given`.
 
-    Words carry no settings: a known host keeps its own, and a new one gets those that all share.
+    `are_words` says that `given` comes from command-line arguments, which carry no settings. A known host
+    then keeps its own settings, and a new one gets the settings that all known hosts share.
     """
     hosts = {key_of(host): host for host in known}
     for host in given:
@@ -102,9 +102,13 @@ def _shared(settings: Sequence[Settings]) -> Settings:
 
 
 def assign_roles(asked: Sequence[Collection[str]], masters: int = 0) -> list[frozenset[str]]:
-    """Hosts without a role are agents. The first of them are masters too, until there are `masters`.
+    """Returns the roles of each host, given the roles that the inventory asks for.
 
-    By default three, or one of fewer hosts: two masters fail twice as often as one. Raises: OrchestraError.
+    Hosts without a role become agents, and the first of them become masters too until there are `masters`. If
+    neither `masters` nor the inventory says how many, there are three, or one in a fleet of fewer than three
+    hosts: two masters fail twice as often as one.
+
+    Raises: OrchestraError.
     """
     named, free = sum(MASTER in roles for roles in asked), [n for n, roles in enumerate(asked) if not roles]
     wanted = masters or named or (3 if len(free) >= 3 else 1)
@@ -134,7 +138,7 @@ def settings_of(role: str, host: Host, address: str) -> Settings:
 
 
 def why_unchangeable(host: Host, installed: Installed) -> str:
-    """What the inventory asks that an installed host cannot become, "" if there is nothing."""
+    """Says why an installed host cannot become what the inventory asks, or returns "" if it can."""
     if installed.name and installed.name != host.name:
         return f"it is installed under the name {installed.name}"
     for role in installed.roles:
@@ -152,7 +156,7 @@ def is_older(release: str, than: str) -> bool:
 
 
 def turn_of(name: str, members: Mapping[str, Member]) -> int:
-    """Sorts agents first and the leader last, so that the lead moves once."""
+    """Returns a sort key that puts agents first and the leader last, so that leadership moves only once."""
     return 0 if name not in members else 2 if members[name].role == "leader" else 1
 
 

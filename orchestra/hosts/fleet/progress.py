@@ -7,7 +7,7 @@ from typing import TextIO
 
 
 class Progress:
-    """The lines of one command."""
+    """Prints the progress of one command, and redraws each host's line if the output is a terminal."""
 
     def __init__(self, out: TextIO) -> None:
         self._out = out
@@ -18,7 +18,7 @@ class Progress:
         self._is_live = False
 
     def begin(self, hosts: list[str]) -> None:
-        """Names the hosts. Lines that scroll off the screen could not be redrawn."""
+        """Sets the hosts. Their lines are live only if all fit the screen, since others cannot be redrawn."""
         self._lines = dict.fromkeys(hosts, "")
         self._width = max(map(len, hosts), default=0)
         self._is_live = self._out.isatty() and len(hosts) < shutil.get_terminal_size().lines
@@ -35,7 +35,7 @@ class Progress:
             self.step(host, "failed")
 
     def note(self, host: str, text: str) -> None:
-        """Prints a text that stays."""
+        """Prints a text about a host that later steps do not overwrite."""
         self._write("".join(self._line(host, line) + "\n" for line in text.splitlines()))
 
     def say(self, text: str) -> None:
@@ -44,7 +44,7 @@ class Progress:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """Leaves the terminal to a question."""
+        """Removes the live lines for the block, so that a question can be asked on the terminal."""
         self._is_paused = True
         self._write("")
         try:

@@ -27,24 +27,25 @@ for path; do
     if [ -L "$path" ]; then readlink "$path"; elif [ -e "$path" ]; then cat "$path" || exit; fi
     printf '\0'
 done"""
-# The size shows a connection that broke half way.
+# Replaces a file atomically. The size is compared to detect a connection that broke half way.
 _WRITE: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
 [ "$(wc -c <"$1.new")" -eq "$2" ]; sync "$1.new"; mv "$1.new" "$1"
 """
-# A context of root's must not lead to another cluster.
+# Runs a command against the host's own master. Root's configuration is ignored, because its context may point
+# to another cluster.
 _ORCHESTRA: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
 _POLL_S: Final = 0.5
-# For a command to report its own timeout.
+# The extra time that a command gets, so that it can report its own timeout.
 _SLACK_S: Final = 60.0
 
 
 def settings_path(role: str) -> str:
-    """A role's configuration file."""
+    """Returns the path of a role's configuration file on a host."""
     return str(Layout(role).config)
 
 
 async def until(why_not: Callable[[], Awaitable[str]], seconds: float) -> None:
-    """Asks until there is no reason left. Raises: OrchestraError with the last one."""
+    """Polls `why_not` until it returns "". Raises: OrchestraError with its last reason after `seconds`."""
     now = asyncio.get_running_loop().time
     end = now() + seconds
     while why := await why_not():
@@ -55,7 +56,7 @@ async def until(why_not: Callable[[], Awaitable[str]], seconds: float) -> None:
 
 @dataclass(eq=False)
 class Remote:
-    """seconds: the limit of each step. failure: why the command has given up on this host.
+    """A host that a command works on over SSH, with what is known about it.
 
     All methods raise OrchestraError.
     """
@@ -63,32 +64,34 @@ class Remote:
     host: Host
     shell: Shell
     progress: Progress
+    # The time limit of each step.
     seconds: float
     facts: Facts = field(init=False)
     installed: Installed = field(default_factory=Installed)
+    # Why the command has given up on this host, or "" if it has not.
     failure: str = ""
 
     @property
     def label(self) -> str:
-        """As the user has named it."""
+        """The host as the user named it, for messages."""
         return f"{self.host.target}:{self.host.port}" if self.host.port else self.host.target
 
     @property
     def name(self) -> str:
-        """Of its node and its master."""
+        """The name of the host's node and of its master."""
         return self.host.name or self.label
 
     @property
     def address(self) -> str:
-        """Where the other hosts reach it."""
+        """The address at which the other hosts reach this one."""
         return self.host.address or self.installed.address or self.facts.address
 
     def step(self, text: str) -> None:
-        """Says what happens here."""
+        """Shows the step that this host is at."""
         self.progress.step(self.label, text)
 
     def note(self, text: str) -> None:
-        """Says something that stays on the screen."""
+        """Prints a text about this host that stays on the screen."""
         self.progress.note(self.label, text)
 
     async def survey(self) -> None:
@@ -109,13 +112,16 @@ class Remote:
         )
 
     async def configure(self, role: str, settings: Settings) -> None:
-        """Writes a role's file. It travels by standard input, since it may hold a join string."""
+        """Writes a role's configuration file. It is sent on standard input, as it may hold a join string."""
         head = "# `orchestra fleet up` writes this file: change the inventory instead.\n"
         await self._write(settings_path(role), head + yaml_text(dict(settings)))
         self.installed = replace(self.installed, settings={**self.installed.settings, role: settings})
 
     async def set_fallback(self, release: str) -> None:
-        """Leaves the release to go back to for the next command, in case this one is interrupted."""
+        """Records on the host which release to roll back to, or clears the record if `release` is empty.
+
+        The next command reads it if this one is interrupted.
+        """
         await (self._write(_FALLBACK, release) if release else self.shell.run('rm -f "$1"', _FALLBACK))
         self.installed = replace(self.installed, fallback=release)
 
@@ -123,18 +129,21 @@ class Remote:
         await self.shell.run(_WRITE, path, str(len(text.encode())), stdin=text.encode())
 
     async def restart(self, role: str) -> str:
-        """Installs the current release's service, and starts it anew. Returns how it is kept running."""
+        """Installs a role's service from the current release, and restarts it.
+
+        Returns a sentence that says how the host keeps it running.
+        """
         said = await self.orchestra("service", "install", role, "--program", PROGRAM)
         await self.orchestra("service", "restart", role, f"--timeout={self.seconds:g}s")
         return said.out.strip()
 
     async def pid(self, role: str) -> str:
-        """Of the master or the agent, "" if it does not run."""
+        """Returns the process id of the master or the agent, or "" if it does not run."""
         found = await self.orchestra("service", "status", role, "--pid", check=False)
         return "" if found.code else found.out.strip()
 
     async def reboot(self) -> None:
-        """Returns when the machine is back."""
+        """Reboots the machine, and returns when it is back."""
         before = self.facts.boot_id
         self.step("rebooting")
         # The connection may end before the answer. The boot id shows whether the command has arrived.

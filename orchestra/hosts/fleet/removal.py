@@ -1,4 +1,4 @@
-"""Takes hosts out of a cluster, and Orchestra off them."""
+"""Takes hosts out of a cluster, and uninstalls Orchestra from them."""
 
 from posixpath import dirname
 from typing import Final
@@ -19,7 +19,7 @@ _EMPTY: Final = '[ ! -d "$1" ] || find "$1/" -xdev -mindepth 1 -delete'
 
 
 async def check_removable(control: Control, remote: Remote, *, force: bool) -> None:
-    """Raises: OrchestraError if the cluster would lose its majority, or a pod its data."""
+    """Raises OrchestraError if removing a host would cost the cluster its majority, or a pod its data."""
     if set(await control.members()) == {remote.name}:
         raise OrchestraError("it is the last master: `orchestra fleet reset` ends the cluster")
     await control.check_may_stop(remote.name)
@@ -33,7 +33,12 @@ async def check_removable(control: Control, remote: Remote, *, force: bool) -> N
 
 
 async def remove(control: Control, remote: Remote, *, is_away: bool, force: bool, delete_data: bool) -> None:
-    """Raises: OrchestraError."""
+    """Drains a host, takes its master and its node out of the cluster, and uninstalls Orchestra.
+
+    A host that `is_away` cannot be reached, so it is only taken out of the cluster.
+
+    Raises: OrchestraError.
+    """
     await check_removable(control, remote, force=force)
     if not is_away and await control.node(remote.name) is not None:
         await control.drain(remote, force=force)
@@ -50,7 +55,7 @@ async def remove(control: Control, remote: Remote, *, is_away: bool, force: bool
 
 
 async def uninstall(remote: Remote, *, delete_data: bool) -> None:
-    """Ends all that runs, and deletes what Orchestra has made. Raises: OrchestraError."""
+    """Stops Orchestra and its pods on a host, and deletes what it has made. Raises: OrchestraError."""
     remote.step("uninstalling")
     shell, folders = remote.shell, []
     for role in reversed(remote.installed.roles):

@@ -34,7 +34,7 @@ def check_program(program: str) -> None:
 
 
 def program_in(text: str) -> str:
-    """The program of an init script or a cron file; empty if it names none."""
+    """Returns the program that an init script or a cron file runs, or "" if it names none."""
     found = re.search(r"^(?:command=|@reboot root )(/\S+)", text, re.MULTILINE)
     return found[1] if found else ""
 
@@ -44,7 +44,10 @@ def _header(layout: Layout) -> str:
 
 
 def systemd_unit(layout: Layout, program: str) -> str:
-    """Source: systemd.service(5), systemd.kill(5), systemd.exec(5)."""
+    """Returns the text of a role's systemd unit.
+
+    Source: systemd.service(5), systemd.kill(5), systemd.exec(5).
+    """
     order, pods = (_AGENT_ORDER, _AGENT_PODS) if layout.role == "agent" else ("", "")
     return f"""\
 {_header(layout)}
@@ -78,7 +81,7 @@ WantedBy=multi-user.target
 
 
 def openrc_script(layout: Layout, program: str) -> str:
-    """Source: openrc-run(8), supervise-daemon(8)."""
+    """Returns the text of a role's OpenRC init script. Source: openrc-run(8), supervise-daemon(8)."""
     master = " orchestra-master" if layout.role == "agent" else ""
     return f"""\
 #!/sbin/openrc-run
@@ -108,5 +111,5 @@ reload() {{
 
 
 def cron_file(layout: Layout, program: str) -> str:
-    """Source: crontab(5)."""
+    """Returns the text of the cron file that starts a role at boot. Source: crontab(5)."""
     return f"{_header(layout)}\n@reboot root {program} service start {layout.role} >/dev/null\n"

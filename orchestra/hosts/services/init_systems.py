@@ -7,7 +7,7 @@ from orchestra.hosts.services.systemd import SystemdService
 
 
 def service_of(layout: Layout) -> Service:
-    """By the init system that has booted the machine: one that is merely installed does not count."""
+    """Returns the Service for the init system that booted the machine, not one that is merely installed."""
     # Source: sd_booted(3), openrc(8).
     if (layout.root / "run/systemd/system").is_dir():
         return SystemdService(layout)

@@ -1,11 +1,11 @@
-"""Where the files of a service are, and how long it may take. Releases agree on these paths."""
+"""The paths, time limits and environment of a service. All releases must agree on these paths."""
 
 from pathlib import Path
 
 MASTER, AGENT = ROLES = ("master", "agent")
 DATA_DIRS = {MASTER: "/var/lib/orchestra", AGENT: "/var/lib/orchestra-agent"}
 PROGRAMS = "/opt/orchestra"
-# A variable that starts with its role's prefix stands for a flag.
+# An environment variable that starts with its role's prefix stands for a flag.
 PREFIXES = {MASTER: "ORCHESTRA_MASTER_", AGENT: "ORCHESTRA_AGENT_"}
 
 WATCHDOG_SECONDS = 60
@@ -14,9 +14,9 @@ START_SECONDS = 300
 # An agent asks for more when its --shutdown-grace-period needs it.
 STOP_SECONDS = 90
 OPEN_FILES = 1 << 20
-# Below every pod's.
+# These are lower than any pod's, so that the kernel kills pods first when memory runs out.
 OOM_SCORES = {"master": -998, "agent": -999}
-# The same after a boot as after a start from somebody's shell.
+# A service gets this fixed environment, whether it is started at boot or from somebody's shell.
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 
 
@@ -36,5 +36,5 @@ class Layout:
         self.old_log = root / f"var/log/{name}.log.1"
 
     def command(self, program: str) -> list[str]:
-        """What the service runs."""
+        """Returns the command line that the service runs."""
         return [program, self.role, "--config", str(self.config)]

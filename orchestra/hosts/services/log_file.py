@@ -18,7 +18,11 @@ class LogFile:
         self._lost = 0
 
     def write(self, data: bytes) -> None:
-        """A full disk costs lines, and not the service: the log says later how much is missing."""
+        """Appends data, and rotates the file when it is full.
+
+        If the disk is full, the data is dropped and the service runs on. The log says later how much is
+        missing.
+        """
         gap = _line(f"{self._lost} bytes of this log could not be written") if self._lost else b""
         path = self._layout.log
         try:
@@ -44,7 +48,7 @@ def _line(message: str) -> bytes:
 
 
 def last_lines(layout: Layout, count: int) -> str:
-    """The end of the log; all of it if `count` is negative."""
+    """Returns the last `count` lines of the log, or all of them if `count` is negative."""
     lines: deque[bytes] = deque(maxlen=count if count >= 0 else None)
     for path in (layout.old_log, layout.log):
         with contextlib.suppress(FileNotFoundError), path.open("rb") as file:

@@ -14,9 +14,11 @@ _FAILURE_LINES = 15
 
 
 class Status(NamedTuple):
-    """pid: of the master or agent if it runs and is ready, else 0. text: follows "the agent is"."""
+    """The state of a service, as `orchestra service status` reports it."""
 
+    # The process id of the master or agent if it runs and is ready, and otherwise 0.
     pid: int
+    # The state in words that complete the sentence "the agent is ...".
     text: str
 
 
@@ -25,7 +27,10 @@ class Overdue(OrchestraError):
 
 
 class Service(ABC):
-    """Every method blocks, and raises OrchestraError or OSError."""
+    """The interface that each init system implements to run a master or an agent.
+
+    Every method blocks, and raises OrchestraError or OSError.
+    """
 
     def __init__(self, layout: Layout) -> None:
         self.layout = layout
@@ -37,38 +42,38 @@ class Service(ABC):
 
     @abstractmethod
     def install(self, program: str) -> str:
-        """Has it run from each boot on. Returns a sentence that says how."""
+        """Sets the service up to start at each boot. Returns a sentence that tells the user how."""
 
     @abstractmethod
     def uninstall(self) -> None:
-        """Stops it, and removes all but its configuration and data."""
+        """Stops the service, and removes everything but its configuration and data."""
 
     @abstractmethod
     def start(self, seconds: float, *, anew: bool = False) -> None:
-        """Returns when it is ready. anew: one that runs is stopped first."""
+        """Starts the service, and returns when it is ready. With `anew`, a running one is stopped first."""
 
     @abstractmethod
     def stop(self) -> None:
-        """Returns when it has ended."""
+        """Stops the service, and returns when it has ended."""
 
     @abstractmethod
     def reload(self) -> None:
-        """Sends it SIGHUP."""
+        """Sends SIGHUP to the master or agent."""
 
     @abstractmethod
     def status(self) -> Status:
-        """What it does."""
+        """Returns the current state of the service."""
 
     @abstractmethod
     def logs(self, lines: int) -> str:
-        """The end of its log; all of it if `lines` is negative."""
+        """Returns the last lines of the service's log, or all of them if `lines` is negative."""
 
     @abstractmethod
     def follow_command(self, lines: int) -> list[str]:
-        """The command that prints the end of its log, and all that follows."""
+        """Returns a command that prints the end of the log and then follows it."""
 
     def _define(self, text: str, mode: int = 0o644) -> None:
-        """Writes the definition if it differs: whole or not at all, also in a power cut."""
+        """Writes the definition file if its text differs. The write is atomic, even in a power cut."""
         path = self.definition
         if path.exists() and path.read_bytes() == text.encode():
             return

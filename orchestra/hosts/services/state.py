@@ -1,4 +1,4 @@
-"""What a supervisor says about itself in a file, and how to end the processes named there.
+"""The state file that a supervisor writes, and functions that signal and stop the processes it names.
 
 One release stops the supervisor of another: fields may be added, but never renamed or changed.
 """
@@ -19,23 +19,25 @@ _KILL_SECONDS = 10.0
 
 
 class State(NamedTuple):
-    """supervisor, child: as `identity` gives them. exits: how often a child has ended."""
+    """The content of a supervisor's state file."""
 
+    # The supervisor's process and its child, each in the form that `identity` returns.
     supervisor: str = ""
     child: str = ""
     is_ready: bool = False
     status: str = ""
+    # How often a child has ended.
     exits: int = 0
 
     def save(self, path: Path) -> None:
-        """Raises: OSError."""
+        """Replaces the state file atomically. Raises: OSError."""
         fresh = path.with_suffix(".new")
         fresh.write_text(json.dumps(self._asdict()))
         fresh.replace(path)
 
 
 def load_state(path: Path) -> State:
-    """The state, without the processes that have ended."""
+    """Reads a state file, and blanks the processes in it that have ended."""
     try:
         stored = json.loads(path.read_bytes())
     except (FileNotFoundError, ValueError):
@@ -48,7 +50,10 @@ def load_state(path: Path) -> State:
 
 
 def identity(pid: int) -> str:
-    """PID/START/BOOT, which no later process with this pid has; empty if it has ended. Source: proc(5)."""
+    """Returns a name for a process that no later process with the same pid has, or "" if it has ended.
+
+    It has the form PID/START/BOOT: the pid, the start time and the boot id. Source: proc(5).
+    """
     try:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].decode().split()
     except (FileNotFoundError, ProcessLookupError):
@@ -60,7 +65,7 @@ def identity(pid: int) -> str:
 
 
 def pid_of(process: str) -> int:
-    """0 for no process."""
+    """Returns the pid in a process's identity, or 0 if the identity is empty."""
     return int(process.partition("/")[0] or 0)
 
 
@@ -87,7 +92,10 @@ def end(process: str, seconds: float) -> None:
 
 
 def wait_until(holds: Callable[[], object], seconds: float) -> bool:
-    """Polls, because the processes concerned are no children of this one. Returns whether it holds."""
+    """Waits at most `seconds` for a condition, and returns whether it holds.
+
+    It polls, because the processes concerned are not children of this one.
+    """
     ends = time.monotonic() + seconds
     while not holds():
         if time.monotonic() >= ends:

@@ -14,12 +14,15 @@ from orchestra.hosts.services.service import Service, Status, run, running
 from orchestra.hosts.services.state import State, end, load_state, pid_of, send, wait_until
 from orchestra.hosts.services.supervisor import Patience
 
-# For a supervisor to kill a child that does not stop.
+# The extra time in which a supervisor can kill a child that does not stop.
 _MARGIN_SECONDS = 10.0
 
 
 class SupervisedService(Service):
-    """On a machine without an init system. The supervisor is of the release that starts it."""
+    """A service on a machine with neither systemd nor OpenRC, which cron starts at boot.
+
+    The supervisor runs the code of the release that started it.
+    """
 
     def __init__(self, layout: Layout, patience: Patience | None = None) -> None:
         super().__init__(layout)
@@ -49,7 +52,7 @@ class SupervisedService(Service):
             state = self._state()
             exits = state.exits
             if anew or not state.supervisor or (exits and not state.child):
-                # First, so that a damaged definition stops nothing.
+                # The definition is read first, so that a damaged one stops nothing.
                 program = self._program()
                 self.stop()
                 self._launch(program, seconds)
@@ -70,7 +73,7 @@ class SupervisedService(Service):
 
     def stop(self) -> None:
         end(self._state().supervisor, self._patience.stop + _MARGIN_SECONDS)
-        # What a supervisor leaves when it is killed.
+        # A supervisor that was killed leaves its child behind.
         end(self._state().child, self._patience.stop)
         self.layout.socket.unlink(missing_ok=True)
         self.layout.state.unlink(missing_ok=True)
@@ -99,7 +102,7 @@ class SupervisedService(Service):
         return supervisor.command(self.layout, self._program(), self._patience, detach=False)
 
     def _launch(self, program: str, seconds: float) -> None:
-        """Returns when the state file names a supervisor."""
+        """Starts a supervisor, and returns when the state file names it."""
         run(*supervisor.command(self.layout, program, self._patience, detach=True))
 
     def _state(self) -> State:
@@ -114,7 +117,10 @@ class SupervisedService(Service):
 
 
 class OpenRcService(SupervisedService):
-    """supervise-daemon runs the supervisor, which adds readiness, a watchdog and a bounded log."""
+    """A service that OpenRC starts at boot.
+
+    OpenRC's supervise-daemon runs Orchestra's supervisor, which adds readiness, a watchdog and a bounded log.
+    """
 
     @property
     def definition(self) -> Path:
@@ -146,6 +152,6 @@ class OpenRcService(SupervisedService):
 
 
 def _has_cron() -> bool:
-    """BusyBox's cron does not read /etc/cron.d."""
+    """Whether a cron that reads /etc/cron.d is installed. BusyBox's cron does not read it."""
     found = (shutil.which(name, path=ENVIRONMENT["PATH"]) for name in ("cron", "crond"))
     return any(path and Path(path).resolve().name != "busybox" for path in found)

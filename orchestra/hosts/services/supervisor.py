@@ -30,19 +30,22 @@ from orchestra.hosts.services.log_file import LogFile
 from orchestra.hosts.services.state import State, end, identity, load_state
 
 _FIRST_PAUSE_SECONDS, _PAUSE_MAX_SECONDS = 0.25, 10.0
-# After a run of this length, pauses begin anew.
+# After a child has run this long, the pause before a restart is reset to the shortest.
 _STEADY_SECONDS = 30.0
 _ABORT_SECONDS = 5.0
 _TURN_SECONDS = 15.0
-# All that a pipe holds.
+# One read takes as much as a pipe can hold.
 _READ_BYTES = 1 << 20
 
 
 class Patience(NamedTuple):
-    """Seconds that a child has until it is ready, between signs of life, and to stop."""
+    """The time limits of a supervisor's child, in seconds."""
 
+    # How long it may take to become ready.
     start: float = START_SECONDS
+    # How long it may go without a sign of life.
     watchdog: float = WATCHDOG_SECONDS
+    # How long it may take to stop.
     stop: float = STOP_SECONDS
 
 
@@ -53,7 +56,7 @@ def next_pause(last_pause: float, ran_seconds: float) -> float:
 
 
 class Supervisor:
-    """Runs one child after another, until SIGTERM."""
+    """Runs a master or an agent as its child, and restarts it whenever it ends or hangs, until SIGTERM."""
 
     def __init__(self, layout: Layout, program: str, patience: Patience) -> None:
         self._layout, self._program, self._patience = layout, program, patience
@@ -71,7 +74,7 @@ class Supervisor:
         self._state.save(layout.state)
 
     def run(self) -> None:
-        """Returns when it was told to stop and the child has ended."""
+        """Supervises until a signal has told it to stop and the child has ended."""
         while self._child is not None or not self._is_stopping:
             if self._left > 0:
                 self._turn()
@@ -94,7 +97,8 @@ class Supervisor:
         if self._messages.fileno() in readable:
             self._hear(self._messages.recv(4096).decode(errors="replace"))
         if self._signals in readable:
-            # One at a time: each SIGCHLD is read only after the poll that it calls for.
+            # One signal is read in each turn, so that a SIGCHLD is consumed only after the child has been
+            # polled.
             self._signalled(os.read(self._signals, 1)[0])
         if code is not None:
             self._ended(f"exited with code {code}" if code >= 0 else f"was ended by signal {-code}")
@@ -208,7 +212,10 @@ def command(layout: Layout, program: str, patience: Patience, *, detach: bool) -
 
 
 def main(role: str, root: str, program: str, mode: str, *seconds: str) -> None:
-    """Runs `command`. A supervisor that detaches closes its output once its state file names it."""
+    """Runs the supervisor in the process that `command` starts.
+
+    A supervisor that detaches closes its output as soon as its state file names it.
+    """
     layout, patience = Layout(role, Path(root)), Patience(*map(float, seconds))
     former = load_state(layout.state)
     if former.supervisor:

@@ -11,7 +11,10 @@ _PROPERTIES = "ActiveState,SubState,MainPID,StatusText,Result,NRestarts"
 
 
 def status_of(unit: Mapping[str, str]) -> Status:
-    """unit: what `systemctl show` prints. Source: org.freedesktop.systemd1(5)."""
+    """Returns the Status of a unit, from the properties that `systemctl show` prints.
+
+    Source: org.freedesktop.systemd1(5).
+    """
     state, restarts = unit["ActiveState"], int(unit.get("NRestarts", 0))
     if state in ("active", "reloading"):
         return running(int(unit["MainPID"]), unit["StatusText"], f"restarts: {restarts}" if restarts else "")
@@ -21,7 +24,7 @@ def status_of(unit: Mapping[str, str]) -> Status:
 
 
 class SystemdService(Service):
-    """Asks systemctl and journalctl."""
+    """A service that systemd runs, controlled through systemctl and journalctl."""
 
     @property
     def definition(self) -> Path:
@@ -46,7 +49,7 @@ class SystemdService(Service):
         except Overdue:
             raise self._start_failed(f"is not ready after {seconds:g}s") from None
         except OrchestraError as error:
-            # Otherwise systemd has not even tried, and says why.
+            # Without these words systemd has not even tried to start the unit, and its error says why.
             if "Job for" not in str(error):
                 raise
             run("journalctl", "--sync", check=False)

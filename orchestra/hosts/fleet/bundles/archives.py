@@ -1,4 +1,7 @@
-"""Writes the archives that travel to hosts."""
+"""Writes the .tar.gz archives that are sent to hosts.
+
+They include bytecode where the host can run it, so that a slow host need not compile the sources.
+"""
 
 import hashlib
 import io
@@ -13,9 +16,11 @@ from importlib.util import MAGIC_NUMBER
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-# Of each kind in the cache. More than a fleet has platforms, so that nothing goes while it is needed.
+# The cache keeps this many archives of each kind. That is more than a fleet has platforms, so no archive is
+# evicted while it is needed.
 KEPT_MAX: Final = 16
-# Bytecode names the time of its source. This one is in the past even for a Pi that has lost its clock.
+# The modification time of every packed file, which a .pyc file records for its source. It lies in the past
+# even for a Raspberry Pi that has lost its clock.
 _MTIME: Final = 1
 
 
@@ -29,10 +34,11 @@ class Part:
 
 @dataclass(frozen=True)
 class File:
-    """twin: a file on this machine that may have the same content, and bytecode beside it."""
+    """A file to be packed into an archive."""
 
     name: str
     content: bytes
+    # A file on this machine that may have the same content. If it has, its cached bytecode is reused.
     twin: Path | None = None
 
 
@@ -57,7 +63,10 @@ def _add(tar: tarfile.TarFile, name: str, content: bytes) -> None:
 
 
 def _bytecode(file: File) -> bytes:
-    """The content of its .pyc file (PEP 552). Empty if it does not compile: importing it says why."""
+    """Returns the content of the .pyc file (PEP 552) for a source file.
+
+    The result is empty if the source does not compile. Importing it on the host then reports the error.
+    """
     try:
         if file.twin and file.twin.is_file() and file.twin.read_bytes() == file.content:
             code = SourceFileLoader("twin", str(file.twin)).get_code("twin")

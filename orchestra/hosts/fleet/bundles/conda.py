@@ -10,7 +10,10 @@ from pathlib import Path
 
 
 async def _install(channel: str, subdir: str, glibc: str, python: str, folder: str, prefix: str) -> None:
-    """prefix: where hosts have it. conda's packages have that path in their files."""
+    """Installs Python from a conda channel into the subfolder `python` of `folder`.
+
+    `prefix` is the path at which hosts will have it, which conda writes into the installed files.
+    """
     import rattler
 
     system = [

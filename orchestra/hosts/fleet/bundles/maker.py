@@ -19,9 +19,10 @@ __all__ = ["Bundle", "Bundles"]
 
 
 class Bundles:
-    """One release, for each platform. Methods raise OrchestraError.
+    """Builds the bundles of one release, once for each platform that a host has.
 
-    source: a wheel, a checkout, or empty for the Orchestra that runs. say: tells the user of downloads.
+    `source` names a wheel or a checkout; if it is empty, the running Orchestra is packed. `say` is called to
+    tell the user about downloads. All methods raise OrchestraError.
     """
 
     def __init__(
@@ -31,11 +32,11 @@ class Bundles:
         self._source: Source | None = None
         self._reading = asyncio.Lock()
         self._building: dict[Platform, asyncio.Lock] = {}
-        # Failures too: each host would wait for the same one in turn.
+        # Failures are remembered too. Otherwise each host in turn would wait for the same failure.
         self._built: dict[tuple[Platform, bool], Bundle | OrchestraError] = {}
 
     async def release(self) -> str:
-        """The version and a hash of the content. It is the same on all platforms."""
+        """Returns the release's name: its version and a hash of its content, the same on all platforms."""
         return (await self._read()).release
 
     async def for_host(self, facts: Facts) -> Bundle:

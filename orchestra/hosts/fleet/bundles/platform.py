@@ -6,7 +6,7 @@ from typing import Final
 
 from packaging.tags import Tag, compatible_tags, cpython_tags
 
-# The names that these versions of glibc had before PEP 600.
+# The names that wheels for these minor versions of glibc 2 had before PEP 600.
 _LEGACY: Final = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
 
 
@@ -16,7 +16,10 @@ def dotted(version: tuple[int, ...]) -> str:
 
 @dataclass(frozen=True)
 class Platform:
-    """Hosts with the same one get the same files. Versions have two numbers."""
+    """A kind of host. Hosts of the same platform get the same files.
+
+    Both versions consist of a major and a minor number.
+    """
 
     arch: str
     libc: str
@@ -28,11 +31,11 @@ class Platform:
 
     @property
     def runs_own_bytecode(self) -> bool:
-        """Whether it runs what this process compiles."""
+        """Whether the platform can run the bytecode that this process compiles."""
         return self.python == sys.version_info[:2] and not sys.flags.optimize
 
     def systems(self) -> list[str]:
-        """The platform tags of its wheels, the best first."""
+        """Returns the platform tags of the wheels that run on this platform, the best first."""
         major, newest = self.libc_version
         family = "musllinux" if self.libc == "musl" else "manylinux"
         names = []
@@ -49,7 +52,7 @@ class Platform:
         )
 
     def markers(self) -> dict[str, str]:
-        """What the conditions of requirements see there."""
+        """Returns the values of the environment markers (PEP 508) on this platform."""
         return {
             "implementation_name": "cpython",
             "implementation_version": f"{dotted(self.python)}.0",

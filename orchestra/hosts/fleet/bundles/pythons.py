@@ -31,12 +31,18 @@ _LEFT_OUT: Final = re.compile(
 
 
 def can_bring(arch: str, libc: str, libc_version: tuple[int, ...]) -> bool:
-    # This Python lacks memfd_create, so that Orchestra calls that of glibc.
+    # conda's Python lacks os.memfd_create, so Orchestra calls glibc's function, which came with 2.27.
     return arch in _SUBDIRS and libc == "glibc" and libc_version >= (2, 27)
 
 
 async def python_for(platform: Platform, version: str, place: Workplace) -> Part:
-    """version: Orchestra's, so that a new one gets Python's latest fixes. Raises: OrchestraError, OSError."""
+    """Returns an archive with a Python for the platform, and downloads it unless it is cached.
+
+    `version` is Orchestra's version. It is part of the cache key, so that a new Orchestra gets Python's
+    latest fixes.
+
+    Raises: OrchestraError, OSError.
+    """
     channel = os.environ.get("ORCHESTRA_CONDA_CHANNEL") or _CHANNEL
     name = f"python-{short_hash((platform, version, channel))}"
     archive = place.cached("pythons", name)
@@ -65,7 +71,11 @@ async def _fetch(channel: str, platform: Platform, folder: Path, prefix: str, pl
 
 
 async def _rattler(place: Workplace) -> list[str]:
-    """Further folders to import from. py-rattler is larger than all other libraries, and few need it."""
+    """Makes py-rattler available, and returns the folders to add to the import path for it.
+
+    It is installed into the cache on demand, because it is larger than all other libraries and few users need
+    it.
+    """
     if importlib.util.find_spec("rattler"):
         return []
     folder = place.cached("rattler", (_RATTLER, sys.version, os.uname().machine))

@@ -1,4 +1,4 @@
-"""Releases on a host: unpacks, switches and removes them. Functions raise OrchestraError.
+"""Unpacks, switches and removes the releases on a host. All functions raise OrchestraError.
 
 A release is a virtual environment, written without the venv module. Its program names the release's own
 Python by its full path. So a process and its children import from the release that it started from,
@@ -20,7 +20,7 @@ PARTS: Final = f"{ROOT}/parts"
 CURRENT: Final = f"{ROOT}/current"
 PREVIOUS: Final = f"{ROOT}/previous"
 PROGRAM: Final = f"{CURRENT}/bin/orchestra"
-# Tens of megabytes, over a Pi's radio onto its SD card.
+# The time limit of a script. Tens of megabytes may have to go over a Raspberry Pi's Wi-Fi onto its SD card.
 _SECONDS: Final = 1200.0
 
 _PRELUDE: Final = (
@@ -53,7 +53,8 @@ runpy.run_path(sys.argv.pop(1), run_name="__main__")' "$1/bin/orchestra" version
 """
 )
 
-# Prints what has to travel. Any part may be the reason why a release no longer starts.
+# Prints the names of the release and the parts that have to be sent. If the release is there but does not
+# start, all are sent again, because any part may be the cause.
 _WANTED: Final = r"""
 release=$1
 shift
@@ -118,7 +119,8 @@ link "releases/$1" current
 sync "$root"
 """
 
-# Processes end while their command lines are read.
+# Removes unused releases and parts. Errors of `cat` are ignored, because a process may end while its command
+# line is read.
 _PRUNE: Final = r"""
 [ -d "$root" ] || exit 0
 enter
@@ -133,7 +135,7 @@ for part in parts/*; do
 done
 """
 
-# An installation by hand may share the folder, or own the command.
+# Removes only what a fleet has installed: a manual installation may share the folder or own the command.
 _REMOVE: Final = r"""
 if [ "$(readlink "$command")" = "$program" ]; then
     rm "$command"
@@ -151,11 +153,12 @@ cd /
 
 @dataclass(frozen=True)
 class Bundle:
-    """python: the path of the host's own, or one that is brought along."""
+    """Everything that a host of one platform needs to run a release."""
 
     platform: Platform
     code: Part
     libraries: Part
+    # The path of the host's own Python, or the archive of one that is brought along.
     python: str | Part
 
     @property
@@ -164,7 +167,11 @@ class Bundle:
 
 
 async def unpack(shell: Shell, bundle: Bundle) -> None:
-    """Sends what the host lacks. The release appears once it has started there. `current` stays."""
+    """Installs a release on a host, and sends only the parts that the host lacks.
+
+    The release's folder gets its name only after its program has started there. The link `current` does not
+    change.
+    """
     shared, python = [bundle.libraries], bundle.python
     if isinstance(python, Part):
         shared.append(python)
@@ -181,12 +188,15 @@ async def unpack(shell: Shell, bundle: Bundle) -> None:
 
 
 async def switch(shell: Shell, release: str) -> None:
-    """Makes it `current`, and the former one `previous`. Both stay if it is current already."""
+    """Points `current` to a release and `previous` to the former one, unless it is current already."""
     await _run(shell, f"switch to release {release}", _SWITCH, release)
 
 
 async def prune(shell: Shell) -> None:
-    """Keeps `current`, `previous`, releases that a process runs from, and the parts of all these."""
+    """Removes the releases and parts that a host does not need.
+
+    It keeps `current`, `previous`, every release that a process runs from, and the parts of all these.
+    """
     await _run(shell, "remove old releases", _PRUNE)
 
 

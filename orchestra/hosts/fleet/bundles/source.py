@@ -1,4 +1,4 @@
-"""Orchestra's own files for a release: those that run, or those of a wheel or a checkout."""
+"""Collects Orchestra's own files for a release, from the running program, a wheel or a checkout."""
 
 import asyncio
 import email
@@ -25,16 +25,18 @@ from orchestra.images.workplace import Workplace
 
 _DISTRIBUTION: Final = "orchestra-cluster"
 _PACKAGES: Final = ("orchestra", "orchestra_agent")
-# Hosts need no stubs, and a checkout has what editors leave.
+# Files with these endings are not packed: hosts need no type stubs, and editors leave files in a checkout.
 _LEFT_OUT: Final = (".pyi", ".pyc", ".swp", ".orig", "~")
 
 
 @dataclass(frozen=True)
 class Source:
-    """files: of its packages, and its metadata, so that a host can bring its release to further hosts."""
+    """The part of a release that is the same on all platforms."""
 
     version: str
     requirements: tuple[str, ...]
+    # The files of Orchestra's packages, and its metadata, with which a host can pass its release on to
+    # further hosts.
     files: tuple[File, ...]
 
     @cached_property
@@ -44,7 +46,10 @@ class Source:
 
 
 async def read_source(source: str, place: Workplace) -> Source:
-    """source: a wheel, a checkout, or empty for the Orchestra that runs. Raises: OrchestraError, OSError."""
+    """Reads Orchestra's files from a wheel or a checkout, or from the running program if `source` is empty.
+
+    Raises: OrchestraError, OSError.
+    """
     path = Path(source).resolve()
     if not source or path == _homes()["orchestra"]:
         return await asyncio.to_thread(running_source)
@@ -70,7 +75,7 @@ def running_source() -> Source:
 
 
 def _homes() -> dict[str, Path]:
-    """The folder that has each package. In a checkout they differ."""
+    """Returns the folder that contains each of Orchestra's packages. In a checkout these differ."""
     homes = {}
     for package in _PACKAGES:
         spec = importlib.util.find_spec(package)

@@ -1,4 +1,4 @@
-"""The libraries of a release: those that are installed here if they suit the host, else from wheels."""
+"""Collects the libraries of a release: the ones installed here if they suit the host, or else wheels."""
 
 import asyncio
 import os
@@ -25,18 +25,21 @@ from orchestra.images.workplace import Workplace
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
 _ROUNDS_MAX: Final = 5
-# Scripts, bytecode, what only compilers and type checkers read, and what says how it was installed.
+# Hosts do not need scripts, bytecode, files for compilers and type checkers, or the installer's records.
 _LEFT_OUT: Final = re.compile(
     r"^/|(^|/)\.\./|\.(pyc|pyi|pyx|pxd|pxi|c|cpp|h)$|\.dist-info/(INSTALLER|REQUESTED|direct_url\.json)$"
 )
 
 
 async def libraries(source: Source, platform: Platform, place: Workplace) -> Part:
-    """Raises: OrchestraError, OSError."""
+    """Returns an archive of the libraries that a release needs on a platform.
+
+    Raises: OrchestraError, OSError.
+    """
     found, missing = await asyncio.to_thread(_installed, source.requirements, platform)
     if missing:
         settings = sorted(each for each in os.environ.items() if each[0].startswith("PIP_"))
-        # With the version, so that a new Orchestra gets the libraries' latest fixes.
+        # The key includes the version, so that a new Orchestra gets the libraries' latest fixes.
         key = source.version, source.requirements, platform, settings, extra_indexes(platform)
         folder = place.cached("wheels", key)
         if not folder.exists():
@@ -55,7 +58,10 @@ async def libraries(source: Source, platform: Platform, place: Workplace) -> Par
 
 
 def extra_indexes(platform: Platform) -> list[str]:
-    """PyPI has few wheels for 32-bit Arm. Raspberry Pi OS's own pip takes them from piwheels, too."""
+    """Returns the package indexes that pip searches besides its own for a platform.
+
+    PyPI has few wheels for 32-bit Arm, so these come from piwheels, as they do on Raspberry Pi OS.
+    """
     index = os.environ.get("ORCHESTRA_ARM_INDEX", _PIWHEELS)
     return [index] if index and platform.arch in ("armv6l", "armv7l") and platform.libc == "glibc" else []
 
@@ -63,13 +69,13 @@ def extra_indexes(platform: Platform) -> list[str]:
 def _installed(requirements: Sequence[str], platform: Platform) -> tuple[list[Distribution], list[str]]:
     tags = platform.tags()
     if libc_ver() != (platform.libc, dotted(platform.libc_version)):
-        # What was compiled on this machine does not say which C library it needs.
+        # A wheel that was compiled on this machine does not say which C library it needs.
         tags = frozenset(each for each in tags if not each.platform.startswith("linux_"))
     return _closure(requirements, platform, sys.path, tags)
 
 
 def _applying(requirements: Iterable[str], platform: Platform, extra: str = "") -> Iterator[Requirement]:
-    """Those whose condition holds on the host, without the condition."""
+    """Yields the requirements whose environment marker holds on the host, with the marker removed."""
     for each in map(Requirement, requirements):
         if each.marker is None or each.marker.evaluate({**platform.markers(), "extra": extra}):
             each.marker = None
@@ -79,7 +85,10 @@ def _applying(requirements: Iterable[str], platform: Platform, extra: str = "") 
 def _closure(
     requirements: Sequence[str], platform: Platform, path: list[str], tags: frozenset[Tag]
 ) -> tuple[list[Distribution], list[str]]:
-    """What the requirements need, also through each other: what is found in `path`, and what is not."""
+    """Resolves requirements and their dependencies against the libraries in `path`.
+
+    Returns the libraries that were found and suit the platform, and the requirements that are not met.
+    """
     found: dict[str, Distribution] = {}
     missing: list[str] = []
     seen: set[Requirement] = set()
@@ -124,9 +133,10 @@ def _files(found: Iterable[Distribution]) -> Iterator[File]:
 
 
 async def _download(requirements: Sequence[str], platform: Platform, place: Workplace) -> Path:
-    """A folder with the content of the wheels.
+    """Downloads the wheels for a platform, and returns a folder into which they are unpacked.
 
-    pip judges the conditions of requirements by this machine. What only the host needs takes another round.
+    pip evaluates environment markers for this machine, so a dependency that only the host needs is fetched in
+    a further round.
     """
     place.say(f"pip downloads the libraries for {platform}")
     wanted = [str(each) for each in _applying(requirements, platform)]

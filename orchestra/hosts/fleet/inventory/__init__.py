@@ -1,1 +1,1 @@
-"""The hosts of a fleet, as people write them down."""
+"""Reads inventories: the files and arguments in which users list the hosts of a fleet."""

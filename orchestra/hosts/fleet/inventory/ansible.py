@@ -31,7 +31,8 @@ _ROLE_OF_GROUP = {
     **dict.fromkeys(("master", "masters", "server"), "master"),
     **dict.fromkeys(("agent", "agents", "worker", "workers", "node"), "agent"),
 }
-# The key of Orchestra's own form for each variable that matters. "ansible_ssh_" reads as "ansible_".
+# Maps each Ansible variable that matters to its key in Orchestra's own format. The prefix "ansible_ssh_" is
+# read as "ansible_".
 _KEYS = {
     "ansible_host": "target",
     "ansible_user": "user",
@@ -44,21 +45,23 @@ _KEYS = {
 _SECTION = re.compile(r"\[([^\s:\]]+)(?::(\w+))?\]\s*([#;].*)?")
 _SUFFIXES = ("", ".yml", ".yaml", ".json")
 
-# Each with the file that sets it.
+# Variables by name, each with the file that sets it.
 _Variables = dict[str, tuple[Path, Node]]
 
 
 @dataclass
 class _Member:
-    """A host or a group. line: where it is first named. parents: the groups that name it."""
+    """A host or a group of the inventory."""
 
+    # The line on which it is first named.
     line: int = 0
+    # The groups that list it directly.
     parents: set[str] = field(default_factory=set)
     variables: _Variables = field(default_factory=dict)
 
 
 class AnsibleInventory:
-    """Reads one file, once."""
+    """Turns one Ansible inventory file into an Inventory. An instance can be used only once."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -1,4 +1,4 @@
-"""The hosts of a fleet: from words, from Orchestra's own YAML, or from an inventory of Ansible."""
+"""Reads the hosts of a fleet from arguments, from Orchestra's own YAML or from an Ansible inventory."""
 
 import re
 from collections.abc import Iterable
@@ -29,7 +29,7 @@ _YAML_START = re.compile(r"---|\{|- |[^\s=]*[^\s=:]:(\s|$)")
 
 
 def parse_hosts(words: Iterable[str]) -> tuple[Host, ...]:
-    """The hosts of words like [user@]host[:port]. Raises: UsageError."""
+    """Returns the hosts named by arguments of the form [user@]host[:port]. Raises: UsageError."""
     hosts: dict[tuple[object, ...], Host] = {}
     try:
         for word in words:
@@ -41,7 +41,7 @@ def parse_hosts(words: Iterable[str]) -> tuple[Host, ...]:
 
 
 def load_inventory(path: Path) -> Inventory:
-    """Reads a file in any of the forms. Raises: OrchestraError, with the file and the line."""
+    """Reads an inventory file in any supported format. Raises: OrchestraError, with the file and the line."""
     with errors_of(path):
         text = read_text(path)
         if text.startswith(("#!", "$ANSIBLE_VAULT")):
@@ -58,7 +58,7 @@ def load_inventory(path: Path) -> Inventory:
 
 
 def inventory_text(inventory: Inventory) -> str:
-    """YAML that `load_inventory` reads as the same inventory."""
+    """Returns YAML that `load_inventory` reads as the same inventory."""
     name = {"name": inventory.name} if inventory.name else {}
     return yaml_text({**name, "hosts": [_entry(host) for host in inventory.hosts]})
 

@@ -1,4 +1,4 @@
-"""What an inventory holds, and the words that name hosts."""
+"""Defines Host and Inventory, and parses host patterns such as `pi@pi[1:6]:22`."""
 
 import re
 import string
@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 from orchestra.base.errors import OrchestraError
 
 HOSTS_MAX = 5000
-# ssh puts both into the shell command of a ProxyCommand, and takes a leading "-" for an option.
+# Host and user names are restricted because ssh puts both into the shell command of a ProxyCommand, and takes
+# a leading "-" for an option.
 _TARGET = re.compile(r"[\w:][\w.:%+-]{0,252}", re.ASCII)
 _USER = re.compile(r"\w[\w.@-]{0,252}", re.ASCII)
 _RANGE = re.compile(r"\[(\d{1,9}|[a-zA-Z]):(\d{1,9}|[a-zA-Z])(?::(\d{1,9}))?\]", re.ASCII)
@@ -17,40 +18,43 @@ _WITH_PORT = re.compile(r"\[(.*:.*:.*)\](?::(.*))?|([^:]*):([^:]*)")
 
 @dataclass(frozen=True)
 class Host:
-    """One machine of a fleet.
+    """One machine of a fleet, as its inventory describes it."""
 
-    target: a name, an alias or an address, for ssh. user, port: "" and 0 leave them to ssh's configuration.
-    name: of its node; "" for its host name. address: where other hosts reach it; "" to find it out.
-    roles: empty if the inventory does not say. ssh_options: words for ssh's command line.
-    master, agent: flags by name, with those of the whole fleet. agent["labels"] is a mapping.
-    """
-
+    # The host name, alias or address that ssh connects to.
     target: str
+    # The user and the port for ssh. "" and 0 leave them to ssh's configuration.
     user: str = ""
     port: int = 0
+    # The name of its node. If it is empty, the machine's host name is used.
     name: str = ""
+    # The address at which other hosts reach it. If it is empty, it is detected.
     address: str = ""
+    # Its roles, or none if the inventory does not say.
     roles: frozenset[str] = frozenset()
+    # Further arguments for ssh.
     ssh_options: tuple[str, ...] = ()
+    # The flags of its master and its agent by name, including those set for the whole fleet. agent["labels"]
+    # is a mapping.
     master: Mapping[str, object] = field(default_factory=dict, hash=False)
     agent: Mapping[str, object] = field(default_factory=dict, hash=False)
 
     def __str__(self) -> str:
-        """[user@]host[:port]."""
+        """Returns the host in the form [user@]host[:port]."""
         place = f"[{self.target}]" if self.port and ":" in self.target else self.target
         return (f"{self.user}@" if self.user else "") + place + (f":{self.port}" if self.port else "")
 
 
 @dataclass(frozen=True)
 class Inventory:
-    """name: of the fleet, "" if none is given."""
+    """The hosts of a fleet."""
 
+    # The fleet's name, or "" if none is given.
     name: str = ""
     hosts: tuple[Host, ...] = ()
 
 
 class InventoryError(OrchestraError):
-    """A mistake in an inventory. line: 0 for the whole of it."""
+    """A mistake in an inventory. `line` is 0 if it concerns the inventory as a whole."""
 
     def __init__(self, line: int, message: str) -> None:
         super().__init__(message)
@@ -58,7 +62,11 @@ class InventoryError(OrchestraError):
 
 
 def add_host(hosts: dict[tuple[object, ...], Host], host: Host, line: int) -> None:
-    """Refuses a second entry for a machine. One address may mean several, behind different jump hosts."""
+    """Adds a host to `hosts`, and refuses a second entry for the same machine.
+
+    Entries with different ssh options count as different machines, because one address may mean several
+    machines behind different jump hosts.
+    """
     key = (host.target.lower(), host.port, host.ssh_options)
     if key in hosts:
         raise InventoryError(line, f"{host} is named twice: one entry can have both roles")
@@ -68,7 +76,7 @@ def add_host(hosts: dict[tuple[object, ...], Host], host: Host, line: int) -> No
 
 
 def hosts_of(word: str, line: int) -> list[Host]:
-    """The hosts of [user@]host[:port], which may have ranges such as [1:6]."""
+    """Returns the hosts named by [user@]host[:port], which may contain ranges such as [1:6]."""
     return [_host(each, line) for each in _expand(word, line)]
 
 

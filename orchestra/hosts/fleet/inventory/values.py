@@ -27,7 +27,7 @@ _BYTES_MAX = 4 << 20
 
 @contextmanager
 def errors_of(path: Path) -> Iterator[None]:
-    """Puts the file and the line before a mistake."""
+    """Turns errors in the block into an OrchestraError that names the file and, if known, the line."""
     try:
         yield
     except (InventoryError, Unreadable) as error:
@@ -45,7 +45,7 @@ def read_text(path: Path) -> str:
 
 
 def read_tree(text: str) -> Node:
-    """The only document of a YAML or JSON text."""
+    """Parses a YAML or JSON text that holds one document, and returns its root."""
     root = Node(1, None)
     # Ansible's tags mostly mark variables that do not matter here.
     text = text.replace(": !vault |", ": |").replace(": !unsafe ", ": ")
@@ -60,7 +60,7 @@ def read_tree(text: str) -> Node:
 
 
 def members(node: Node, what: str, known: Sequence[str] = ()) -> Mapping[str, Node]:
-    """The entries of a mapping. known: the only keys that it may have."""
+    """Returns the entries of a mapping. If `known` is given, any other key is an error."""
     if node.value is not None and not isinstance(node.value, dict):
         raise InventoryError(node.line, f'{what} must be a mapping of "key: value"')
     for key in node.members:
@@ -75,7 +75,7 @@ def _hint(word: str, known: Sequence[str]) -> str:
 
 
 def text_of(node: Node, what: str) -> str:
-    """A value as it is written: 1.10 and no are texts here."""
+    """Returns a scalar as it is written, so that 1.10 and no stay strings."""
     if node.value is None or isinstance(node.value, dict | list):
         raise InventoryError(node.line, f"{what} needs a single value")
     return node.text or str(node.value)
@@ -96,7 +96,10 @@ def split_words(text: str, line: int, *, comments: bool = False) -> list[str]:
 
 
 def with_setting(host: Host, key: str, node: Node) -> Host:
-    """Applies one key of Orchestra's own form. Flags, labels and options add to those that the host has."""
+    """Returns the host with one key of Orchestra's own format applied.
+
+    Flags, labels and ssh options are added to the ones that the host already has.
+    """
     value: Any
     match key:
         case "user":
@@ -124,7 +127,7 @@ def with_setting(host: Host, key: str, node: Node) -> Host:
 
 
 def _plain(node: Node) -> object:
-    """A flag's value. What YAML would write differently, such as 1.10, stays text."""
+    """Returns a flag's value as plain data. A number that would be written differently (1.10) stays text."""
     if node.members:
         return {key: _plain(each) for key, each in node.members.items()}
     if node.items:

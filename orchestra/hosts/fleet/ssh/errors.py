@@ -45,18 +45,18 @@ _OF_SUDO = (
 
 
 def last_lines(text: str, count: int) -> str:
-    """The end of a host's output, without characters that a terminal would act on."""
+    """Returns the last lines of a host's output, without characters that a terminal would act on."""
     lines = [line.rstrip()[:_LINE_LENGTH_MAX] for line in text.strip().splitlines()[-count:]]
     return "\n".join("".join(each if each.isprintable() else " " for each in line) for line in lines)
 
 
 def wants_password(said: str) -> bool:
-    """Whether sudo ended for want of the right password. The second wording is that of sudo-rs."""
+    """Whether sudo failed because the password was missing or wrong. The second wording is sudo-rs's."""
     return bool(re.search("a password is required|authentication is required|incorrect password", said))
 
 
 def explain(host: Host, said: str) -> str:
-    """Why no script starts on a host. said: the output of ssh."""
+    """Returns a sentence that says why no script starts on a host, given ssh's output in `said`."""
     login = (f"-p {host.port} " if host.port else "") + str(Host(host.target, host.user))
     known_as = re.search(r"Host key for ([\w.:\[\]-]+) has changed", said)
     forget = f"ssh-keygen -R '{known_as[1] if known_as else host.target}'"

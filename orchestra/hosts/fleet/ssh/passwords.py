@@ -8,7 +8,10 @@ from orchestra.base.errors import OrchestraError
 
 
 class Passwords:
-    """Asks one question at a time. ask: returns the answer to a prompt, and may block."""
+    """Asks the user for sudo passwords, one question at a time, and reuses the answers across hosts.
+
+    `ask` returns the answer to a prompt, and may block.
+    """
 
     def __init__(self, ask: Callable[[str], str]) -> None:
         self._ask = ask
@@ -18,7 +21,7 @@ class Passwords:
         self._is_proven = False
 
     async def next_for(self, host: str, refused: list[str]) -> str:
-        """The password to try on a host that has refused these."""
+        """Returns the next password to try on a host that has refused the ones in `refused`."""
         async with self._turn:
             # The first answer may be right for all but the host that was quickest to refuse it.
             for known in (self._common, self._first):
@@ -29,13 +32,18 @@ class Passwords:
             )
             if self._first is None:
                 self._first = answer
-            # One that no host has taken may be mistyped, and then all hosts need the next.
+            # As long as no host has accepted a password, the last one may be mistyped, so all hosts try this
+            # one.
             if not self._is_proven:
                 self._common = answer
             return answer
 
     def accepted(self, password: str) -> None:
-        """The fleet's password is the first answer if any host takes it, or else the first that works."""
+        """Records that a host has accepted a password.
+
+        The password that hosts try first is the user's first answer if any host accepts it, and otherwise the
+        first one that works.
+        """
         if not self._is_proven or password == self._first:
             self._common, self._is_proven = password, True
 

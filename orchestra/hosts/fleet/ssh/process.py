@@ -13,7 +13,7 @@ OUTPUT_BYTES_MAX = 4 << 20
 
 
 class Output:
-    """The end of what a process has written to one stream."""
+    """The last OUTPUT_BYTES_MAX bytes that a process has written to one stream."""
 
     def __init__(self) -> None:
         self.data = bytearray()
@@ -35,7 +35,10 @@ class Output:
 
 
 class SshProcess(asyncio.SubprocessProtocol):
-    """Unlike asyncio's Process, it can be ended while a ControlMaster still holds its pipes."""
+    """A running ssh command with its input and output.
+
+    Unlike asyncio's Process, it can be ended while a ControlMaster still holds its pipes.
+    """
 
     _transport: asyncio.SubprocessTransport
     _stdin: asyncio.WriteTransport
@@ -50,7 +53,8 @@ class SshProcess(asyncio.SubprocessProtocol):
     async def start(cls, words: Sequence[str]) -> Self:
         loop = asyncio.get_running_loop()
         try:
-            # Without a terminal no jump host asks a question, and Ctrl-C leaves connections for cleaning up.
+            # In its own session ssh has no terminal. So no jump host can ask a question, and the connections
+            # survive Ctrl-C and can be used to clean up.
             _, process = await loop.subprocess_exec(cls, "ssh", *words, start_new_session=True)
         except FileNotFoundError:
             raise OrchestraError("ssh is not on PATH: install OpenSSH's client (openssh-client)") from None
@@ -59,7 +63,7 @@ class SshProcess(asyncio.SubprocessProtocol):
         return process
 
     async def until(self, holds: Callable[[], bool]) -> bool:
-        """Waits for a condition. False if the process and its output end first."""
+        """Waits until a condition holds. Returns False if the process and its output end first."""
         while not holds():
             if self._is_over:
                 return False
@@ -68,12 +72,12 @@ class SshProcess(asyncio.SubprocessProtocol):
         return True
 
     async def wait(self) -> int | None:
-        """The exit code, once all output is here."""
+        """Waits until the process has ended and all its output has arrived, and returns its exit code."""
         await self.until(lambda: self._is_over)
         return self._transport.get_returncode()
 
     async def write(self, data: bytes) -> bool:
-        """False if nothing reads any more."""
+        """Writes to the process's standard input. Returns False if that is closed."""
         await self.until(lambda: not self._is_full or self._stdin.is_closing())
         if self._stdin.is_closing():
             return False

@@ -1,4 +1,4 @@
-"""What is sent to a host to run a script, and how its answer is read.
+"""Builds the commands that run a script on a host, and parses the host's answer.
 
 The login shell gets a fixed command, which starts sh, through sudo if need be. That sh writes READY to both
 streams, reads one line with the script and its arguments, runs it, and writes DONE to both. So whatever a
@@ -24,7 +24,10 @@ _READER = (
 
 
 def login_command(*, root: bool, has_password: bool = False) -> str:
-    """Means the same to sh, csh and fish: it has no quote in a quote, no backslash, "!" or line break."""
+    """Returns the command for the login shell, which starts the sh that waits for a script.
+
+    It means the same to sh, csh and fish, because it has no nested quote, backslash, "!" or line break.
+    """
     reader = 'sh -c "$1" $0 "$SSH_CONNECTION"'
     asking = "-S -p $0-password" if has_password else "-n"
     sudo = f'[ "$(id -u)" = 0 ] || exec sudo -H {asking} {reader}; ' if root else ""
@@ -33,7 +36,10 @@ def login_command(*, root: bool, has_password: bool = False) -> str:
 
 
 def script_line(script: str, args: Sequence[str], seconds: float) -> bytes:
-    """The line that runs a script. The host ends it by itself, as sshd does not when a client goes away."""
+    """Returns the line that makes the waiting sh run a script.
+
+    The host enforces the time limit itself, because sshd does not end a command when its client goes away.
+    """
     command = shlex.join(["sh", "-c", script, "sh", *args])
     if "\0" in command:
         raise OrchestraError("a command cannot have a NUL character in it")
@@ -47,11 +53,14 @@ def script_line(script: str, args: Sequence[str], seconds: float) -> bytes:
 
 
 def exit_code(out: str) -> int | None:
-    """None if the script was not seen to end. ssh's own code cannot tell: a script may exit with 255 too."""
+    """Returns a script's exit code from its output, or None if the script was not seen to end.
+
+    ssh's own exit code cannot tell these apart, because a script may exit with 255 too.
+    """
     found = re.search(rf"{_DONE} (\d+)\.", out)
     return int(found[1]) if found else None
 
 
 def own_output(text: str) -> str:
-    """What the script wrote, of a stream's text after READY."""
+    """Returns what the script itself wrote, given the text of a stream after READY."""
     return text.partition(_DONE)[0]

@@ -19,31 +19,34 @@ from orchestra.hosts.fleet.ssh.script import PROMPT, READY, exit_code, login_com
 
 # The exit code of a script that took too long, as with timeout(1).
 TIMED_OUT = 124
-# ssh takes the first value that it gets for an option: these, a host's own, _LIVENESS, the configuration.
+# ssh uses the first value that it gets for an option. These come first, then a host's own options, then
+# _LIVENESS, and last ssh's configuration files.
 _REQUIRED = (
     "-T", "-x", "-oBatchMode=yes", "-oControlPersist=no", "-oRemoteCommand=none", "-oLogLevel=ERROR",
     "-oClearAllForwardings=yes", "-oPermitLocalCommand=no",
 )  # fmt: skip
 _LIVENESS = ("-oServerAliveInterval=2", "-oServerAliveCountMax=4")
-# Options that replace a default of ssh, by the line that `ssh -G` prints for it.
+# Options that are added only where ssh has its default. Each key is the line that `ssh -G` prints for it.
 _DEFAULTS = {
     "stricthostkeychecking ask": "-oStrictHostKeyChecking=accept-new",
     "connecttimeout none": "-oConnectTimeout=10",
 }
 _LOGIN_S = 60.0
-# By default sshd allows ten sessions on a connection, and ten logins at a time, which a jump host gets all.
+# By default sshd allows ten sessions on a connection and ten logins at a time. All logins of a fleet may go
+# through one jump host.
 _SESSIONS_MAX = _LOGINS_MAX = 8
 _PASSWORD_TRIES = 3
 _PIECE_BYTES = 256 << 10
-# The path of a socket has about 100 bytes, and ssh adds 17 to it.
+# The path of a Unix socket is limited to about 100 bytes, and ssh adds 17 to it.
 _FOLDER_LENGTH_MAX = 50
 
 
 @dataclass(frozen=True)
 class Result:
-    """How a script ended. out, err: at most their last 4 MiB."""
+    """The exit code and the output of a script."""
 
     code: int
+    # Standard output and standard error, each cut to its last 4 MiB.
     out: str
     err: str
 
@@ -53,7 +56,7 @@ class Unreachable(OrchestraError):
 
 
 class CommandFailed(OrchestraError):
-    """A script ended with another code than 0."""
+    """A script ended with an exit code other than 0."""
 
     def __init__(self, host: Host, result: Result) -> None:
         said = last_lines(result.err.strip() or result.out, 20).removeprefix("error: ")
@@ -62,11 +65,14 @@ class CommandFailed(OrchestraError):
 
 
 class _PasswordNeeded(Unreachable):
-    """sudo has got no password, or a wrong one."""
+    """sudo needs a password, and was given none or a wrong one."""
 
 
 class _Connection:
-    """A ControlMaster. It runs a shell that waits for input, so that it ends when this process does."""
+    """The shared SSH connection to one host: an OpenSSH ControlMaster.
+
+    It runs a shell that waits for input, so that it ends when this process does.
+    """
 
     def __init__(self, host: Host, config: str, socket: Path, logins: asyncio.Semaphore) -> None:
         self._host, self._socket, self._logins = host, socket, logins
@@ -84,7 +90,10 @@ class _Connection:
         self._opening = asyncio.Lock()
 
     async def session(self, command: str) -> SshProcess:
-        """Starts a command. If the master turns out to be dead, as after a reboot, ssh connects by itself."""
+        """Starts a command on the host, and opens the ControlMaster first if there is none.
+
+        If the ControlMaster turns out to be dead, as after a reboot, ssh makes a connection of its own.
+        """
         async with self._opening:
             if self._master is None or self._master.has_exited:
                 await self.close()
@@ -143,10 +152,13 @@ class Shell:
         seconds: float = 120.0,
         check: bool = True,
     ) -> Result:
-        """Runs `sh -c script` with args as $1..., at most once. Secrets belong in stdin: ps shows args.
+        """Runs `sh -c script` on the host, at most once, with `args` as $1 and so on.
 
-        seconds: from the script's start; then its code is TIMED_OUT. A process that it leaves running must
-        not keep its output open. Raises: Unreachable; CommandFailed, with `check`.
+        Secrets belong in `stdin`, because ps shows arguments. `seconds` counts from the script's start, and a
+        script that takes longer gets the exit code TIMED_OUT. A process that the script leaves running must
+        not keep its output open.
+
+        Raises: Unreachable; CommandFailed, with `check`.
         """
         line = script_line(script, args, seconds)
         async with self._sessions:
@@ -167,7 +179,7 @@ class Shell:
         except _PasswordNeeded:
             if self._passwords is None:
                 raise
-        # One at a time, and few in all: wrong passwords can lock an account.
+        # Passwords are tried one at a time, and only a few, because wrong ones can lock an account.
         async with self._asking:
             if self._password is not None and self._password != tried:
                 return await self._start(True, self._password)
@@ -191,7 +203,7 @@ class Shell:
         raise Unreachable(f"sudo on {self.host} refuses the password: check it there with `sudo true`")
 
     async def _start(self, root: bool, password: str | None) -> SshProcess:
-        """A session whose shell waits for its script."""
+        """Starts a session, and returns it when its shell waits for a script."""
         command = login_command(root=root, has_password=password is not None)
         async with AsyncExitStack() as on_failure:
             try:
@@ -253,9 +265,10 @@ def _opened(stdin: bytes | Path) -> BinaryIO:
 
 
 class Ssh:
-    """The connections to a fleet.
+    """Owns the SSH connections to the hosts of a fleet, and closes them when its block ends.
 
-    config: a file for `ssh -F`. password: asks for a sudo password with a prompt, in a thread of its own.
+    `config` is a file for `ssh -F`. `password` asks the user for a sudo password: it is called with a prompt,
+    in a thread of its own.
     """
 
     def __init__(self, config: str = "", password: Callable[[str], str] | None = None) -> None:
@@ -275,7 +288,7 @@ class Ssh:
         await self._exits.aclose()
 
     def shell(self, host: Host) -> Shell:
-        """The same one for hosts that are reached in the same way."""
+        """Returns the Shell of a host. Hosts that are reached in the same way share one."""
         key = (str(host), *host.ssh_options)
         if key not in self._shells:
             connection = _Connection(host, self._config, self._sockets / str(len(self._shells)), self._logins)
