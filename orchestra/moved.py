@@ -56,6 +56,7 @@ MOVED = {
 # Single names that have left a module. Today's path of that module: {name: "module" or "module:new name"}.
 MOVED_NAMES = {
     "api.grpc.wire": {"envelope": "objects.envelopes", "envelope_of": "objects.envelopes"},
+    "control.controllers.settings": {"NS_PER_MS": "base.units"},
 }
 
 

@@ -12,7 +12,7 @@ import traceback
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 
 T = TypeVar("T")
 

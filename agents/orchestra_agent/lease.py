@@ -7,6 +7,7 @@ master may replace them on other nodes."""
 import asyncio
 
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra_agent.life import events
 from orchestra_agent.link.session import MasterSession
 from orchestra_agent.pods.registry import PodRegistry
@@ -58,7 +59,7 @@ class NodeLease:
                 registration.notify()
                 continue
             # The last third of the lease is for stopping gracefully.
-            left_s = (self._enforced_ns - registration.lease_ns // 3 - registration.now()) / 1e9
+            left_s = (self._enforced_ns - registration.lease_ns // 3 - registration.now()) / NS_PER_SECOND
             pods = [worker for worker in self._registry if worker.leased]
             if pods and not registration.lease_wanted:
                 self._session.request_lease()

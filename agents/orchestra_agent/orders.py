@@ -3,8 +3,8 @@
 import asyncio
 from collections.abc import Callable
 
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import is_static, mirrored
 from orchestra.pb import agent_v1_pb2 as wire

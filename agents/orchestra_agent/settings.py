@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from orchestra.base.units import NS_PER_MS
 from orchestra.security.auth.tokens import JoinString
 from orchestra_agent.life.plans import BackoffPlan
 from orchestra_agent.node.pressure import Signal
@@ -80,7 +81,7 @@ class AgentSettings:
     def backoff(self) -> BackoffPlan:
         """The waits of crash loops."""
         return BackoffPlan(
-            self.backoff_initial_ms * 1_000_000,
-            self.backoff_max_ms * 1_000_000,
-            self.backoff_reset_ms * 1_000_000,
+            self.backoff_initial_ms * NS_PER_MS,
+            self.backoff_max_ms * NS_PER_MS,
+            self.backoff_reset_ms * NS_PER_MS,
         )

@@ -6,7 +6,7 @@ For reading the time only; to wait, use the event loop, whose time the simulatio
 import time
 from typing import Protocol
 
-NS_PER_SECOND = 1_000_000_000
+from orchestra.base.units import NS_PER_SECOND
 
 
 class Clock(Protocol):

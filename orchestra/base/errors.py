@@ -172,3 +172,13 @@ def invalid(kind: str, name: str, violations: Sequence[Violation]) -> Invalid:
 def not_found(resource: str, name: str) -> NotFound:
     """`pods "web" not found`."""
     return NotFound(f'{resource} "{name}" not found', kind=resource, name=name)
+
+
+def forbidden(resource: str, name: str, why: str) -> Forbidden:
+    """Returns the error for a write that a rule refuses, with Kubernetes' wording."""
+    return Forbidden(refusal(f'{resource} "{name}"', why), kind=resource, name=name)
+
+
+def refusal(subject: str, why: str) -> str:
+    """Returns the sentence that refuses a request, such as `pods "web" is forbidden: WHY`."""
+    return f"{subject} is forbidden: {why}"

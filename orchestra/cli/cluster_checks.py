@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 
 from orchestra import __version__
 from orchestra.base.errors import ApiError, Forbidden, NotSupported, OrchestraError, Unauthorized
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.errors import is_unreached
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.member import members_seen
@@ -54,7 +55,7 @@ class ClusterChecks:
         except OrchestraError as error:
             self._failed(error)
             return
-        ahead, blur = session.now_ns() / 1e9 - time.time(), time.monotonic() - began + 1
+        ahead, blur = session.now_ns() / NS_PER_SECOND - time.time(), time.monotonic() - began + 1
         self.clock = Offset(ahead - blur, ahead + blur)
 
     def _failed(self, error: OrchestraError) -> None:

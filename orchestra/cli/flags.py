@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any, Literal, NamedTuple
 
 from orchestra.base.errors import UsageError
+from orchestra.base.units import NS_PER_SECOND
 
 Shape = Literal["string", "bool", "int", "duration", "list", "array", "level"]
 
@@ -16,7 +17,7 @@ _TRUE = {"true", "t", "1", "yes"}
 _FALSE = {"false", "f", "0", "no"}
 # Compiled when a line has a duration: most have none.
 _DURATION = r"([0-9]+(?:\.[0-9]+)?)(ns|us|µs|ms|s|m|h)"
-_SECONDS_MAX = (1 << 63) / 1e9
+_SECONDS_MAX = (1 << 63) / NS_PER_SECOND
 _SECONDS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 

@@ -17,11 +17,12 @@ from orchestra.api.grpc.security.reviews import ReviewsService
 from orchestra.api.grpc.security.rules import RULES
 from orchestra.api.grpc.server import ApiServer
 from orchestra.base.addresses import host_port
-from orchestra.base.clock import NS_PER_SECOND, SystemClock
+from orchestra.base.clock import SystemClock
 from orchestra.base.descriptors import raise_open_files_limit
 from orchestra.base.errors import ApiError
 from orchestra.base.live import Live
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.api_endpoints import MasterEndpoints

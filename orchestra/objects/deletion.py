@@ -7,6 +7,7 @@ and the generic registry's Delete (k8s.io/apiserver/pkg/registry).
 from dataclasses import dataclass
 
 from orchestra.base.errors import BadRequest, PreconditionFailed
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import meta
@@ -15,8 +16,6 @@ FINALIZER_ORPHAN = "orphan"
 FINALIZER_FOREGROUND = "foregroundDeletion"
 
 PROPAGATION_POLICIES = ("Background", "Foreground", "Orphan")
-
-_NANOS = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +110,7 @@ def _mark(kind: Kind, obj: ApiObject, options: meta.DeleteOptions, now_ns: int) 
             metadata.deletionTimestamp.seconds += grace - old_grace
             metadata.deletionGracePeriodSeconds = grace
         return
-    metadata.deletionTimestamp.seconds = now_ns // _NANOS + grace
+    metadata.deletionTimestamp.seconds = now_ns // NS_PER_SECOND + grace
     metadata.deletionGracePeriodSeconds = grace
     if metadata.generation:
         metadata.generation += 1

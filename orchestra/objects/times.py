@@ -7,9 +7,8 @@ import re
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import meta
-
-NS_PER_SECOND = 1_000_000_000
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EPOCH_NAIVE = datetime(1970, 1, 1)

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from typing import Literal, Protocol
 
 from orchestra.aio.backoff import Backoff
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import ApiError, DeadlineExceeded, Forbidden, NotFound, Unavailable
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.times import time_from_ns

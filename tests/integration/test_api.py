@@ -13,7 +13,7 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
-from orchestra.base.clock import NS_PER_SECOND, ManualClock
+from orchestra.base.clock import ManualClock
 from orchestra.base.errors import (
     AlreadyExists,
     BadRequest,
@@ -25,6 +25,7 @@ from orchestra.base.errors import (
     PreconditionFailed,
     Unavailable,
 )
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.client import Client, WatchEvent
 from orchestra.client.streams import Watch
 from orchestra.hosts.local.addresses import free_port

@@ -10,8 +10,8 @@ import pytest
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.metadata import RELAY
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents import drains, hub, outbox, sessions
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.pb import agent_v1_pb2 as agent

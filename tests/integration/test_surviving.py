@@ -6,7 +6,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.vouching import ATTEND_SECONDS
 from orchestra.control.controllers.liveness import NodeState
 from orchestra.hosts.local.addresses import free_port

@@ -12,7 +12,7 @@ from asyncio import events
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from tests.virtual_loop import TURNS_AT_ONE_TIME_MAX, WALL_START_NS, Deadlock, Livelock, VirtualLoop
 
 AFTERLIFE_TURNS = 400

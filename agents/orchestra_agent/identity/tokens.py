@@ -13,6 +13,7 @@ from typing import Any, Final
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.contract import CallError, Code, Tls
 from orchestra.base import pod_account
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.pods.service_accounts import (
     TOKEN_SECONDS,
     TOKEN_SECONDS_MIN,
@@ -109,7 +110,7 @@ class PodTokens:
             if is_first and list(projected_tokens(self._pod)):
                 self._changed()
             # Not longer: the loop's clock stands still while the machine sleeps.
-            left_s = (self._due_ns - boot_time_ns()) / 1e9 if self._due_ns else TOKEN_SECONDS_MIN
+            left_s = (self._due_ns - boot_time_ns()) / NS_PER_SECOND if self._due_ns else TOKEN_SECONDS_MIN
             await asyncio.sleep(min(left_s, TOKEN_SECONDS_MIN / 2))
 
     def projected(self, wanted: core.ServiceAccountTokenProjection) -> bytes:
@@ -137,7 +138,7 @@ class PodTokens:
                 if why != self._why and (not isinstance(error, CallError) or error.code is Code.NOT_FOUND):
                     self._warn(f"the pod has no token of its ServiceAccount: {why}")
                 self._why, self._made_for = why, None
-                self._due_ns = boot_time_ns() + self._backoff.next_ms() * 1_000_000
+                self._due_ns = boot_time_ns() + self._backoff.next_ms() * NS_PER_MS
             else:
                 self._backoff.reset()
                 self._made_for, self._due_ns = state, began_ns + seconds * 500_000_000

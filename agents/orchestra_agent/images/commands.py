@@ -5,7 +5,7 @@ import os
 import time
 from typing import Final
 
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import images_v1_pb2 as pb
 from orchestra_agent.images.contract import ImageFailure, Images, ListedImage

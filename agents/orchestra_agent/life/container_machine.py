@@ -35,10 +35,9 @@ from orchestra_agent.life.instructions import (
     StartProbes,
     StopProbes,
 )
-from orchestra_agent.life.plans import Probe
+from orchestra_agent.life.plans import NS, Probe
 from orchestra_agent.life.states import ContainerState, Phase, PodState, Stage, Termination, duration
 
-NS = 1_000_000_000
 # The exit code of a container whose program could not be executed, as in Kubernetes.
 START_ERROR_CODE = 128
 KILLED_CODE = 137

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN, hostname_of
 from orchestra.objects.pods.references import CONFIG_MAP, SECRET
-from orchestra.objects.quantity import Quantity, parse_quantity, quantity_of_bytes, quantity_of_milli
+from orchestra.objects.quantity import NANO, Quantity, parse_quantity, quantity_of_bytes, quantity_of_milli
 from orchestra.pb import core
 from orchestra_agent.life.configs import Config, Lookup, no_configs
 from orchestra_agent.life.env_file import env_file_value
@@ -18,7 +18,6 @@ from orchestra_agent.life.env_file import env_file_value
 _KEYED = re.compile(r"^metadata\.(labels|annotations)\['([^']*)'\]$")
 _NOT_A_NAME = re.compile(r"[^A-Z0-9_]")
 _REFERENCE = re.compile(r"\$\$|\$\(([^()]*)\)")
-_NANOS_PER_UNIT = 1_000_000_000
 
 
 class EnvironmentFailure(OrchestraError):
@@ -315,5 +314,5 @@ def resource_value(
 
 
 def _divide_up(amount: Quantity, divisor: Quantity) -> int:
-    by = divisor.nanos or _NANOS_PER_UNIT
+    by = divisor.nanos or NANO
     return -(-amount.nanos // by)

@@ -9,7 +9,7 @@ whole pod.
 from collections.abc import Callable
 from dataclasses import replace
 
-from orchestra_agent.life.container_machine import KILLED_CODE, NS, ContainerMachine
+from orchestra_agent.life.container_machine import KILLED_CODE, ContainerMachine
 from orchestra_agent.life.events import (
     ContainersAdded,
     DeadlineChanged,
@@ -34,7 +34,7 @@ from orchestra_agent.life.instructions import (
     RunHook,
     SetTimer,
 )
-from orchestra_agent.life.plans import PodPlan
+from orchestra_agent.life.plans import NS, PodPlan
 from orchestra_agent.life.states import ContainerState, Phase, PodState, Stage, Termination
 from orchestra_agent.life.unknown_exits import SPAWNER_LOST, UnknownExit
 

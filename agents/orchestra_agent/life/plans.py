@@ -4,10 +4,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.pb import core
 
-NS = 1_000_000_000
+NS = NS_PER_SECOND
 
 
 class Probe(Enum):

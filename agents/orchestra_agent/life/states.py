@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
+from orchestra.base.units import NS_PER_MS
 from orchestra_agent.life.events import CONFIG_ERROR
 from orchestra_agent.life.plans import NS, ContainerPlan, PodPlan, Probe
 
@@ -214,6 +215,6 @@ class PodState:
 def duration(ns: int) -> str:
     """A duration in Go's format: `10s`, `1m20s`, `500ms`."""
     if ns < NS:
-        return f"{ns // 1_000_000}ms"
+        return f"{ns // NS_PER_MS}ms"
     minutes, seconds = divmod(ns // NS, 60)
     return f"{minutes}m{seconds}s" if minutes else f"{seconds}s"

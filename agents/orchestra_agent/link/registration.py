@@ -7,7 +7,8 @@ import asyncio
 import time
 from collections.abc import Callable
 
-NS_PER_MS = 1_000_000
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+
 # Heartbeats per lease duration, while the agent needs a lease.
 _HEARTBEATS_PER_LEASE = 6
 # A refused agent registers again after ten seconds at most, so a refusal older than this is out of date.
@@ -79,4 +80,4 @@ class Registration:
         """How often to send a heartbeat: more often while a lease is needed."""
         if not self.lease_wanted or not self.lease_ns:
             return default_s
-        return min(default_s, self.lease_ns / _HEARTBEATS_PER_LEASE / 1e9)
+        return min(default_s, self.lease_ns / _HEARTBEATS_PER_LEASE / NS_PER_SECOND)

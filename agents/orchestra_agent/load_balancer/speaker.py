@@ -15,6 +15,7 @@ from collections.abc import Callable
 from functools import reduce
 from typing import Final, NamedTuple
 
+from orchestra.base.units import NS_PER_MS
 from orchestra_agent.kernel.rtnetlink import Link
 from orchestra_agent.load_balancer import packets
 from orchestra_agent.load_balancer.blocks import (
@@ -117,10 +118,10 @@ class Speaker:
         for reader in (self._wake, *(each.fileno() for each in self._sockets.readers)):
             poll.register(reader, select.POLLIN)
         known: Blocks = {}
-        before = reported_at = time.monotonic_ns() // 1_000_000
+        before = reported_at = time.monotonic_ns() // NS_PER_MS
         while True:
             ready = dict(poll.poll(1 if self._unannounced else election.wait_ms()))
-            now = time.monotonic_ns() // 1_000_000
+            now = time.monotonic_ns() // NS_PER_MS
             election.elapse(now - before)
             before = now
             if self._wake in ready:

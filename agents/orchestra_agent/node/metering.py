@@ -6,8 +6,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import CallError
-from orchestra.base.clock import NS_PER_SECOND, Clock
+from orchestra.base.clock import Clock
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.runtime.contract import Runtime, RuntimeFailure, Usage
@@ -32,7 +33,7 @@ class Reading:
 
 def rates(before: Reading, after: Reading) -> list[metrics.PodUsage]:
     """Usage between two readings, by pod. New containers count from their start."""
-    elapsed_ms = max(1, (after.at_ns - before.at_ns) // 1_000_000)
+    elapsed_ms = max(1, (after.at_ns - before.at_ns) // NS_PER_MS)
     pods: dict[str, metrics.PodUsage] = {}
 
     def fill(into: metrics.Usage, name: str, now: Usage) -> None:

@@ -5,6 +5,7 @@ from collections import Counter
 
 from orchestra.aio.prometheus import Metrics, add_process_metrics, serve_metrics
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra_agent.life.states import Phase
 from orchestra_agent.node import facts
 from orchestra_agent.node.metering import PodMeter
@@ -35,7 +36,7 @@ async def agent_metrics(name: str, meter: PodMeter, registry: PodRegistry) -> Me
             metrics.counter("container_cpu_usage_seconds_total", _CPU, cpu, **labels)
             metrics.gauge("container_memory_working_set_bytes", _MEMORY, found.memory_bytes, **labels)
             metrics.gauge("container_processes", "Processes in the container.", found.processes, **labels)
-            started = state.started_ns / 1e9
+            started = state.started_ns / NS_PER_SECOND
             metrics.gauge(
                 "container_start_time_seconds", "Start of the container, in Unix time.", started, **labels
             )

@@ -3,8 +3,8 @@
 import asyncio
 from collections.abc import Callable, Sequence
 
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core

@@ -7,7 +7,7 @@ from collections.abc import Callable, Container, Iterator
 
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.aio.supervisor import Supervisor
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core

@@ -4,6 +4,7 @@ import time
 from contextlib import aclosing
 from typing import Any
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import ns_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import api_v1_logs_pb2 as api
@@ -13,12 +14,11 @@ from orchestra_agent.pods.worker import PodWorker
 from orchestra_agent.streams.log_files import LogFailure, runs_of
 from orchestra_agent.streams.log_reader import LogQuery, Position, read_positioned
 
-_NS = 1_000_000_000
 _DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
 
 def _stamp(wall_ns: int) -> str:
-    seconds, nanos = divmod(max(0, wall_ns), _NS)
+    seconds, nanos = divmod(max(0, wall_ns), NS_PER_SECOND)
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)) + f".{nanos:09d}Z"
 
 
@@ -29,7 +29,7 @@ def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> Log
     if options.position:
         _, at, since = parse_position(options.position)
     elif options.HasField("since_seconds"):
-        since = _stamp(wall_ns - options.since_seconds * _NS)
+        since = _stamp(wall_ns - options.since_seconds * NS_PER_SECOND)
     elif options.HasField("since_time"):
         since = _stamp(ns_of(options.since_time))
     return LogQuery(

@@ -19,6 +19,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra_agent.volumes.contents import File
 from orchestra_agent.volumes.removal import remove_tree
 
@@ -112,8 +113,8 @@ def _holds(directory: Path, wanted: Mapping[str, File]) -> bool:
 def _new_directory(root: Path) -> str:
     now_ns = time.time_ns()
     while True:
-        stamp = time.strftime("%Y_%m_%d_%H_%M_%S", time.gmtime(now_ns // 1_000_000_000))
-        name = f"{_RESERVED}{stamp}.{now_ns % 1_000_000_000:09}"
+        stamp = time.strftime("%Y_%m_%d_%H_%M_%S", time.gmtime(now_ns // NS_PER_SECOND))
+        name = f"{_RESERVED}{stamp}.{now_ns % NS_PER_SECOND:09}"
         try:
             os.mkdir(root / name, _DIRECTORY_MODE)
         except FileExistsError:

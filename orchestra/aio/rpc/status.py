@@ -36,6 +36,7 @@ from orchestra.base.errors import (
     Violation,
     invalid,
 )
+from orchestra.base.units import NS_PER_MS
 
 DOMAIN: Final = "orchestra"
 DETAILS_KEY: Final = "grpc-status-details-bin"
@@ -96,7 +97,7 @@ def to_status(error: ApiError) -> Status:
         _add(status, _bad_request(error))
     if error.retry_after_ms is not None:
         seconds, ms = divmod(error.retry_after_ms, 1000)
-        _add(status, details.RetryInfo(retry_delay=Duration(seconds=seconds, nanos=ms * 1_000_000)))
+        _add(status, details.RetryInfo(retry_delay=Duration(seconds=seconds, nanos=ms * NS_PER_MS)))
     return status
 
 
@@ -136,7 +137,7 @@ def from_call_error(error: CallError, target: str = "") -> ApiError:
         message = invalid(kind, name, violations).message
     retry_after_ms = None
     if isinstance(retry, details.RetryInfo):
-        retry_after_ms = retry.retry_delay.seconds * 1000 + retry.retry_delay.nanos // 1_000_000
+        retry_after_ms = retry.retry_delay.seconds * 1000 + retry.retry_delay.nanos // NS_PER_MS
     return cls(
         message,
         kind=kind,

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Sequence
 
 from orchestra.base.errors import Forbidden, NotFound, NotSupported
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.printing.members import UNREACHABLE, ordered
 from orchestra.cli.session import Session
@@ -97,7 +98,7 @@ async def _cluster_info(session: Session) -> int:
     for service in services.items:
         session.say(f"{service.metadata.name} is running in namespace {service.metadata.namespace}")
     ready = sum(node_status(node).startswith("Ready") for node in nodes.items)
-    up = duration(session.now_ns() // 1_000_000_000 - status.started_seconds)
+    up = duration(session.now_ns() // NS_PER_SECOND - status.started_seconds)
     session.say(f"Nodes: {ready} of {len(nodes.items)} ready, {status.agents_connected} agents connected")
     session.say(
         f"Store: {status.objects} objects, revision {status.revision}; "

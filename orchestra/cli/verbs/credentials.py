@@ -8,6 +8,7 @@ from typing import Any
 
 from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.config import config_text
 from orchestra.cli.flags import NO_HEADERS, Flag
@@ -59,7 +60,7 @@ async def _listed(session: Session, types: Sequence[int]) -> list[tuple[Credenti
     """Each credential, with the cells EXPIRES and AGE."""
     session.take_no_words()
     found = [each for each in await session.client.list_credentials() if each.type in types]
-    now, rows = session.now_ns() // 1_000_000_000, []
+    now, rows = session.now_ns() // NS_PER_SECOND, []
     for each in sorted(found, key=lambda each: (each.created_seconds, each.name)):
         left = each.expires_seconds - now
         expires = "never" if not each.expires_seconds else f"in {duration(left)}" if left > 0 else "expired"

@@ -1,6 +1,6 @@
 """drain: marks nodes as unschedulable and evicts their pods, for maintenance."""
 
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.draining import DrainOptions, drain

@@ -7,6 +7,7 @@ from typing import Any
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.errors import Reported
@@ -232,7 +233,7 @@ def _patching(
 
 
 def _restart_patch(session: Session) -> object:
-    now = datetime.fromtimestamp(session.now_ns() // 1_000_000_000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    now = datetime.fromtimestamp(session.now_ns() // NS_PER_SECOND, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     return {"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: now}}}}}
 
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from orchestra.base.errors import Conflict, OrchestraError, UsageError
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, Flag
 from orchestra.cli.printing.sizes import size_text
@@ -21,7 +22,6 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.printers.ages import since_ns
 from orchestra.objects.printers.storage import storage_amount
-from orchestra.objects.times import NS_PER_SECOND
 from orchestra.objects.volume_copies import Copies, Copy, Task, read_copies, title, write_copies
 from orchestra.pb import storage
 

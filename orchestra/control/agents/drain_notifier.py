@@ -2,7 +2,8 @@
 
 import asyncio
 
-from orchestra.base.clock import NS_PER_SECOND, Clock
+from orchestra.base.clock import Clock
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.drains import Drains
 from orchestra.control.agents.sessions import Sessions
 from orchestra.objects.kinds import ApiObject

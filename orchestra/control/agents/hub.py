@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from orchestra.aio.rpc.contract import CallError, Context
 from orchestra.aio.supervisor import Supervisor
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.drain_notifier import DrainNotifier
 from orchestra.control.agents.events import record_events
 from orchestra.control.agents.feed import Feed

@@ -12,7 +12,7 @@ from typing import Final
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
 
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import ns_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta

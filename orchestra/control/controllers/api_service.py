@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects import intstr

@@ -5,8 +5,8 @@ has written or deleted a Service, and after a user has deleted an IPAddress.
 """
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import Forbidden
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.writes import delete_options, unless_gone
 from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR, ApiObject

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.clock import NS_PER_SECOND, Clock
+from orchestra.base.clock import Clock
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.kinds import ApiObject

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import ApiError
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of, until_date
 from orchestra.control.controllers.plans import cron_jobs
 from orchestra.control.controllers.plans.ownership import controller_of

@@ -5,7 +5,7 @@ is over.
 """
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of, until_date
 from orchestra.control.controllers.plans.cron_jobs import is_recorded
 from orchestra.control.controllers.plans.job_pods import is_tracked, untrack

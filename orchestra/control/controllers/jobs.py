@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import NotFound
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import (
     DONE,
     ControllerContext,

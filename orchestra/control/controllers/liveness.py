@@ -7,8 +7,8 @@ The hub of the agents' sessions writes it, and the node lifecycle controller sub
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
 
 _log = get_logger("liveness")

@@ -1,10 +1,10 @@
 """Which nodes are lost, and whether so many are lost at once that eviction slows down."""
 
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.contract import ControllerContext
 from orchestra.control.controllers.plans.lost_nodes import LostNodes
 from orchestra.control.controllers.plans.nodes import AgentState, Disruption, disruption_of
-from orchestra.control.controllers.settings import NS_PER_MS
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer
 
@@ -127,7 +127,7 @@ class NodeHealth:
     def _record_disruption(self, lost: list[str], total: int) -> None:
         message = (
             f"{len(lost)} of {total} nodes were lost at once. The master or the network may be at fault, so "
-            f"eviction slows down to one node every {self._interval_ns / 1e9:g} s"
+            f"eviction slows down to one node every {self._interval_ns / NS_PER_SECOND:g} s"
         )
         for name in lost:
             node = self._nodes.get("", name)

@@ -7,13 +7,13 @@ from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_MS
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
 from orchestra.control.controllers.node_health import NodeHealth
 from orchestra.control.controllers.plans import nodes
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
 from orchestra.control.controllers.plans.nodes import AgentState, Disruption, Eviction, NodeObserved, NodePlan
 from orchestra.control.controllers.plans.pods import condition
-from orchestra.control.controllers.settings import NS_PER_MS
 from orchestra.control.controllers.writes import OwnWrites, all_of, note_disruption, unless_gone
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.readiness import NODE_NOT_READY

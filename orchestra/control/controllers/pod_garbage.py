@@ -5,6 +5,7 @@ from functools import partial
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import NotFound
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_MS
 from orchestra.control.controllers.contract import (
     DONE,
     ControllerContext,
@@ -16,7 +17,6 @@ from orchestra.control.controllers.contract import (
 )
 from orchestra.control.controllers.plans.pod_garbage import FINISHED_PODS_MAX, garbage_reason, surplus_pods
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
-from orchestra.control.controllers.settings import NS_PER_MS
 from orchestra.control.controllers.writes import all_of, delete_options, note_disruption, unless_gone
 from orchestra.objects.kinds import NODE, POD, ApiObject
 from orchestra.objects.pods.fencing import is_fenced, is_pinned, safe_after_ns

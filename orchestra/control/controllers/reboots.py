@@ -6,8 +6,8 @@ from functools import cache
 from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import TooManyRequests
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.plans.reboots import Cluster, Step, plan
 from orchestra.control.controllers.writes import OwnWrites, delete_options, unless_gone

@@ -5,9 +5,9 @@ from collections.abc import Hashable, Sized
 from typing import Generic, Protocol, TypeVar
 
 from orchestra.aio.mailbox import MailboxClosed
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import ApiError, Conflict, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import Reconciler
 from orchestra.control.controllers.writes import is_namespace_terminating
 

@@ -4,8 +4,6 @@ from dataclasses import dataclass
 
 from orchestra.objects.pods.fencing import LEASE_MS
 
-NS_PER_MS = 1_000_000
-
 
 @dataclass(frozen=True, slots=True)
 class ControllerSettings:

@@ -9,6 +9,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError, BadRequest, Conflict
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
 from orchestra.control.controllers.plans.copies import plan, replicas
 from orchestra.control.controllers.plans.copies.model import Commands, Run, Seen, Stop, Trouble, Wait, Write
@@ -16,7 +17,6 @@ from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, ApiObject
-from orchestra.objects.times import NS_PER_SECOND
 from orchestra.objects.volume_copies import COPIES, COPY_SECONDS
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult
@@ -128,7 +128,7 @@ class VolumeCopiesReconciler:
             parameters,
             now_ns=clock.monotonic_ns(),
             time=clock.wall_ns() // NS_PER_SECOND,
-            lease_ns=self._context.settings.node_lease_ms * 1_000_000,
+            lease_ns=self._context.settings.node_lease_ms * NS_PER_MS,
             troubles=memory.troubles,
             copied_ns=memory.copied_ns,
             is_busy=self._replicating >= REPLICAS_AT_ONCE,

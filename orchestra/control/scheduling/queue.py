@@ -7,7 +7,8 @@ parked (no node fits: it is tried again when the cluster changes, and after PARK
 import heapq
 from dataclasses import dataclass
 
-NS_PER_MS = 1_000_000
+from orchestra.base.units import NS_PER_MS
+
 BACKOFF_INITIAL_MS = 50
 BACKOFF_LIMIT_MS = 10_000
 PARKED_LIMIT_MS = 300_000

@@ -5,9 +5,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
 from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
 from orchestra.objects.pods.readiness import is_ready

@@ -9,6 +9,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, NotFound
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.claims import PodClaims, VolumeNeeds
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.preemption import Preemption
@@ -32,7 +33,6 @@ log = get_logger("scheduler")
 
 # At most this many pods are scheduled in one round. Their bindings share commits.
 BATCH = 256
-NS_PER_SECOND = 1_000_000_000
 # A failed pod counts against its node until it would be this old.
 FAILURE_COUNTS_NS = 300 * NS_PER_SECOND
 

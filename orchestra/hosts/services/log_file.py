@@ -5,6 +5,7 @@ import os
 import time
 from collections import deque
 
+from orchestra.base.units import NS_PER_MS
 from orchestra.hosts.services.layout import Layout
 
 FILE_BYTES = 8 << 20
@@ -42,7 +43,7 @@ class LogFile:
 
 
 def _line(message: str) -> bytes:
-    seconds, ms = divmod(time.time_ns() // 1_000_000, 1000)
+    seconds, ms = divmod(time.time_ns() // NS_PER_MS, 1000)
     stamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds))
     return f"{stamp}.{ms:03d}Z I supervisor: {message}\n".encode()
 

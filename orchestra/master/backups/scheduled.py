@@ -9,9 +9,10 @@ from pathlib import Path
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.waiting import in_thread
-from orchestra.base.clock import NS_PER_SECOND, Clock
+from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.master.backups import plan
 from orchestra.master.backups.job import Job, Outcome, run_in_child
 from orchestra.master.backups.progress import Progress, load_progress, save_progress

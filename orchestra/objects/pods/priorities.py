@@ -5,7 +5,7 @@ Source: Kubernetes' plugin/pkg/admission/priority.
 
 from collections.abc import Iterable
 
-from orchestra.base.errors import Forbidden
+from orchestra.base.errors import Forbidden, forbidden
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.critical import CRITICAL_PRIORITY
 from orchestra.pb import core, scheduling
@@ -68,4 +68,4 @@ def admit(pod: core.Pod, found: scheduling.PriorityClass | None) -> None:
 
 def _forbidden(pod: core.Pod, why: str) -> Forbidden:
     name = pod.metadata.name or pod.metadata.generateName
-    return Forbidden(f'{POD.resource} "{name}" is forbidden: {why}', kind=POD.resource, name=name)
+    return forbidden(POD.resource, name, why)

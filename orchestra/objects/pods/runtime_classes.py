@@ -5,7 +5,7 @@ Source: Kubernetes' plugin/pkg/admission/runtimeclass.
 
 from collections.abc import Mapping
 
-from orchestra.base.errors import Forbidden
+from orchestra.base.errors import Forbidden, forbidden
 from orchestra.objects.kinds import POD
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, node
@@ -60,4 +60,4 @@ def _rejected(pod: core.Pod, why: str) -> Forbidden:
 
 def _forbidden(pod: core.Pod, why: str) -> Forbidden:
     name = pod.metadata.name or pod.metadata.generateName
-    return Forbidden(f'{POD.resource} "{name}" is forbidden: {why}', kind=POD.resource, name=name)
+    return forbidden(POD.resource, name, why)

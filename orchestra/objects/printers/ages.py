@@ -1,8 +1,7 @@
 """Ages as kubectl prints them: two units for young objects (`2m1s`), one for older ones (`12m`)."""
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import meta
-
-_NS = 1_000_000_000
 
 
 def duration(seconds: int) -> str:
@@ -37,7 +36,7 @@ def _two(large: int, large_unit: str, small: int, small_unit: str) -> str:
 
 def time_ns(time: meta.Time | meta.MicroTime) -> int:
     """Nanoseconds since the epoch; 0 when unset."""
-    return time.seconds * _NS + time.nanos
+    return time.seconds * NS_PER_SECOND + time.nanos
 
 
 def since(time: meta.Time | meta.MicroTime, now_ns: int) -> str:
@@ -50,7 +49,7 @@ def since_ns(at: int, now_ns: int) -> str:
     if not at:
         return "<unknown>"
     elapsed = now_ns - at
-    return duration(elapsed // _NS if elapsed >= 0 else -(-elapsed // _NS))
+    return duration(elapsed // NS_PER_SECOND if elapsed >= 0 else -(-elapsed // NS_PER_SECOND))
 
 
 def age(metadata: meta.ObjectMeta, now_ns: int) -> str:

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from orchestra.base.errors import Violation
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
 from orchestra.objects.jobs import is_indexed
@@ -12,7 +13,6 @@ from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.job import describe_job_spec
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.times import NS_PER_SECOND
 from orchestra.objects.validation.findings import Findings
 from orchestra.pb import batch, core, meta
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects import jobs, names
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
@@ -10,7 +11,6 @@ from orchestra.objects.printers.ages import age, duration
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import WorkloadStrategy
-from orchestra.objects.times import NS_PER_SECOND
 from orchestra.objects.validation.findings import Findings
 from orchestra.pb import batch
 

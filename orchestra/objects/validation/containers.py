@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from orchestra.objects import names
+from orchestra.objects.quantity import NANO
 from orchestra.objects.validation.downward import validate_field, validate_resource
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
@@ -187,7 +188,7 @@ def validate_resource_list(found: Findings, amounts: Mapping[str, meta.Quantity]
                 "(example.com/name)",
             )
         amount = found.quantity(item_path, quantity.string)
-        if amount is not None and "/" in name and amount.nanos % 1_000_000_000:
+        if amount is not None and "/" in name and amount.nanos % NANO:
             found.invalid(item_path, quantity.string, "must be an integer")
 
 

@@ -7,9 +7,10 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from orchestra.aio.backoff import Backoff
-from orchestra.base.clock import NS_PER_SECOND, Clock
+from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest, Conflict, OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.lifecycle import copy_of
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access import layout

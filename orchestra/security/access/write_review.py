@@ -7,7 +7,7 @@ from itertools import islice
 from time import perf_counter
 from typing import Final
 
-from orchestra.base.errors import Forbidden, not_found
+from orchestra.base.errors import Forbidden, forbidden, not_found
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.kinds import (
     BY_NAME,
@@ -178,4 +178,4 @@ def _words(right: Attributes) -> str:
 
 def _forbidden(kind: Kind, obj: ApiObject, why: str) -> Forbidden:
     name = obj.metadata.name
-    return Forbidden(f'{kind.resource} "{name}" is forbidden: {why}', kind=kind.resource, name=name)
+    return forbidden(kind.resource, name, why)

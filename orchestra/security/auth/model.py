@@ -2,6 +2,8 @@
 
 from typing import Final, NamedTuple
 
+from orchestra.base import errors
+
 # Members of this group may do everything, whatever the roles say.
 SUPERUSERS: Final = "system:masters"
 AUTHENTICATED: Final = "system:authenticated"
@@ -92,7 +94,5 @@ def denial(user: User, asked: Attributes) -> str:
         subject += f' "{asked.name}"'
     resource = f"{asked.resource}/{asked.subresource}" if asked.subresource else asked.resource
     scope = f'in the namespace "{asked.namespace}"' if asked.namespace else "at the cluster scope"
-    return (
-        f'{subject} is forbidden: User "{user.name}" cannot {asked.verb} resource "{resource}" in API group '
-        f'"{asked.group}" {scope}'
-    )
+    why = f'User "{user.name}" cannot {asked.verb} resource "{resource}" in API group "{asked.group}" {scope}'
+    return errors.refusal(subject, why)

@@ -10,7 +10,8 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 
 from orchestra.aio.backoff import Backoff
-from orchestra.base.clock import NS_PER_SECOND, Clock
+from orchestra.base.clock import Clock
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.mvcc.commands import LeaseCheckpoint, LeaseExpire, encode
 from orchestra.store.mvcc.errors import LeaseNotFound

@@ -10,9 +10,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush, heapreplace
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.store.mvcc.errors import LeaseNotFound
-
-NS_PER_SECOND = 1_000_000_000
 
 
 @dataclass(slots=True)

@@ -5,8 +5,9 @@ ranges apart.
 
 from dataclasses import replace
 
-from orchestra.base.clock import NS_PER_SECOND, Clock
-from orchestra.base.errors import Forbidden
+from orchestra.base.clock import Clock
+from orchestra.base.errors import forbidden
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import (
     PERSISTENT_VOLUME_CLAIM,
     POD,
@@ -56,12 +57,8 @@ class Admission:
         elif kind is PRIORITY_CLASS and obj.globalDefault:
             other = priorities.default_of(await self._classes(PRIORITY_CLASS))
             if other is not None and other.metadata.name != obj.metadata.name:
-                raise Forbidden(
-                    f'{kind.resource} "{obj.metadata.name}" is forbidden: PriorityClass '
-                    f"{other.metadata.name} is already marked as default. Only one default can exist",
-                    kind=kind.resource,
-                    name=obj.metadata.name,
-                )
+                why = f"PriorityClass {other.metadata.name} is already marked as default"
+                raise forbidden(kind.resource, obj.metadata.name, f"{why}. Only one default can exist")
 
     async def check_ranges(self, valid: networking.ServiceCIDR) -> None:
         """Raises Forbidden if this ServiceCIDR would conflict with the cluster's other ranges."""
@@ -71,7 +68,7 @@ class Admission:
         if KUBERNETES in cidrs and (
             why := conflict(replace(ranges_of(cidrs[KUBERNETES]), services=services))
         ):
-            raise Forbidden(f'{resource} "{name}" is forbidden: {why}', kind=resource, name=name)
+            raise forbidden(resource, name, why)
 
     def wrote(self, kind: Kind) -> None:
         """Drops the cached default after a PriorityClass was written or removed."""
@@ -112,9 +109,7 @@ class Admission:
             storage_class = await self._named(STORAGE_CLASS, claim.spec.storageClassName)
             if storage_class is None or not storage_class.allowVolumeExpansion:
                 why = "a claim grows only if its storageclass has allowVolumeExpansion"
-                raise Forbidden(
-                    f'{kind.resource} "{name}" is forbidden: {why}', kind=kind.resource, name=name
-                )
+                raise forbidden(kind.resource, name, why)
 
     async def _named(self, kind: Kind, name: str, namespace: str = "") -> ApiObject | None:
         kv = await self._store.get(kind.key(namespace, name).encode()) if name else None

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import islice
 
-from orchestra.base.errors import Forbidden, Invalid, Violation, invalid
+from orchestra.base.errors import Invalid, Violation, forbidden, invalid
 from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network import cluster_ips as rules
 from orchestra.objects.network.ranges import (
@@ -179,11 +179,11 @@ class ClusterIps:
             if free := list(islice((each for each in addresses if _key(each) not in taken), _CHOICES)):
                 return self._rng.choice(free)
         name = service.metadata.name
-        raise Forbidden(
-            f'services "{name}" is forbidden: no cluster IP of {joined(networks)} is free: '
+        raise forbidden(
+            SERVICE.resource,
+            name,
+            f"no cluster IP of {joined(networks)} is free: "
             "delete a Service, or create a ServiceCIDR with another range",
-            kind=SERVICE.resource,
-            name=name,
         )
 
     def _refused(self, service: core.Service, index: int, kv: KeyValue) -> Invalid:

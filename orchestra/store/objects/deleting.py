@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from orchestra.base.errors import BadRequest, Forbidden, NotFound
+from orchestra.base.errors import BadRequest, NotFound, forbidden
 from orchestra.objects.kinds import NAMESPACE, SERVICE_CIDR, ApiObject, Kind
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import meta
@@ -27,13 +27,9 @@ def check_deletable(kind: Kind, name: str) -> None:
     """Raises Forbidden for the objects that must stay: permanent namespaces and the default ServiceCIDR."""
     if kind is SERVICE_CIDR and name == KUBERNETES:
         why = "it holds the cluster's ranges: change them with `orchestra edit`"
-        raise Forbidden(f'{kind.resource} "{name}" is forbidden: {why}', kind=kind.resource, name=name)
+        raise forbidden(kind.resource, name, why)
     if kind is NAMESPACE and name in PERMANENT:
-        raise Forbidden(
-            f'namespaces "{name}" is forbidden: this namespace may not be deleted',
-            kind=kind.resource,
-            name=name,
-        )
+        raise forbidden(kind.resource, name, "this namespace may not be deleted")
 
 
 async def delete_matching(

@@ -1,7 +1,8 @@
 """The lease with which Events expire, shared by those written within a few minutes."""
 
-from orchestra.base.clock import NS_PER_SECOND, Clock
+from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.store.kv.contract import LeaseNotFound
 from orchestra.store.objects.guarded_store import GuardedStore
 

@@ -4,7 +4,7 @@ A create compares the namespace's mod revision with the one at which this cache 
 the namespace for deletion changes the revision, so a create with a stale cache fails.
 """
 
-from orchestra.base.errors import Forbidden, not_found
+from orchestra.base.errors import forbidden, not_found
 from orchestra.objects.kinds import NAMESPACE, POD, Kind
 from orchestra.objects.pods.isolation import DEVICES
 from orchestra.objects.pods.security_levels import level_of, violations
@@ -72,11 +72,10 @@ class Namespaces:
         metadata = self._decoder.decode(NAMESPACE, kv).metadata
         if metadata.HasField("deletionTimestamp"):
             self._active.pop(namespace, None)
-            raise Forbidden(
-                f'{kind.resource} "{name}" is forbidden: unable to create new content in namespace '
-                f"{namespace} because it is being terminated",
-                kind=kind.resource,
-                name=name,
+            raise forbidden(
+                kind.resource,
+                name,
+                f"unable to create new content in namespace {namespace} because it is being terminated",
             )
 
         while len(self._active) >= CACHED_NAMESPACES and namespace not in self._active:
@@ -93,4 +92,4 @@ def _additions(pod: core.Pod) -> tuple[int, dict[str, str]]:
 def _enforce(pod: core.Pod, level: str) -> None:
     if wrong := violations(pod, level):
         name = pod.metadata.name
-        raise Forbidden(f'pods "{name}" is forbidden: violates {wrong}', kind=POD.resource, name=name)
+        raise forbidden(POD.resource, name, f"violates {wrong}")

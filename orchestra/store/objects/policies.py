@@ -11,7 +11,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 
 from orchestra.base.clock import Clock
-from orchestra.base.errors import Forbidden
+from orchestra.base.errors import forbidden
 from orchestra.objects.kinds import EVENT, LIMIT_RANGE, POD, RESOURCE_QUOTA, ApiObject, Kind
 from orchestra.objects.policies import limit_ranges, quotas
 from orchestra.objects.policies.amounts import parsed
@@ -124,4 +124,4 @@ def _forbid(kind: Kind, obj: ApiObject, why: str) -> None:
     if why:
         # Without the random suffix, so that a controller's retries report one and the same failure.
         name = obj.metadata.generateName or obj.metadata.name
-        raise Forbidden(f'{kind.resource} "{name}" is forbidden: {why}', kind=kind.resource, name=name)
+        raise forbidden(kind.resource, name, why)

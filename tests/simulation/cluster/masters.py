@@ -11,8 +11,8 @@ from pathlib import Path
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.base.clock import NS_PER_SECOND
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.group import ControllerGroup
 from orchestra.control.controllers.settings import ControllerSettings

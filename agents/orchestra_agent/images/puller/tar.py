@@ -10,6 +10,7 @@ import struct
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra_agent.images.puller.limits import HEADER_BYTES_MAX, Refused
 
 FILE, HARD_LINK, SYMLINK, CHARACTER_DEVICE, BLOCK_DEVICE, DIRECTORY, FIFO = b"0123456"
@@ -127,7 +128,7 @@ def _parse_header(block: bytes) -> Entry:
         raise ValueError
     owner = _number(uid), _number(gid)
     return Entry(
-        path, kind, _number(mode) & 0o7777, *owner, _number(mtime) * 10**9, length, _text(target), {}
+        path, kind, _number(mode) & 0o7777, *owner, _number(mtime) * NS_PER_SECOND, length, _text(target), {}
     )
 
 

@@ -2,13 +2,15 @@
 
 from typing import Final
 
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+
 _UNITS_NS: Final = {
     b"n": 1,
     b"u": 1_000,
-    b"m": 1_000_000,
-    b"S": 1_000_000_000,
-    b"M": 60_000_000_000,
-    b"H": 3_600_000_000_000,
+    b"m": NS_PER_MS,
+    b"S": NS_PER_SECOND,
+    b"M": 60 * NS_PER_SECOND,
+    b"H": 3600 * NS_PER_SECOND,
 }
 _DIGITS_MAX: Final = 8
 
@@ -27,4 +29,4 @@ def decode_timeout(value: bytes) -> float:
     digits, unit = value[:-1], value[-1:]
     if not digits.isdigit() or len(digits) > _DIGITS_MAX or unit not in _UNITS_NS:
         raise ValueError(f"{value!r} is not a timeout")
-    return int(digits) * _UNITS_NS[unit] / 1e9
+    return int(digits) * _UNITS_NS[unit] / NS_PER_SECOND

@@ -10,9 +10,10 @@ Times named *_ns are monotonic unless they are wall time.
 
 from dataclasses import dataclass, replace
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.times import NS_PER_SECOND, ns_of
+from orchestra.objects.times import ns_of
 from orchestra.pb import core
 
 # A pod that ends before it is this old has ended early.

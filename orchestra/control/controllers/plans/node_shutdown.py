@@ -8,11 +8,11 @@ Source: Kubernetes, "Node Shutdowns", and pkg/kubelet/nodeshutdown.
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.fencing import own_grace_seconds
 from orchestra.objects.pods.static_pods import mirrored
-from orchestra.objects.times import NS_PER_SECOND
 from orchestra.pb import core
 
 

@@ -18,10 +18,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
 from orchestra.control.controllers.plans.pods import is_deleting, is_ready
 from orchestra.objects.pods.fencing import LEASE_MS, at_most_one, is_pinned, safe_after_ns
-from orchestra.objects.times import NS_PER_SECOND, time_from_ns
+from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 
 NOT_READY_TAINT = "node.kubernetes.io/not-ready"
@@ -82,7 +83,7 @@ class NodeObserved:
     lost_at_ns: int = 0
     awaited_until_ns: int | None = None
     evict_not_before_ns: int = 0
-    lease_ns: int = LEASE_MS * 1_000_000
+    lease_ns: int = LEASE_MS * NS_PER_MS
     taints_seen_ns: Mapping[tuple[str, str], int] | None = None
     shutdown: ShutdownDeadlines | None = None
 

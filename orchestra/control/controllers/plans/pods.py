@@ -3,11 +3,12 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.ownership import Claim, controller_reference
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready as is_ready
-from orchestra.objects.times import NS_PER_SECOND, ns_of
+from orchestra.objects.times import ns_of
 from orchestra.pb import core
 
 DELETION_COST_ANNOTATION = "controller.kubernetes.io/pod-deletion-cost"

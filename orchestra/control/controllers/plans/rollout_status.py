@@ -5,10 +5,11 @@ Source: Kubernetes' pkg/controller/deployment/progress.go and util/deployment_ut
 
 from collections.abc import Sequence
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans import rolling
 from orchestra.control.controllers.plans.replicas import REPLICA_FAILURE, wanted_replicas
 from orchestra.control.controllers.plans.rolling import Draft
-from orchestra.objects.times import NS_PER_SECOND, ns_of, time_from_ns
+from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps
 
 AVAILABLE = "Available"

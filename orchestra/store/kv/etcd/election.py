@@ -12,8 +12,9 @@ from typing import Final, Self
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import Supervisor
-from orchestra.base.clock import NS_PER_SECOND, Clock, SystemClock
+from orchestra.base.clock import Clock, SystemClock
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.store.kv.contract import Compacted, Refused, StoreUnavailable
 from orchestra.store.kv.election import LEADER_KEY, Leader, decode_leader
 from orchestra.store.kv.etcd.store import EtcdStore

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.vouching import Vouching
 from orchestra.control.controllers.liveness import Liveness, NodeState
 from orchestra.pb import agent_v1_pb2 as agent

@@ -1,6 +1,6 @@
 """The states of agents' connections."""
 
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
 

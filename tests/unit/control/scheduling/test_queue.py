@@ -1,6 +1,7 @@
 """The order in which pods are scheduled."""
 
-from orchestra.control.scheduling.queue import BACKOFF_INITIAL_MS, NS_PER_MS, PARKED_LIMIT_MS, SchedulingQueue
+from orchestra.base.units import NS_PER_MS
+from orchestra.control.scheduling.queue import BACKOFF_INITIAL_MS, PARKED_LIMIT_MS, SchedulingQueue
 
 MS = NS_PER_MS
 

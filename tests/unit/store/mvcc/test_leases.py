@@ -2,8 +2,9 @@
 
 import pytest
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.store.mvcc.errors import LeaseNotFound
-from orchestra.store.mvcc.leases import NS_PER_SECOND, LeaseDeadlines
+from orchestra.store.mvcc.leases import LeaseDeadlines
 
 
 def test_leases_become_due_in_order_and_once() -> None:

@@ -2,8 +2,9 @@
 
 import pytest
 
-from orchestra.base.clock import NS_PER_SECOND, ManualClock
+from orchestra.base.clock import ManualClock
 from orchestra.base.errors import Forbidden, Invalid
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS
 from orchestra.pb import core, scheduling
 from orchestra.store.kv.memory import MemoryStore

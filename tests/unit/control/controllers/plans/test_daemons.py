@@ -2,11 +2,12 @@
 
 import pytest
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.daemon_rollouts import DaemonRollout
 from orchestra.control.controllers.plans.daemons import Daemon, node_of, plan
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.view import shape_of
-from orchestra.objects.times import NS_PER_SECOND, time_from_ns
+from orchestra.objects.times import time_from_ns
 from orchestra.pb import apps
 from tests.unit.control.scheduling.test_cycle import cluster, node
 from tests.unit.objects.test_rollouts import rolling

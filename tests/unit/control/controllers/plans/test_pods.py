@@ -2,13 +2,13 @@
 
 import pytest
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import (
     DELETION_COST_ANNOTATION,
     deletion_rank,
     is_active,
     is_available,
 )
-from orchestra.objects.times import NS_PER_SECOND
 from orchestra.pb import core
 
 S = NS_PER_SECOND

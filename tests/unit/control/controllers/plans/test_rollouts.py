@@ -8,12 +8,12 @@ import random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans import deployments as plans
 from orchestra.control.controllers.plans import revisions, rolling, rollout_status
 from orchestra.control.controllers.plans.deployments import DeploymentObserved
 from orchestra.control.controllers.plans.replicas import wanted_replicas
 from orchestra.objects import intstr
-from orchestra.objects.times import NS_PER_SECOND
 from orchestra.pb import apps
 
 S = NS_PER_SECOND
