@@ -1,7 +1,6 @@
 """etcd's own benchmark tool, against Orchestra's etcd API and etcd, and against the two gRPC engines."""
 
 import asyncio
-import os
 import re
 import subprocess
 from pathlib import Path
@@ -16,6 +15,7 @@ from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.processes import cpu_seconds
 from scripts.benchmarks.stores import Running
 from scripts.benchmarks.tools import install
+from scripts.install import TOOLS
 
 CLIENTS = 32
 VALUE_BYTES = 256
@@ -31,7 +31,6 @@ WORKS = {
     "keepalive": ["lease-keepalive"],
 }
 ROOT = Path(__file__).parents[2]
-TOOLS = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache" / "orchestra")
 _RATE = re.compile(r"Requests/sec:\s*([0-9.]+)")
 
 

@@ -1,13 +1,13 @@
 """Programs of others that judge the wire protocol. `scripts/install NAME` puts them where tests find them."""
 
-import os
-from pathlib import Path
+import pytest
 
-TOOLS = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache" / "orchestra")
+from scripts.install import TOOLS, how_to_get
 
 
 def program(name: str) -> str:
-    """Its path."""
+    """Returns the path of a judge, or leaves out the running test if it is not installed."""
     path = TOOLS / name
-    assert path.exists(), f"{name} is missing: ./scripts/install {name}"
+    if not path.exists():
+        pytest.skip(f"{name} is missing ({how_to_get(name)})")
     return str(path)

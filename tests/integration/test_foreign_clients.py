@@ -15,7 +15,7 @@ from orchestra.aio.rpc.engine import ENGINE, GRPCIO, HTTP2
 from orchestra.aio.rpc.http2.server import Http2Server
 from tests.integration.api_master import Master, serving
 from tests.integration.interop import METHODS
-from tests.integration.judges import TOOLS, program
+from tests.integration.judges import program
 from tests.unit.aio.certificates import Authority
 
 ROOT = Path(__file__).parents[2]
@@ -61,8 +61,7 @@ async def test_grpcurl_reads_the_details_of_errors(master: Master) -> None:
 
 
 async def test_node_calls_and_watches(master: Master) -> None:
-    assert (TOOLS / "grpc-js").exists(), "./scripts/install grpc-js"
-    modules = str(TOOLS / "grpc-js" / "node_modules")
+    modules = f"{program('grpc-js')}/node_modules"
     command = "node", str(NODE_CLIENT), str(ROOT / "protos"), master.address
     found = json.loads(await run(*command, NODE_PATH=modules))
     assert found == {

@@ -1,0 +1,284 @@
+"""Installs the programs of others that tests and benchmarks run, unless they are there already.
+
+Judges go into a cache (ORCHESTRA_TOOLS, by default ~/.cache/orchestra) and need no root. So do Go, Node.js and
+etcd, from conda-forge, where the machine lacks them. The other programs are Debian's: root installs them with
+apt, after a question unless CI is set or there is no terminal.
+"""
+
+import argparse
+import asyncio
+import fcntl
+import hashlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[1]
+TOOLS = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache" / "orchestra")
+_CHANNEL = os.environ.get("ORCHESTRA_CONDA_CHANNEL") or "https://conda.anaconda.org/conda-forge"
+_JUDGES = ROOT / "tests" / "judges"
+
+# For each group of Debian's packages: the programs that are looked for, and the package of each.
+DEBIAN = {
+    "etcd": {"etcd": "etcd-server", "etcdctl": "etcd-client"},
+    "network": {"ip": "iproute2", "nft": "nftables"},
+    "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound"},
+    "systemd": {"systemd-analyze": "systemd"},
+    "http": {"nginx": "nginx-light", "wrk": "wrk"},
+    "images": {
+        "docker-registry": "docker-registry",
+        "skopeo": "skopeo",
+        "umoci": "umoci",
+        "runc": "runc",
+        "busybox": "busybox-static",
+    },
+    "programs": {
+        "redis-server": "redis-server",
+        "redis-cli": "redis-server",
+        "nginx": "nginx-light",
+        "curl": "curl",
+        "faketime": "faketime",
+        "pg_ctlcluster": "postgresql",
+    },
+    "ssh": {"ssh": "openssh-client", "sshd": "openssh-server", "sudo": "sudo", "tcsh": "tcsh"},
+    "vm": {
+        "qemu-system-x86_64": "qemu-system-x86",
+        "mmdebstrap": "mmdebstrap",
+        "mke2fs": "e2fsprogs",
+        "ssh": "openssh-client",
+    },
+}
+# For each program that is built from source: the folder of the Go module that pins its version, and its package.
+GO_PROGRAMS = {
+    "h2spec": (_JUDGES, "github.com/summerwind/h2spec/cmd/h2spec"),
+    "h2specd": (_JUDGES, "github.com/summerwind/h2spec/cmd/h2specd"),
+    "interop": (_JUDGES, "./interop"),
+    "grpcurl": (_JUDGES, "github.com/fullstorydev/grpcurl/cmd/grpcurl"),
+    "oci-conformance": (_JUDGES, "github.com/opencontainers/distribution-spec/conformance"),
+    "s3": (_JUDGES, "./s3"),
+    "etcd-benchmark": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/v3/tools/benchmark"),
+}
+NAMES = [*DEBIAN, *GO_PROGRAMS, "grpc-js"]
+# The name `tests` stands for these.
+FOR_TESTS = [name for name in NAMES if name not in ("http", "vm", "etcd-benchmark")]
+# For each program that conda-forge can bring: its package, the argument that prints its version, and the oldest
+# version that will do.
+_CONDA = {
+    "go": ("go-nocgo 1.26.*", "version", (1, 26)),
+    "node": ("nodejs 22.*", "--version", (20,)),
+    "etcd": ("etcd 3.4.*", "--version", (3, 4)),
+}
+# Services are called as their programs are, except these.
+_SERVICES = {"pg_ctlcluster": "postgresql", "sshd": "ssh"}
+
+
+class NotInstalled(Exception):
+    """A program could not be installed. The message says why."""
+
+
+def search_path() -> str:
+    """Returns PATH with the cache in front, and with the sbin folders, which an ordinary user's PATH lacks."""
+    cached = [str(TOOLS / "conda" / name / "bin") for name in _CONDA]
+    return os.pathsep.join([*cached, os.environ["PATH"], "/usr/sbin", "/sbin"])
+
+
+def how_to_get(program: str) -> str:
+    """Returns the command that installs a program, for messages."""
+    for group, packages in DEBIAN.items():
+        if program in packages and group != "etcd":
+            return f"as root: apt-get install {packages[program]}"
+    name = {"etcdctl": "etcd", "node": "grpc-js"}.get(program, program)
+    return f"./scripts/install {name}"
+
+
+def _say(text: str) -> None:
+    print(f"install: {text}", file=sys.stderr, flush=True)
+
+
+def _run(*words: object, **options: object) -> None:
+    """Runs a program, and shows its output only if it fails."""
+    command = [str(word) for word in words]
+    done = subprocess.run(
+        command,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        errors="replace",
+        check=False,
+        **options,
+    )
+    if done.returncode:
+        raise NotInstalled(f"`{' '.join(command)}` failed:\n{done.stdout.rstrip()}")
+
+
+def _missing(groups: Iterable[str]) -> dict[str, str]:
+    """Returns the programs of these groups that are not on PATH, each with its Debian package."""
+    wanted = {program: package for group in groups for program, package in DEBIAN[group].items()}
+    return {program: package for program, package in wanted.items() if not shutil.which(program)}
+
+
+@contextmanager
+def _no_services_started() -> Iterator[None]:
+    """Keeps packages from starting their services, unless the machine has a policy of its own."""
+    policy = Path("/usr/sbin/policy-rc.d")
+    if policy.exists():
+        yield
+        return
+    try:
+        policy.write_text("#!/bin/sh\nexit 101\n")
+        policy.chmod(0o755)
+        yield
+    finally:
+        policy.unlink()
+
+
+def _from_debian(groups: list[str]) -> None:
+    """Installs with apt what is missing. etcd alone is no failure here, because conda-forge has it too."""
+    missing = _missing(groups)
+    packages = sorted(set(missing.values()))
+    if packages and os.geteuid() == 0 and shutil.which("apt-get") and _is_allowed(packages):
+        # A machine that has just started may be looking for its updates.
+        apt = ("apt-get", "-qq", "-o", "DPkg::Lock::Timeout=300", "-o", "Acquire::Retries=5")
+        environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
+        with _no_services_started():
+            _run(*apt, "update", env=environment)
+            _run(*apt, "install", "-y", "--no-install-recommends", *packages, env=environment)
+        if Path("/run/systemd/system").is_dir():
+            for program in missing:
+                # Most programs have no service, so a failure is the usual case.
+                command = ["systemctl", "disable", "--now", _SERVICES.get(program, program)]
+                subprocess.run(command, capture_output=True, check=False)
+    if left := _missing(group for group in groups if group != "etcd"):
+        command = f"apt-get install {' '.join(sorted(set(left.values())))}"
+        raise NotInstalled(
+            f"these programs are missing: {', '.join(left)}. On Debian, root gets them with: {command}"
+        )
+
+
+def _is_allowed(packages: list[str]) -> bool:
+    _say(
+        f"apt-get is about to install these packages, and to start none of their services: {' '.join(packages)}"
+    )
+    if os.environ.get("CI") or not sys.stdin.isatty():
+        return True
+    print("install: Go ahead? [y/N] ", end="", file=sys.stderr, flush=True)
+    return sys.stdin.readline().strip().lower() in ("y", "yes")
+
+
+def _provide(program: str) -> None:
+    """Brings a program from conda-forge into the cache, unless PATH has a version that will do."""
+    package, argument, oldest = _CONDA[program]
+    if shutil.which(program):
+        said = subprocess.run([program, argument], capture_output=True, text=True, check=False).stdout
+        version = re.search(r"(\d+)\.(\d+)", said)
+        if version and tuple(map(int, version.groups())) >= oldest:
+            return
+    _say(f"fetching {package} from conda-forge into {TOOLS} (once)")
+    # It is a process of its own because py-rattler's threads crash a Python that shuts down.
+    code = "import sys; from scripts.install import fetch; fetch(*sys.argv[1:])"
+    try:
+        _run(sys.executable, "-c", code, package, TOOLS / "conda" / program)
+    except BaseException:
+        shutil.rmtree(TOOLS / "conda" / program, ignore_errors=True)
+        raise
+
+
+def fetch(package: str, folder: str) -> None:
+    """Installs a package of conda-forge with its dependencies into a folder, and ends the process."""
+    import rattler
+
+    async def install() -> None:
+        cache = TOOLS / "conda" / "cache"
+        gateway = rattler.Gateway(cache_dir=cache / "index")
+        system = rattler.VirtualPackage.detect()
+        records = await rattler.solve([_CHANNEL], [package], gateway=gateway, virtual_packages=system)
+        await rattler.install(records, folder, cache_dir=cache / "packages", show_progress=False)
+
+    sys.tracebacklimit = 0
+    asyncio.run(install())
+    os._exit(0)
+
+
+def _make(name: str, sources: Iterable[Path], make: Callable[[], None]) -> None:
+    """Calls `make`, unless the cache has `name` and made it of the same sources."""
+    stamp = TOOLS / f"{name}.stamp"
+    digest = hashlib.sha256(b"".join(path.read_bytes() for path in sorted(sources))).hexdigest()
+    if not ((TOOLS / name).exists() and stamp.exists() and stamp.read_text() == digest):
+        make()
+        stamp.write_text(digest)
+
+
+def _go_program(name: str) -> None:
+    module, package = GO_PROGRAMS[name]
+
+    def build() -> None:
+        _provide("go")
+        _say(f"building {name} (once)")
+        # Without debug information the build is a quarter shorter.
+        flags = ("-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags=-s -w")
+        _run(
+            "nice",
+            "go",
+            "build",
+            *flags,
+            "-o",
+            TOOLS / f"{name}.new",
+            package,
+            cwd=module,
+            env={**os.environ, "CGO_ENABLED": "0"},
+        )
+        (TOOLS / f"{name}.new").replace(TOOLS / name)
+
+    _make(name, [*module.glob("go.*"), *module.glob("*/*.go")], build)
+
+
+def _grpc_js() -> None:
+    sources, folder = list((_JUDGES / "node").glob("*.json")), TOOLS / "grpc-js"
+
+    def install() -> None:
+        if not shutil.which("npm"):
+            raise NotInstalled("Node.js is on PATH, but npm is not")
+        folder.mkdir(exist_ok=True)
+        for source in sources:
+            shutil.copy(source, folder)
+        _run("npm", "ci", "--prefix", folder, "--ignore-scripts", "--no-audit", "--no-fund")
+
+    _provide("node")
+    _make("grpc-js", sources, install)
+
+
+def main() -> int:
+    """Installs all that it can. The status is 1 if something is missing afterwards."""
+    parser = argparse.ArgumentParser("./scripts/install", description=__doc__)
+    parser.add_argument(
+        "names", nargs="+", metavar="NAME", choices=["tests", *NAMES], help="one of: %(choices)s"
+    )
+    asked = parser.parse_args().names
+    names = [name for name in NAMES if name in asked or ("tests" in asked and name in FOR_TESTS)]
+    os.environ["PATH"] = search_path()
+    steps = [partial(_from_debian, [name for name in names if name in DEBIAN])]
+    steps += [partial(_provide, "etcd")] * ("etcd" in names)
+    steps += [partial(_go_program, name) for name in names if name in GO_PROGRAMS]
+    steps += [_grpc_js] * ("grpc-js" in names)
+    TOOLS.mkdir(parents=True, exist_ok=True)
+    status = 0
+    with (TOOLS / "lock").open("w") as lock:
+        # Checkouts share the cache.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        for step in steps:
+            try:
+                step()
+            except NotInstalled as error:
+                _say(str(error))
+                status = 1
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,30 @@
+"""What tests of the second tier need of the machine. A test that lacks it is left out, and the run says why.
+
+In CI, a run that leaves out a test fails.
+"""
+
+import os
+import shutil
+
+import pytest
+
+from scripts.install import how_to_get
+
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="these tests need root")
+
+
+def _why_not(programs: tuple[str, ...]) -> str:
+    missing = [name for name in programs if shutil.which(name) is None]
+    return f"{missing[0]} is missing ({how_to_get(missing[0])})" if missing else ""
+
+
+def needs(*programs: str) -> pytest.MarkDecorator:
+    """Returns a mark for tests that run these programs."""
+    why_not = _why_not(programs)
+    return pytest.mark.skipif(bool(why_not), reason=why_not)
+
+
+def require(*programs: str) -> None:
+    """Leaves out the running test unless these programs are on PATH. Fixtures and helpers call it."""
+    if why_not := _why_not(programs):
+        pytest.skip(why_not)
