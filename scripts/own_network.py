@@ -1,4 +1,4 @@
-"""Keeps the routes and rules of a test's or a benchmark's agents off the machine's own network."""
+"""Keeps the routes and rules that a script's agents make off the machine's own network."""
 
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path

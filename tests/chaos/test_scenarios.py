@@ -3,10 +3,10 @@
 import asyncio
 import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -21,15 +21,23 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root"),
     # Half a minute each; on a machine that is busy with something else, minutes.
     pytest.mark.timeout(900),
-    # Each run removes what dead ones have left, which one of these tests looks for.
-    pytest.mark.xdist_group("chaos"),
+    pytest.mark.long,
 ]
 SECONDS = 800.0
 
 
+@pytest.fixture(autouse=True)
+def _own_temporary_folder(monkeypatch: pytest.MonkeyPatch):
+    """A run's folder is named after its pid, which a run in another PID namespace may have too."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+        os.chmod(folder, 0o755)
+        monkeypatch.setenv("TMPDIR", folder)
+        yield
+
+
 def left_by(pid: int) -> list[Path]:
     """Namespaces and folders of a run."""
-    return [*NETNS.glob(f"orch-chaos-{pid}-*"), *Path("/tmp").glob(f"orchestra-chaos-{pid}-*")]
+    return [*NETNS.glob(f"orch-chaos-{pid}-*"), *Path(os.environ["TMPDIR"]).glob(f"orchestra-chaos-{pid}-*")]
 
 
 @pytest.mark.parametrize("scenario", ["leader-killed", "leader-partitioned", "machine-rebooted"])
@@ -98,9 +106,5 @@ def test_what_a_dead_run_left_is_removed_by_the_next_one() -> None:
         # Its output is held open by the part inside, which ends by itself.
         chaos.stdout.read()
     assert left_by(chaos.pid)
-    try:
-        assert any(f"-{chaos.pid}-" in name for name in sweep())
-        assert not list(NETNS.glob(f"orch-chaos-{chaos.pid}-*"))
-    finally:
-        for folder in Path("/tmp").glob(f"orchestra-chaos-{chaos.pid}-*"):
-            shutil.rmtree(folder)
+    assert any(f"-{chaos.pid}-" in name for name in sweep())
+    assert not list(NETNS.glob(f"orch-chaos-{chaos.pid}-*"))

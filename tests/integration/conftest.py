@@ -1,6 +1,5 @@
 """What several of the tests on real processes start from."""
 
-import signal
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -12,11 +11,6 @@ from tests.integration.api_master import serving
 from tests.integration.etcd_server import EtcdServer
 from tests.integration.machine import Machine
 from tests.integration.shell import Shell
-
-# A shell starts what is to run in the background with SIGINT ignored, and every program started here would
-# inherit that: a test that interrupts one would wait in vain.
-if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(scope="module")

@@ -7,9 +7,12 @@ import sys
 from importlib.metadata import requires
 from pathlib import Path
 
+import pytest
+
 import orchestra
 import orchestra.pb
-from scripts.own_network import machine_network
+
+pytestmark = pytest.mark.online
 
 ROOT = Path(__file__).resolve().parents[2]
 SDIST = "import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])"
@@ -35,8 +38,7 @@ def test_generated_code_takes_every_version_that_is_allowed() -> None:
 
 def test_the_oldest_packages_do(tmp_path: Path) -> None:
     def run(*words: str, at: Path = tmp_path) -> str:
-        with machine_network():
-            done = subprocess.run(words, cwd=at, capture_output=True, text=True, check=False)
+        done = subprocess.run(words, cwd=at, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stderr
         return done.stdout
 

@@ -12,7 +12,6 @@ from tests.integration.network.lan import Lan, pod, service
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root"),
-    pytest.mark.xdist_group("fallback"),
 ]
 NODES = ("a", "b", "h", "r")
 _ASK = """

@@ -1,0 +1,175 @@
+"""The pytest plugin that runs the second tier, repeats its failures, and closes a run with what needs saying.
+
+The first tier is decided by the code alone, so a failure there is final. A test of the second tier has real
+processes and may lose a race: with --repeat-failures it runs again alone, and the run reports it as FLAKY.
+"""
+
+import os
+from collections import Counter
+from collections.abc import Generator
+from contextlib import ExitStack
+
+import pytest
+
+from scripts.own_network import own_network
+from tests.runner import enclosure, workers
+from tests.runner.workers import Reports
+
+FIRST_TIER = ("tests/unit/", "tests/simulation/", "tests/contract/")
+REPEATS = 3
+# With more failures than this, the code or the machine is at fault, and not luck.
+FLAKY_MAX = 3
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("second tier")
+    group.addoption(
+        "--files-at-once",
+        type=int,
+        metavar="N",
+        help="how many files run side by side; by default twice the cores and one, because tests mostly wait",
+    )
+    group.addoption(
+        "--repeat-failures",
+        action="store_true",
+        help=f"run each failed test {REPEATS} more times, alone; if it passes each time, report it as FLAKY",
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "online: the file fetches packages, so it keeps the machine's network")
+    config.addinivalue_line("markers", "long: the file takes minutes, so it starts before the others")
+    config.pluginmanager.register(_Run(config))
+
+
+def _in_first_tier(item: pytest.Item) -> bool:
+    return item.nodeid.startswith(FIRST_TIER)
+
+
+def _has_failed(reports: Reports) -> bool:
+    return any(report.failed for report in reports)
+
+
+def _by_file(items: list[pytest.Item]) -> list[list[pytest.Item]]:
+    files: dict[object, list[pytest.Item]] = {}
+    for item in items:
+        files.setdefault(item.path, []).append(item)
+    return sorted(files.values(), key=lambda file: not any(item.get_closest_marker("long") for item in file))
+
+
+class _Run:
+    """The state of one run of pytest."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+        # Failed tests whose reports wait for the verdict of their repeats.
+        self._suspects: dict[pytest.Item, Reports] = {}
+        # The first failure of each test that passed all its repeats.
+        self._flaky: dict[pytest.Item, Reports] = {}
+
+    @property
+    def _terminal(self) -> pytest.TerminalReporter:
+        return self._config.pluginmanager.get_plugin("terminalreporter")
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtestloop(self, session: pytest.Session) -> bool | None:
+        """Runs a selection that has tests of the second tier. Returns None to leave the run to pytest."""
+        option = self._config.option
+        if session.testsfailed or option.collectonly or all(map(_in_first_tier, session.items)):
+            return None
+        if hasattr(self._config, "workerinput"):
+            pytest.exit(
+                "the second tier runs its files side by side by itself: leave out -n",
+                pytest.ExitCode.USAGE_ERROR,
+            )
+        if option.usepdb:
+            # The debugger needs this process's terminal, so the tests run here, in one network of their own.
+            stack = ExitStack()
+            stack.enter_context(own_network())
+            self._config.add_cleanup(stack.close)
+            return None
+        # Without namespaces, files would take each other's ports.
+        at_once = option.files_at_once or (
+            2 * len(os.sched_getaffinity(0)) + 1 if enclosure.has_namespaces() else 1
+        )
+        # Workers share this folder, so it must exist before they do.
+        self._config._tmp_path_factory.getbasetemp()
+        try:
+            workers.run(_by_file(session.items), at_once, self._finished)
+            if len(self._suspects) <= FLAKY_MAX:
+                for item in list(self._suspects):
+                    self._repeat(item)
+        finally:
+            for item, reports in self._suspects.items():
+                self._log(item, reports)
+        return True
+
+    def _finished(self, item: pytest.Item, reports: Reports) -> None:
+        if _has_failed(reports) and self._config.option.repeat_failures and not _in_first_tier(item):
+            self._suspects[item] = reports
+            self._terminal.write_line(f"\n{item.nodeid} has failed; its report comes at the end")
+            return
+        self._log(item, reports)
+        if item.session.shouldfail:
+            raise item.session.Failed(item.session.shouldfail)
+
+    def _repeat(self, item: pytest.Item) -> None:
+        """Runs a failed test alone, each time in a new process, and acquits it if it always passes."""
+        self._terminal.write_line(f"\nrepeating {item.nodeid} alone, {REPEATS} times")
+        repeats: list[Reports] = []
+        for number in range(1, REPEATS + 1):
+            workers.run([[item]], 1, lambda _, reports: repeats.append(reports))
+            if not all(report.passed for report in repeats[-1]):
+                again = "\n".join(report.longreprtext for report in repeats[-1] if not report.passed)
+                first = next(report for report in self._suspects[item] if report.failed)
+                first.sections.append((f"It failed again alone, in repeat {number}", again))
+                return
+        self._flaky[item] = self._suspects.pop(item)
+        self._log(item, repeats[-1])
+
+    def _log(self, item: pytest.Item, reports: Reports) -> None:
+        """Passes a test's reports to pytest as if the test had run in this process."""
+        item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
+        for report in reports:
+            item.ihook.pytest_runtest_logreport(report=report)
+        item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_sessionfinish(self, session: pytest.Session) -> Generator[None]:
+        """Prints below pytest's own summary what was left out and what was flaky."""
+        yield
+        if hasattr(self._config, "workerinput"):
+            return
+        if self._say_what_was_left_out() and os.environ.get("CI") and not session.exitstatus:
+            self._terminal.write_line("The run fails, because CI leaves out nothing.", red=True)
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
+        if len(self._suspects) > FLAKY_MAX:
+            self._terminal.write_line(f"More than {FLAKY_MAX} tests failed, so none was repeated.", red=True)
+        self._say_what_was_flaky()
+
+    def _say_what_was_left_out(self) -> bool:
+        files: dict[str, Counter[str]] = {}
+        for report in self._terminal.stats.get("skipped", ()):
+            reason = report.longrepr[2].removeprefix("Skipped: ")
+            files.setdefault(reason, Counter())[report.nodeid.partition("::")[0]] += 1
+        if files:
+            self._terminal.write_sep("=", "left out", yellow=True)
+        for reason, counts in sorted(files.items()):
+            self._terminal.write_line(f"{reason}:", bold=True)
+            for file, count in sorted(counts.items()):
+                self._terminal.write_line(f"{count:6} in {file}")
+        return bool(files)
+
+    def _say_what_was_flaky(self) -> None:
+        for item, reports in self._flaky.items():
+            self._terminal.write_sep("=", f"FLAKY {item.nodeid}: its first failure", yellow=True)
+            for report in reports:
+                if report.failed:
+                    self._terminal.write_line(report.longreprtext)
+            # The last report has the output of all phases.
+            for title, text in reports[-1].sections:
+                self._terminal.write_sep("-", title)
+                self._terminal.write_line(text)
+        for item in self._flaky:
+            line = f"FLAKY {item.nodeid} failed, and then passed {REPEATS} times alone. Find the cause."
+            self._terminal.write_line(line, yellow=True, bold=True)
