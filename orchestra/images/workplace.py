@@ -1,4 +1,4 @@
-"""Where a build keeps files: until it ends, and for later builds."""
+"""The files of a build: scratch space that is removed when it ends, and a cache for later builds."""
 
 import contextlib
 import itertools
@@ -13,7 +13,7 @@ from orchestra.images.oci.digests import digest_of
 
 
 class Workplace:
-    """say: tells the user of slow steps and of risks."""
+    """The scratch folder and the cache of one build. `say` tells the user of slow steps and of risks."""
 
     def __init__(self, cache: Path, scratch: Path, say: Callable[[str], None]) -> None:
         self._cache = cache
@@ -22,11 +22,11 @@ class Workplace:
         self._numbers = itertools.count()
 
     def new_path(self) -> Path:
-        """For a file or a folder that is removed at the end."""
+        """Returns an unused path for a file or a folder that is removed when the build ends."""
         return self.scratch / str(next(self._numbers))
 
     def cached(self, kind: str, key: object) -> Path:
-        """The place for what the key describes. If it exists, it counts as used."""
+        """Returns the path of a key's entry in the cache, and marks the entry as used if it exists."""
         path = self._cache / kind / digest_of(ascii(key).encode()).partition(":")[2]
         with contextlib.suppress(FileNotFoundError):
             os.utime(path)
@@ -48,7 +48,7 @@ class Workplace:
                     old.rename(self.new_path())
 
     def check_room(self, size: int) -> None:
-        """Raises: OrchestraError."""
+        """Raises OrchestraError unless the disk has room for `size` bytes."""
         if size > shutil.disk_usage(self.scratch).free:
             raise OrchestraError(
                 f"{self._cache} has no room for {size} bytes: set XDG_CACHE_HOME to a larger disk"
@@ -57,7 +57,12 @@ class Workplace:
 
 @contextlib.contextmanager
 def workplace(say: Callable[[str], None], cache: Path | None = None) -> Iterator[Workplace]:
-    """Not in /tmp, which is often memory. Raises: OrchestraError."""
+    """Opens a Workplace for the block.
+
+    Its scratch folder is in the cache and not in /tmp, which is often kept in memory.
+
+    Raises: OrchestraError.
+    """
     caches = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
     cache = (cache or Path(caches, "orchestra")).absolute()
     try:

@@ -1,4 +1,4 @@
-"""Images in files: OCI layouts, as folders or archives, and what `docker save` writes."""
+"""Reads and writes images as files: OCI layouts, in folders or archives, and the output of `docker save`."""
 
 import asyncio
 import gzip
@@ -40,19 +40,25 @@ _LAYER_TYPES: Final = {
 
 
 class Named(NamedTuple):
-    """name: "" if the archive gives none."""
+    """An image with the name that it has in an archive."""
 
+    # The image's reference, or "" if the archive gives none.
     name: str
     image: Image
 
 
 def is_layout(path: Path) -> bool:
-    """Whether it is a folder that holds images."""
+    """Whether a path is a folder in the OCI image layout."""
     return (path / "oci-layout").is_file()
 
 
 async def read_archive(path: Path, place: Workplace) -> list[Named]:
-    """At least one image. The registry that gets a blob checks its digest. Raises: BuildError, OSError."""
+    """Returns the images in an archive or an OCI layout, of which there is at least one.
+
+    Checking the digests of the blobs is left to the registry that receives them.
+
+    Raises: BuildError, OSError.
+    """
     try:
         if path.is_dir():
             inside = (*path.glob("index.json"), *path.glob("blobs/*/*"))
@@ -74,19 +80,25 @@ async def read_archive(path: Path, place: Workplace) -> list[Named]:
 
 class _Header(tarfile.TarInfo):
     def _proc_member(self, archive: tarfile.TarFile) -> Any:
-        """tarfile's hook for subclasses. It reads an extended header into memory, whatever its size."""
+        """Refuses an oversized extended header, which tarfile would read into memory whatever its size.
+
+        This method is tarfile's hook for subclasses.
+        """
         if self.size < 0 or (not self.isreg() and self.size > _HEADER_BYTES_MAX):
             raise FormatError("it has a header that is too large")
         return super()._proc_member(archive)  # type: ignore[misc]
 
 
 def _unzipped(file: io.BufferedReader) -> io.BufferedReader | gzip.GzipFile:
-    """tarfile's own streams read only the first member of a gzip file."""
+    """Decompresses a file if it is gzipped. tarfile's own streams read only the first gzip member."""
     return gzip.GzipFile(fileobj=file) if file.peek(2).startswith(b"\x1f\x8b") else file
 
 
 def _unpack(path: Path, place: Workplace) -> dict[str, Path]:
-    """By their names in the archive, which never become paths on this machine."""
+    """Copies an archive's files to scratch paths, and returns these by the names in the archive.
+
+    The names are never used as paths on this machine.
+    """
     files, links = {}, {}
     try:
         with (
@@ -182,7 +194,10 @@ def _of_docker(files: dict[str, Path]) -> list[Named]:
 
 
 async def write_archive(images: Sequence[Named], file: IO[bytes]) -> None:
-    """An OCI layout, with the manifest.json that older Dockers need. Raises: OrchestraError, OSError."""
+    """Writes images as a tar archive in the OCI layout, with the manifest.json that older Dockers need.
+
+    Raises: OrchestraError, OSError.
+    """
     listed, for_docker = [], []
     for name, image in images:
         descriptor = image.descriptor._replace(annotations={_NAME: name, _REF: name})

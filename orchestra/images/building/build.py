@@ -21,31 +21,37 @@ from orchestra.images.workplace import Workplace
 _APP: Final = "app"
 _PACKAGES: Final = "app/.packages"
 _PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# A config has to name an architecture. Nodes go by the index only, and such an image has none.
+# The platform of an image that runs anywhere. Its config has to name an architecture, but nodes choose by the
+# index only, and such an image has no index.
 _ANYWHERE: Final = Platform("linux", "unknown")
 
 
 class Recipe(NamedTuple):
-    """What is empty is found out. included: paths that no rule leaves out. python: the nodes', as 3.12."""
+    """The description of an image to build. What is left empty is detected."""
 
     source: Path
     command: Sequence[str] = ()
+    # Paths in the source folder that go into the image even if an ignore rule matches them.
     included: Sequence[str] = ()
     platforms: Sequence[Platform] = ()
+    # The version of Python on the nodes, such as "3.12".
     python: str = ""
     base: Image | None = None
     base_is_from_masters: bool = False
 
 
 class Built(NamedTuple):
-    """command: what the image runs."""
+    """A finished image, and the command that it runs."""
 
     image: Image
     command: Sequence[str]
 
 
 async def build(recipe: Recipe, place: Workplace) -> Built:
-    """Raises: OrchestraError, OSError."""
+    """Builds the image that a recipe describes, for each of its platforms.
+
+    Raises: OrchestraError, OSError.
+    """
     began = time.time_ns()
     entries, command, requirements = await asyncio.to_thread(_contents, recipe, place)
     wanted = os.path.normpath(os.path.join(f"/{_APP}", *command[:1]))[1:]
@@ -87,7 +93,7 @@ async def build(recipe: Recipe, place: Workplace) -> Built:
 
 
 def _contents(recipe: Recipe, place: Workplace) -> tuple[list[Entry], Sequence[str], Path | None]:
-    """The files, the command as far as it is known, and what pip is to install."""
+    """Returns the files to pack, the command if it is known yet, and the file that pip is to install."""
     source = recipe.source
     if not source.is_dir():
         if source.suffix == ".whl":
@@ -111,7 +117,7 @@ def _contents(recipe: Recipe, place: Workplace) -> tuple[list[Entry], Sequence[s
 
 
 async def _base(recipe: Recipe, platform: Platform) -> tuple[dict[str, Any], list[Layer]]:
-    """Its config and its layers."""
+    """Returns the config and the layers of the base image for a platform."""
     if (image := recipe.base) is None:
         return {"architecture": _ANYWHERE.architecture, "config": {"Labels": {labels.BASE: labels.NODE}}}, []
     while image.images:
@@ -133,7 +139,8 @@ async def _base(recipe: Recipe, platform: Platform) -> tuple[dict[str, Any], lis
     if len(diff_ids) != len(blobs):
         raise BuildError(f"the base has {len(blobs)} layers, but {len(diff_ids)} diff ids")
     if not recipe.base_is_from_masters:
-        # Nodes trust the masters' images with their files. A stranger's label must not gain that trust.
+        # Nodes let an image from the masters use the node's own files as its base. An image from elsewhere
+        # must not gain that trust through its label.
         member(member(config, "config", dict), "Labels", dict).pop(labels.BASE, None)
     return config, list(map(Layer, map(_as_oci, blobs), diff_ids))
 

@@ -1,4 +1,4 @@
-"""Which files of a folder go into an image."""
+"""Chooses the files of a folder that go into an image, following .dockerignore or .gitignore."""
 
 import os
 import posixpath
@@ -11,19 +11,22 @@ from typing import Final, NamedTuple
 from orchestra.images.building.images import BuildError
 
 FILES_MAX: Final = 200_000
-# History, secrets, and what Python and editors leave beside a file. Vim creates 4913 before it saves.
+# These are left out without any rule: version control, secrets, and what Python and editors leave behind. Vim
+# creates a file named 4913 before it saves.
 UNASKED: Final = re.compile(
     r"\.(git|hg|svn|env|envrc|DS_Store|(mypy|ruff|pytest)_cache)|\.env\..*|__pycache__"
     r"|.*~|\..*\.sw[a-px]|\.#.*|#.*#|4913|.*___jb_(tmp|old)___"
 )
-# Whether a path is ignored; None if no pattern matches it.
+# The patterns of one ignore file. It returns whether a path is ignored, or None if no pattern matches.
 _Rules = Callable[[str], bool | None]
 
 
 class Entry(NamedTuple):
-    """name: its path in the image, without the first slash. source: its path on this machine."""
+    """A file, link or folder that goes into an image."""
 
+    # Its path in the image, without the leading slash.
     name: str
+    # Its path on this machine.
     source: str
     status: os.stat_result
 
@@ -31,7 +34,9 @@ class Entry(NamedTuple):
 def entries_of(
     folder: Path, target: str, included: Sequence[str] = (), *, ignores: bool = True
 ) -> list[Entry]:
-    """Files, links and folders, sorted. included: paths in the folder that no rule leaves out.
+    """Returns the files, links and folders in `folder` that go into the image below `target`, sorted.
+
+    `included` lists paths in the folder that no ignore rule leaves out.
 
     Raises: BuildError, OSError.
     """
@@ -44,7 +49,8 @@ def entries_of(
     # Unlike git, Docker makes exceptions inside of an ignored folder.
     has_exceptions = any(each.startswith("!") and ("/" in each[2:] or "**" in each) for each in patterns)
     found = []
-    # forced: whether all below a folder is ignored; None if the rules decide.
+    # The last item, `forced`, says whether everything below the folder is ignored. If it is None, the rules
+    # decide.
     waiting: list[tuple[str, list[_Rules], bool | None]] = [
         ("", [_rules(folder / ".dockerignore", patterns, "")] if patterns else [], None)
     ]
@@ -68,14 +74,14 @@ def entries_of(
 
 
 def executable(name: str, source: Path) -> Entry:
-    """A file that is executable in the image, whatever its mode is here."""
+    """Returns an Entry for a file that is executable in the image, whatever its mode is here."""
     status = source.stat()
     times = {"st_mtime_ns": status.st_mtime_ns, "st_ctime_ns": status.st_ctime_ns}
     return Entry(name, str(source), os.stat_result((status.st_mode | stat.S_IXUSR, *status[1:]), times))
 
 
 def lines_of(file: Path) -> list[str]:
-    """Also as Windows saves them."""
+    """Returns the lines of a text file, which may have Windows' byte order mark and line endings."""
     return file.read_text("utf-8-sig", "surrogateescape").splitlines()
 
 
@@ -91,7 +97,7 @@ def _is_ignored(rules: Sequence[_Rules], path: str) -> bool:
 
 
 def _docker_patterns(file: Path) -> list[str]:
-    """In git's syntax. Docker's patterns all start at the root."""
+    """Returns the patterns of a .dockerignore in git's syntax, anchored at the root as Docker's are."""
     lines = [line.strip() for line in lines_of(file) if line.strip() and not line.startswith("#")]
     return [
         "!" * line.startswith("!") + posixpath.normpath("/" + line.removeprefix("!").strip().lstrip("/"))

@@ -1,4 +1,4 @@
-"""An image on its way: its manifests, and where its blobs are."""
+"""Represents an image while it is built or copied: its manifests, and where to get each of its blobs."""
 
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -11,7 +11,8 @@ from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import DESCRIPTORS_MAX, Descriptor, Manifest, parse_manifest
 
 _DEPTH_MAX: Final = 4
-# A function makes or fetches the file, and is called only if the receiver lacks the blob.
+# The bytes of a blob, its file, or a function that makes or fetches the file. The function is called only if
+# the receiver lacks the blob.
 Contents = bytes | Path | Callable[[], Awaitable[Path]]
 
 
@@ -26,7 +27,7 @@ class Blob(NamedTuple):
     contents: Contents
 
     async def get(self) -> bytes | Path:
-        """Raises: OrchestraError, OSError."""
+        """Returns the contents, after making or fetching them if needed. Raises: OrchestraError, OSError."""
         return await self.contents() if callable(self.contents) else self.contents
 
 
@@ -39,34 +40,34 @@ class Image(NamedTuple):
     images: Sequence["Image"] = ()
 
     def all_images(self) -> list["Image"]:
-        """Each comes after those that it points to."""
+        """Returns this image and all below it, each after the images that it points to."""
         return [*(each for image in self.images for each in image.all_images()), self]
 
     def all_blobs(self) -> list[Blob]:
-        """Each once."""
+        """Returns the blobs of this image and of all below it, without duplicates."""
         found = {blob.descriptor.digest: blob for image in self.all_images() for blob in image.blobs}
         return list(found.values())
 
 
 def encoded(document: object) -> bytes:
-    """The same document has the same bytes."""
+    """Encodes a document as canonical JSON, so that equal documents have the same digest."""
     return json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
 
 
 def described(media_type: str, data: bytes) -> Descriptor:
-    """Points to these bytes."""
+    """Returns a descriptor that points to these bytes."""
     return Descriptor(media_type, digest_of(data), len(data))
 
 
 def image_of(config: bytes, layers: Sequence[Blob]) -> Image:
-    """layers: the lowest first."""
+    """Returns the image made of a config and its layers, which are given lowest first."""
     own = Blob(described(media_types.OCI_CONFIG, config), config)
     parts = {"config": own.descriptor.document(), "layers": [each.descriptor.document() for each in layers]}
     return _image(media_types.OCI_MANIFEST, parts)._replace(blobs=[own, *layers])
 
 
 def index_of(images: Sequence[Image]) -> Image:
-    """images: their descriptors name their platforms."""
+    """Returns an index of images, whose descriptors name their platforms."""
     parts = {"manifests": [each.descriptor.document() for each in images]}
     return _image(media_types.OCI_INDEX, parts)._replace(images=images)
 
@@ -81,10 +82,13 @@ async def collect(
     manifest: Callable[[Descriptor], Awaitable[bytes | None]],
     blob: Callable[[Descriptor], Contents | None],
 ) -> Image | None:
-    """Follows a manifest or an index. The functions answer None for what is absent.
+    """Builds an Image by following a manifest or an index to everything that it points to.
 
-    An index loses its incomplete images, as `docker save` leaves those of other platforms. None if nothing
-    is complete. Raises: OrchestraError.
+    `manifest` and `blob` look a descriptor up, and return None if it is absent. Incomplete images are dropped
+    from an index, because `docker save` lists the images of other platforms without their contents. The
+    result is None if no image is complete.
+
+    Raises: OrchestraError.
     """
     count = 0
 

@@ -21,27 +21,31 @@ from orchestra.images.workplace import Workplace
 _LARGE_BYTES: Final = 1 << 18
 _GROUPS: Final = 16
 _NOTES_MAX: Final = 1000
-# 1980-01-02: zip files, and so some programs, know no earlier year.
+# Every file in a layer gets this time, 1980-01-02. Zip files, and so some programs, allow no earlier year.
 _TIME: Final = 315_619_200
 _NOTE: Final = re.compile(rb"(sha256:[0-9a-f]{64}) (\d+) (sha256:[0-9a-f]{64})")
 
 
 class Layer(NamedTuple):
-    """diff_id: the digest of its uncompressed archive."""
+    """A layer of an image."""
 
     blob: Blob
+    # The digest of the uncompressed archive.
     diff_id: str
 
 
 def split(entries: Sequence[Entry]) -> list[list[Entry]]:
-    """Keeps large files apart from small ones. The name picks the layer: a new file moves no other."""
+    """Divides files among layers, so that a small change leaves most layers as they are.
+
+    Large files are kept apart from small ones. A file's name picks its layer, so a new file moves no other.
+    """
     parents = {each.name.rpartition("/")[0] for each in entries}
     sized = [
         (each, each.status.st_size if stat.S_ISREG(each.status.st_mode) else 0)
         for each in entries
         if each.name not in parents
     ]
-    # To create a file costs a node about as much as to write a few blocks.
+    # Creating a file costs a node about as much as writing a few blocks.
     are_few = sum(size + 4096 for _, size in sized if size < _LARGE_BYTES) < 4 * _LARGE_BYTES
     groups = defaultdict(list)
     for each, size in sized:
@@ -52,9 +56,12 @@ def split(entries: Sequence[Entry]) -> list[list[Entry]]:
 
 
 async def layer_of(entries: Sequence[Entry], place: Workplace, listed_ns: int) -> Layer:
-    """Reads the files only if their status has changed since an earlier build, or the receiver lacks them.
+    """Packs files into a layer, or reuses the digests that an earlier build has cached for them.
 
-    listed_ns: the time before their status was read. Raises: BuildError, OSError.
+    The files are read only if their status has changed since then, or if the receiver lacks the layer.
+    `listed_ns` is a time just before their status was read.
+
+    Raises: BuildError, OSError.
     """
     note = place.cached("layers", (zlib.ZLIB_RUNTIME_VERSION, fingerprint(entries)))
     if note.exists() and (found := _NOTE.fullmatch(note.read_bytes())):
@@ -77,7 +84,7 @@ async def layer_of(entries: Sequence[Entry], place: Workplace, listed_ns: int) -
 
 
 def fingerprint(entries: Sequence[Entry]) -> object:
-    """Changes when one of the files does."""
+    """Returns a value that changes whenever one of the files does."""
     return [
         (name, source, status.st_mode, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
         for name, source, status in entries
@@ -85,7 +92,10 @@ def fingerprint(entries: Sequence[Entry]) -> object:
 
 
 def _is_settled(status: os.stat_result, now_ns: int) -> bool:
-    """A second change within one tick of the file system's clock leaves the same times."""
+    """Whether a file's last change is so long ago that another one would show in its times.
+
+    Two changes within one tick of the file system's clock leave the same times.
+    """
     tick_ns = 20_000_000 if status.st_ctime_ns % 10_000_000 else 2_000_000_000
     return now_ns - status.st_ctime_ns > tick_ns
 

@@ -22,7 +22,10 @@ _SHEBANG: Final = re.compile(rb"\A#!(?:[^\n]*python[^\n]*|/bin/sh\n'''exec' [^\n
 
 
 async def installed(source: Path, platform: Platform, python: str, place: Workplace) -> Path:
-    """source: a wheel, or a file of requirements. Raises: BuildError, OSError."""
+    """Installs a wheel or a requirements file into a cached folder, and returns that folder.
+
+    Raises: BuildError, OSError.
+    """
     source = source.absolute()
     is_wheel = source.suffix == ".whl"
     inputs = (
@@ -42,7 +45,7 @@ async def installed(source: Path, platform: Platform, python: str, place: Workpl
 
 
 def compiled_packages(folder: Path) -> list[str]:
-    """The names of those that run on one platform only."""
+    """Returns the names of the packages in a folder that run on only one platform."""
     return sorted(
         file.parent.name.partition("-")[0]
         for file in folder.glob("*.dist-info/WHEEL")
@@ -51,7 +54,10 @@ def compiled_packages(folder: Path) -> list[str]:
 
 
 def command_of_wheel(wheel: Path, folder: Path) -> list[str]:
-    """Its only script, the one with its name, or its __main__; else empty. folder: where it is installed."""
+    """Returns the command that starts a wheel installed in `folder`, or an empty list if that is unclear.
+
+    It is the wheel's only console script, or else the script with the wheel's name, or else its __main__.
+    """
     from importlib.metadata import distributions
 
     name = wheel.name.partition("-")[0].lower()
@@ -65,7 +71,10 @@ def command_of_wheel(wheel: Path, folder: Path) -> list[str]:
 
 
 def _inputs(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
-    """A file of requirements, and the files on this machine that it names. start: where pip runs."""
+    """Yields what a cached installation depends on: a requirements file and the local files that it names.
+
+    `start` is the folder in which pip runs.
+    """
     if (real := file.resolve()) in seen:
         return
     seen.add(real)
@@ -91,7 +100,10 @@ def _inputs(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
 
 
 def _target(platform: Platform, python: str) -> list[str]:
-    """pip compiles only for the machine that it runs on."""
+    """Returns pip's options for installing for a platform and a version of Python.
+
+    pip can compile only for the machine that it runs on, so any other target is limited to wheels.
+    """
     if (sys.platform, platform_of(os.uname().machine), OWN_PYTHON) == ("linux", platform, python):
         return []
     machine = _MACHINES.get(platform.architecture, platform.architecture)
@@ -106,7 +118,7 @@ async def _pip(words: list[str], source: Path) -> None:
 
 
 def _forget_this_machine(folder: Path) -> None:
-    """pip records the paths of this Python and of local wheels."""
+    """Removes the paths of this Python and of local wheels, which pip records in the installed files."""
     for script in filter(Path.is_file, folder.glob("bin/*")):
         script.write_bytes(_SHEBANG.sub(b"#!/usr/bin/env python3\n", script.read_bytes()))
     for record in folder.glob("*.dist-info/RECORD"):

@@ -1,4 +1,4 @@
-"""What starts a program, and which machines run it."""
+"""Finds the command that starts a user's program, and the platform that a binary is built for."""
 
 import re
 import shlex
@@ -19,7 +19,7 @@ _SCRIPTS: Final = {
     "index.js": "node",
     "start.sh": "sh",
 }
-# By e_machine, EI_CLASS and EI_DATA. Source: elf.h.
+# Architectures by the ELF header's e_machine, EI_CLASS and EI_DATA. Source: elf.h.
 _ARCHITECTURES: Final = {
     (3, 1, 1): "386",
     (21, 2, 1): "ppc64le",
@@ -35,18 +35,18 @@ _FOREIGN: Final = (b"MZ", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
 
 
 def header_of(file: Path) -> bytes:
-    """Its first bytes."""
+    """Returns the first bytes of a file, which tell its format."""
     with file.open("rb") as opened:
         return opened.read(_HEADER_BYTES)
 
 
 def is_program(file: Path) -> bool:
-    """Whether it is a binary of any system, or a script."""
+    """Whether a file is a script, or a binary for any operating system."""
     return file.suffix == ".py" or header_of(file).startswith((b"\x7fELF", b"#!", *_FOREIGN))
 
 
 def platform_of_program(file: Path) -> Platform | None:
-    """None for a script. Raises: BuildError."""
+    """Returns the platform that a binary is built for, or None for a script. Raises: BuildError."""
     header = header_of(file).ljust(_HEADER_BYTES, b"\0")
     if header.startswith(_FOREIGN):
         raise BuildError(f"{file} is a program for Windows or macOS: build it for Linux")
@@ -60,14 +60,17 @@ def platform_of_program(file: Path) -> Platform | None:
 
 
 def command_of(folder: Path, names: Collection[str]) -> list[str]:
-    """By convention; empty if none applies. names: the folder's files that are in the image."""
+    """Returns the command that starts a folder's program by convention, or an empty list if none applies.
+
+    `names` are the folder's files that go into the image.
+    """
     if "Procfile" in names:
         return _of_procfile(folder / "Procfile")
     return next(([runner, name] for name, runner in _SCRIPTS.items() if name in names), [])
 
 
 def no_command(source: Path) -> BuildError:
-    """Says how to give one."""
+    """Returns the error for a source with no known command, which tells the user how to give one."""
     usual = f", or add one of Procfile, {', '.join(_SCRIPTS)}" if source.is_dir() else ""
     return BuildError(f"cannot tell what starts {source}: end the line with `-- COMMAND`{usual}")
 
@@ -80,7 +83,7 @@ def _of_procfile(file: Path) -> list[str]:
     line = lines.get("web") or next(iter(lines.values()))
     if re.search(r"[;&|(]", line):
         return ["sh", "-c", line]
-    # A shell that stays does not pass the stop signal on.
+    # The shell has to `exec` the program, because it would not pass the stop signal on.
     if re.match(r"\w+=", line):
         return ["sh", "-c", f"exec env {line}"]
     words = line.removeprefix("exec ")

@@ -20,14 +20,19 @@ _UPLOADS_MAX: Final = 4
 
 
 class Sent(NamedTuple):
-    """The bytes of the blobs that have travelled, and of all."""
+    """How much of an image had to be uploaded."""
 
+    # The bytes of the blobs that were uploaded.
     size: int
+    # The bytes of all its blobs.
     total: int
 
 
 async def send(image: Image, registry: Registry, name: Reference) -> Sent:
-    """Uploads what the repository lacks. The tag moves last. Raises: OrchestraError, OSError."""
+    """Uploads the parts of an image that the repository lacks, and sets the tag last.
+
+    Raises: OrchestraError, OSError.
+    """
     blobs = image.all_blobs()
     waiting, sizes = iter(blobs), []
 
@@ -37,7 +42,7 @@ async def send(image: Image, registry: Registry, name: Reference) -> Sent:
         except RegistryError as error:
             if error.status not in (401, 403):
                 raise
-            # The answer to HEAD has no body. The refusal of the upload says why.
+            # The answer to HEAD has no body, so the upload is tried: its refusal says why.
             return True
 
     async def upload() -> None:
@@ -61,7 +66,9 @@ async def send(image: Image, registry: Registry, name: Reference) -> Sent:
 async def find(
     registry: Registry, repository: str, version: str, platforms: Sequence[Platform], place: Workplace
 ) -> Image:
-    """Its blobs are fetched on demand, while the registry is open. platforms: empty for all.
+    """Looks an image up in a registry, for the given platforms or, if there are none, for all.
+
+    Its blobs are fetched on demand, so the registry has to stay open while the image is used.
 
     Raises: OrchestraError.
     """

@@ -1,4 +1,4 @@
-"""The requests of the OCI distribution specification."""
+"""A client for the requests of the OCI distribution specification, with failover between servers."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
@@ -21,7 +21,7 @@ from orchestra.images.oci.platforms import Platform
 T = TypeVar("T")
 _ACCEPT: Final = {"Accept": ", ".join(media_types.INDEXES + media_types.MANIFESTS)}
 _INDEX_DEPTH_MAX: Final = 4
-# Between attempts at a blob that bring no byte.
+# The pauses between attempts to download a blob while these bring no data.
 _PAUSES_S: Final = (0.0, 0.1, 0.5)
 _BREAKS_MAX: Final = 100
 _PAGE_NAMES: Final = 1000
@@ -37,7 +37,7 @@ class Fetched(NamedTuple):
 
 
 class Registry:
-    """A registry, whose endpoints have the same contents. It stays with one endpoint until that fails.
+    """A client of one registry with equivalent endpoints. It uses one endpoint until that fails.
 
         async with Registry([master_endpoint(each, tls, metadata) for each in addresses]) as masters:
             digest, manifest = await masters.resolve("web", "2", platform_of(os.uname().machine))
@@ -55,12 +55,12 @@ class Registry:
         await self.close()
 
     async def close(self) -> None:
-        """Closes its connections."""
+        """Closes the connections to all endpoints."""
         for session in self._sessions:
             await session.close()
 
     async def manifest(self, repository: str, version: str) -> Fetched:
-        """Checked against the version, if that is a digest."""
+        """Fetches a manifest or an index, and verifies it if `version` is a digest."""
 
         async def get(session: Session) -> tuple[bytes, str]:
             url = session.url(f"{repository}/manifests/{version}")
@@ -74,7 +74,10 @@ class Registry:
         return Fetched(version if is_digest(version) else digest_of(data), data, parsed)
 
     async def manifest_digest(self, repository: str, version: str) -> str:
-        """What the registry says, or "". Docker Hub does not count this request as a pull."""
+        """Returns the digest that the registry reports for a version, or "" if it reports none.
+
+        This is a HEAD request, which Docker Hub does not count as a pull.
+        """
 
         async def head(session: Session) -> str:
             url = session.url(f"{repository}/manifests/{version}")
@@ -84,7 +87,7 @@ class Registry:
         return await self._any(head)
 
     async def resolve(self, repository: str, version: str, platform: Platform) -> tuple[str, Manifest]:
-        """The digest that the version has, which may be that of an index, and the platform's manifest."""
+        """Returns the digest of a version, which may be that of an index, and the manifest for a platform."""
         digest, _, found = await self.manifest(repository, version)
         for _depth in range(_INDEX_DEPTH_MAX):
             if isinstance(found, Manifest):
@@ -93,7 +96,7 @@ class Registry:
         raise FormatError("the image's indexes are nested too deeply")
 
     async def blob(self, repository: str, blob: Descriptor, offset: int = 0) -> AsyncGenerator[bytes, None]:
-        """Its bytes from `offset` on, resumed after breaks. The caller checks the digest."""
+        """Yields a blob's bytes from `offset` on, and resumes after breaks. The caller checks the digest."""
         fruitless = breaks = 0
         while offset < blob.size:
             session = self._sessions[0]
@@ -116,7 +119,7 @@ class Registry:
     async def read_blob(
         self, repository: str, blob: Descriptor, bytes_max: int = MANIFEST_BYTES_MAX
     ) -> bytes:
-        """A small blob, checked against its digest."""
+        """Returns a small blob whole, after checking its digest."""
         if blob.size > bytes_max:
             raise FormatError(f"the blob {blob.digest} is larger than {bytes_max} bytes")
         data = b"".join([chunk async for chunk in self.blob(repository, blob)])
@@ -125,7 +128,7 @@ class Registry:
         return data
 
     async def has_blob(self, repository: str, digest: str) -> bool:
-        """Whether an upload is needless."""
+        """Whether the repository has a blob already, so that it need not be uploaded."""
 
         async def head(session: Session) -> bool:
             async with session.request(
@@ -141,7 +144,7 @@ class Registry:
             return False
 
     async def put_blob(self, repository: str, digest: str, contents: bytes | Path) -> None:
-        """Uploads a blob. Raises: also OSError for the file."""
+        """Uploads a blob. It also raises OSError if the file cannot be read."""
 
         async def upload(session: Session) -> None:
             scope = _push(repository)
@@ -158,7 +161,7 @@ class Registry:
         await self._any(upload)
 
     async def put_manifest(self, repository: str, version: str, data: bytes, media_type: str) -> str:
-        """Uploads a manifest or an index, after all that it points to. Returns its digest."""
+        """Uploads a manifest or an index, and returns its digest. Its parts must be there already."""
 
         async def put(session: Session) -> str:
             url = session.url(f"{repository}/manifests/{version}")
@@ -168,7 +171,7 @@ class Registry:
         return await self._any(put)
 
     async def delete_manifest(self, repository: str, version: str) -> None:
-        """Removes a tag, or by its digest a manifest."""
+        """Deletes a tag or, if `version` is a digest, the manifest itself."""
 
         async def delete(session: Session) -> None:
             url = session.url(f"{repository}/manifests/{version}")
@@ -178,11 +181,11 @@ class Registry:
         await self._any(delete)
 
     async def repositories(self) -> list[str]:
-        """Their names."""
+        """Returns the names of the registry's repositories."""
         return await self._names("_catalog", "registry:catalog:*", "repositories")
 
     async def tags(self, repository: str) -> list[str]:
-        """Empty for an unknown repository."""
+        """Returns the tags of a repository, or an empty list if the repository is unknown."""
         try:
             return await self._names(f"{repository}/tags/list", _pull(repository), "tags")
         except RegistryError as error:
@@ -225,7 +228,7 @@ class Registry:
 async def download(
     session: Session, url: URL, scope: str, blob: Descriptor, offset: int
 ) -> AsyncGenerator[bytes, None]:
-    """One attempt at the rest of a blob. Raises: RegistryError, FormatError."""
+    """Makes one attempt to download a blob from `offset` on. Raises: RegistryError, FormatError."""
     async with session.request(
         "GET", url, scope, {"Range": f"bytes={offset}-"} if offset else {}
     ) as response:

@@ -1,4 +1,4 @@
-"""Where a registry is, and how a client shows who it is."""
+"""Describes how to reach a server of a registry, and with which credentials."""
 
 import base64
 from collections.abc import Iterable
@@ -9,18 +9,20 @@ from orchestra.aio.rpc.contract import Tls
 
 
 class Login(NamedTuple):
-    """identity_token: an OAuth 2 refresh token. registry_token: a bearer token for the registry itself."""
+    """The credentials for a registry."""
 
     username: str = ""
     password: str = ""
+    # An OAuth 2 refresh token.
     identity_token: str = ""
+    # A bearer token that is sent to the registry itself.
     registry_token: str = ""
 
     def __repr__(self) -> str:
         return f"Login({self.username!r}, …)"
 
     def basic(self) -> str:
-        """The value of Authorization."""
+        """Returns the Authorization header's value for Basic authentication."""
         return (
             "Basic " + base64.b64encode(f"{self.username}:{self.password}".encode(errors="replace")).decode()
         )
@@ -28,27 +30,31 @@ class Login(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """One server of a registry.
+    """One server of a registry, and how to talk to it."""
 
-    url: the root of the API, such as https://ghcr.io/v2. login: sent when the server asks for it.
-    headers: always sent, to this server only. in_cluster: no proxy, and short timeouts.
-    namespace: the registry that a mirror stands in for. socket: the path of a Unix socket to connect to.
-    redirects: whether the client follows them.
-    """
-
+    # The root of the API, such as https://ghcr.io/v2.
     url: str
+    # Credentials that are sent when the server asks for them.
     login: Login | None = None
     tls: Tls | None = None
     verifies: bool = True
+    # Headers that go with every request to this server, and to no other server.
     headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    # Whether the server is in the cluster. Requests then use no proxy, and short timeouts.
     in_cluster: bool = False
+    # If the server is a mirror, the registry that it stands in for.
     namespace: str = ""
+    # The path of a Unix socket to connect to instead of the URL's host.
     socket: str = ""
+    # Whether the client follows redirects.
     redirects: bool = True
 
 
 def master_endpoint(address: str, tls: Tls | None, metadata: Iterable[tuple[str, str]] = ()) -> Endpoint:
-    """address: HOST:PORT or unix:PATH. tls, metadata: as for gRPC calls; see client.credentials."""
+    """Returns the endpoint of the registry on a master, whose `address` is HOST:PORT or unix:PATH.
+
+    `tls` and `metadata` are the same as for gRPC calls: see client.credentials.
+    """
     socket = address.removeprefix("unix:") if address.startswith("unix:") else ""
     url = f"{'https' if tls else 'http'}://{'localhost' if socket else address}/v2"
     return Endpoint(url, tls=tls, headers=tuple(metadata), in_cluster=True, socket=socket)

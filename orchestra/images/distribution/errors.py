@@ -1,4 +1,4 @@
-"""What a registry answers when it refuses."""
+"""The error for a failed request to a registry, and the parsing of the registry's explanation."""
 
 from orchestra.base.errors import OrchestraError
 from orchestra.images.oci.documents import load_object, member, members
@@ -6,7 +6,10 @@ from orchestra.images.oci.errors import FormatError
 
 
 class RegistryError(OrchestraError):
-    """A request has failed. status: HTTP's; 0 if no whole answer has come. path: of a refused request."""
+    """A request to a registry has failed.
+
+    `status` is the HTTP status, or 0 if no complete answer came. `path` is the URL path of a refused request.
+    """
 
     def __init__(self, message: str, status: int = 0, path: str = "") -> None:
         super().__init__(message)
@@ -20,7 +23,7 @@ class RegistryError(OrchestraError):
 
 
 def words_of(body: bytes) -> str:
-    """The messages in the body of an error, as one short line that is safe to print."""
+    """Returns the messages in the body of an error response, as one short line that is safe to print."""
     try:
         document = load_object(body, "the answer", len(body))
         errors = members(document, "errors", dict)

@@ -18,12 +18,12 @@ _LOGINS_MAX: Final = 5
 
 
 def canonical_host(host: str) -> str:
-    """Docker Hub has three names."""
+    """Returns a registry's host in lower case, with Docker Hub's three names mapped to one."""
     return DOCKER_HUB if host.lower() in ("index.docker.io", DOCKER_HUB_SERVER) else host.lower()
 
 
 def login_of(entry: Mapping[str, Any]) -> Login:
-    """Raises: FormatError, without the secret in it."""
+    """Parses one entry of credentials. Raises: FormatError, which never contains the secret."""
     username, password = member(entry, "username", str), member(entry, "password", str)
     if encoded := member(entry, "auth", str):
         try:
@@ -35,7 +35,12 @@ def login_of(entry: Mapping[str, Any]) -> Login:
 
 
 def logins_in(config: bytes, host: str, repository: str) -> list[Login]:
-    """The most specific first. config: config.json, or the older .dockercfg. Raises: FormatError."""
+    """Returns the credentials in `config` that match a repository, the most specific first.
+
+    `config` is the content of a config.json or of the older .dockercfg.
+
+    Raises: FormatError.
+    """
     document = load_object(config, "it", _BYTES_MAX)
     entries = member(document, "auths", dict) or document
     keys = [key for key in entries if _matches(key, canonical_host(host), repository)]
@@ -44,7 +49,7 @@ def logins_in(config: bytes, host: str, repository: str) -> list[Login]:
 
 
 def own_logins(host: str, repository: str) -> list[Login]:
-    """What `docker login` has saved for this user. Raises: FormatError."""
+    """Returns the matching credentials that `docker login` has saved for this user. Raises: FormatError."""
     path = Path(os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker"), "config.json")
     try:
         return logins_in(path.read_bytes(), host, repository)
@@ -55,13 +60,16 @@ def own_logins(host: str, repository: str) -> list[Login]:
 
 
 def _split(key: str) -> tuple[str, str]:
-    """The host, and the path with a slash at its end."""
+    """Splits the key of an entry into its host and its path, which is empty or ends in a slash."""
     host, _, path = (key.split("://")[-1].rstrip("/") + "/").partition("/")
     return canonical_host(host), path[3:] if path.startswith(("v1/", "v2/")) else path
 
 
 def _matches(key: str, host: str, repository: str) -> bool:
-    """As in Kubernetes: `*` stays within one label of the host, and a path is a prefix."""
+    """Whether the key of an entry applies to a repository.
+
+    As in Kubernetes, `*` matches within one label of the host, and a path matches as a prefix.
+    """
     pattern, path = _split(key)
     wanted, labels = (each.replace(":", ".:").split(".") for each in (pattern, host))
     is_host = pattern == host or (len(wanted) == len(labels) and all(map(fnmatchcase, labels, wanted)))

@@ -8,7 +8,7 @@ from orchestra.base.addresses import host_port, is_loopback
 
 
 def proxy_for(scheme: str, host: str, port: int) -> str | None:
-    """The proxy's URL; None for a direct connection."""
+    """Returns the URL of the proxy for a server, or None for a direct connection."""
     proxies = urllib.request.getproxies()
     address = host_port(host, port)
     if scheme not in proxies or is_loopback(address) or urllib.request.proxy_bypass(address):
@@ -16,7 +16,7 @@ def proxy_for(scheme: str, host: str, port: int) -> str | None:
     for entry in proxies.get("no", "").replace(" ", "").split(","):
         if entry.startswith("*.") and host.endswith(entry[1:]):
             return None
-        # Either may be a name.
+        # The host or the entry may be a name and not an address. Then they do not match here.
         with contextlib.suppress(ValueError):
             if ipaddress.ip_address(host) in ipaddress.ip_network(entry, strict=False):
                 return None

@@ -17,13 +17,13 @@ from orchestra.images.oci.documents import member, members, string_map
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import DOCKER_HUB, Reference, is_repository
 
-# A flag in k3s.
+# In k3s this is a command-line flag. Here it is a key of the file.
 _ONLY_MIRRORS: Final = "disable-default-registry-endpoint"
 _TLS_FILES: Final = ("ca_file", "cert_file", "key_file")
 
 
 class Place(NamedTuple):
-    """A mirror or a registry, and the name that a repository has there."""
+    """A mirror or a registry to pull from, and the name that a repository has there."""
 
     host: str
     repository: str
@@ -42,7 +42,7 @@ class _Config(NamedTuple):
 
 
 class Registries:
-    """The contents of the file at `path`. Raises: FormatError."""
+    """The parsed content of a registries.yaml. The constructor raises FormatError."""
 
     def __init__(self, document: object, path: Path) -> None:
         self._path = path
@@ -59,7 +59,10 @@ class Registries:
                     self._configs[_host(host)] = _config(entry)
 
     def places(self, reference: Reference) -> Iterator[Place]:
-        """The mirrors, and then the registry itself. reference: with a host. Raises: FormatError."""
+        """Yields the places to try for a reference with a host: the mirrors, and then the registry itself.
+
+        Raises: FormatError.
+        """
         host = canonical_host(reference.host)
         mirror = self._mirrors.get(host, self._mirrors.get("*", _Mirror()))
         hosts = [canonical_host(urlsplit(url).netloc) for url in mirror.urls]
@@ -87,7 +90,7 @@ class Registries:
 
 
 def load_registries(path: Path) -> Registries:
-    """A missing file is an empty one. Raises: FormatError."""
+    """Reads a registries.yaml. A missing file counts as empty. Raises: FormatError."""
     try:
         return Registries(yaml.safe_load(path.read_bytes()), path)
     except FileNotFoundError:
@@ -116,7 +119,7 @@ def _section(value: object, *known: str) -> Mapping[str, Any]:
         raise FormatError(f"expected a map with {', '.join(known)}")
     for key in value:
         if key not in known:
-            # `{password:x}` is one key.
+            # YAML reads `{password:x}` as one key, so the message leaves out what follows a colon.
             raise FormatError(f"unknown field {str(key).partition(':')[0]!r}; known are {', '.join(known)}")
     return value
 
@@ -131,7 +134,7 @@ def _mirror(entry: object) -> _Mirror:
     section = _section(entry, "endpoint", "rewrite")
     rewrites = []
     for pattern, replacement in string_map(section, "rewrite").items():
-        # Go's $1 and ${name}.
+        # Go's $1 and ${name} are translated to Python's syntax.
         template = re.sub(r"\$\{?(\w+)\}?", r"\\g<\1>", replacement)
         try:
             re.sub(pattern, template, "")

@@ -35,7 +35,11 @@ _PARAMETER: Final = re.compile(r'\b(\w+)=(?:"([^"]*)"|([^\s,]*))')
 
 
 class Session:
-    """Credentials go to the endpoint and to the token server that it names, and never along a redirect."""
+    """Sends authenticated HTTP requests to one endpoint.
+
+    Credentials go only to the endpoint and to the token server that it names. They never follow a redirect to
+    another server.
+    """
 
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
@@ -43,17 +47,17 @@ class Session:
             self._root = URL(endpoint.url)
         self.name = endpoint.socket or self._root.host_port_subcomponent or endpoint.url
         self._http: aiohttp.ClientSession | None = None
-        # By scope.
+        # The value of the Authorization header for each scope.
         self._authorizations: dict[str, str] = {}
         self._logging_in = asyncio.Lock()
 
     async def close(self) -> None:
-        """Closes its connections."""
+        """Closes the session's connections."""
         if self._http is not None:
             await self._http.close()
 
     def url(self, path: str) -> URL:
-        """path: below the root of the API."""
+        """Returns the URL of a path below the root of the API."""
         url = self._root / path
         return url.with_query(ns=self.endpoint.namespace) if self.endpoint.namespace else url
 
@@ -61,7 +65,10 @@ class Session:
     async def request(
         self, method: str, url: URL, scope: str, headers: Mapping[str, str] | None = None, body: Body = None
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """A successful response. Raises: RegistryError, also when reading it fails."""
+        """Sends a request, logs in if the server asks for that, and yields the successful response.
+
+        Raises: RegistryError, also when reading the response fails.
+        """
         with failures(self.name):
             sent = self._authorizations.get(scope, "")
             response = await self._follow(method, url, headers or {}, body, self._root, sent)
@@ -91,7 +98,7 @@ class Session:
                 return response
             response.release()
             url = location_of(response)
-            # A manifest that a tag names has no other protection than TLS.
+            # A manifest fetched by tag has no digest to be checked against, so only TLS protects it.
             if (response.url.scheme, url.scheme) == ("https", "http") and "/manifests/" in response.url.path:
                 raise RegistryError(f"{self.name} redirects a manifest to plain HTTP", response.status)
         raise RegistryError(f"{self.name} redirects more than {_REDIRECTS_MAX} times", response.status)
@@ -130,7 +137,7 @@ class Session:
             )
 
     async def _log_in(self, challenges: list[str], scope: str) -> str:
-        """The value of Authorization; "" if there is nothing to try."""
+        """Answers a server's challenges with a value for Authorization, or "" if there is nothing to try."""
         login = self.endpoint.login or Login()
         if self.endpoint.in_cluster:
             return ""
@@ -172,12 +179,12 @@ def _origin(url: URL) -> tuple[str, str | None, int | None]:
 
 
 def location_of(response: aiohttp.ClientResponse) -> URL:
-    """Exactly as the server spells it, since it may be signed."""
+    """Returns the URL in a response's Location header, without encoding it again, since it may be signed."""
     return response.url.join(URL(response.headers.get("Location", ""), encoded=True))
 
 
 async def read_up_to(response: aiohttp.ClientResponse, count: int) -> bytes:
-    """The body, or its first `count` bytes."""
+    """Returns a response's body, or its first `count` bytes if it is longer."""
     try:
         return await response.content.readexactly(count)
     except asyncio.IncompleteReadError as end:
@@ -222,7 +229,7 @@ def failures(server: str) -> Iterator[None]:
 
 @lru_cache(maxsize=16)
 def _context(tls: Tls, verifies: bool) -> ssl.SSLContext:
-    # Not the cached one, which gRPC's channels share.
+    # This bypasses the cache: the context is changed below, and gRPC's channels share the cached one.
     context = client_context.__wrapped__(tls)
     context.set_alpn_protocols(["http/1.1"])
     if tls.authorities and not tls.server_name:

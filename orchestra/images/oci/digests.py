@@ -1,4 +1,4 @@
-"""Digests, ALGORITHM:HEX. Source: the OCI image specification, descriptor.md."""
+"""Checks and computes digests, ALGORITHM:HEX. Source: the OCI image specification, descriptor.md."""
 
 import hashlib
 import re
@@ -15,7 +15,7 @@ def is_digest(text: str) -> bool:
 
 
 def check_digest(text: object) -> str:
-    """Returns it. Raises: FormatError."""
+    """Returns `text` if it is a valid digest, and raises FormatError otherwise."""
     if not isinstance(text, str) or not is_digest(text):
         raise FormatError(f"{text!r:.150} is not a digest: write sha256: and 64 lowercase hexadecimal digits")
     return text
@@ -29,12 +29,12 @@ class Digester:
         self.update = self._hash.update
 
     def digest(self) -> str:
-        """Of all bytes so far."""
+        """Returns the digest of all bytes so far."""
         return f"{self._hash.name}:{self._hash.hexdigest()}"
 
 
 def digest_of(data: bytes, like: str = "sha256:") -> str:
-    """With the algorithm of the digest `like`."""
+    """Returns the digest of `data`, computed with the algorithm of the digest `like`."""
     digester = Digester(like)
     digester.update(data)
     return digester.digest()

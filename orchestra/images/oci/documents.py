@@ -1,4 +1,4 @@
-"""Reads the JSON documents of images, which strangers write."""
+"""Reads the JSON documents of images. They are untrusted, so every size and type is checked."""
 
 import json
 from collections.abc import Mapping
@@ -11,7 +11,7 @@ _KINDS = {str: "a string", int: "an integer", list: "a list", dict: "a map", boo
 
 
 def load_object(data: bytes, what: str, bytes_max: int) -> dict[str, Any]:
-    """Raises: FormatError."""
+    """Parses a JSON object of at most `bytes_max` bytes. `what` names it in errors. Raises: FormatError."""
     if len(data) > bytes_max:
         raise FormatError(f"{what} is larger than {bytes_max} bytes")
     try:
@@ -24,7 +24,12 @@ def load_object(data: bytes, what: str, bytes_max: int) -> dict[str, Any]:
 
 
 def member(document: Mapping[str, Any], key: str, kind: type[T]) -> T:
-    """Empty if it is absent or null, as in Go. Raises: FormatError."""
+    """Returns a member of a JSON object, after checking its type.
+
+    As in Go, a member that is absent or null gives the type's zero value.
+
+    Raises: FormatError.
+    """
     value = document.get(key)
     if value is None:
         return kind()
@@ -34,7 +39,7 @@ def member(document: Mapping[str, Any], key: str, kind: type[T]) -> T:
 
 
 def members(document: Mapping[str, Any], key: str, kind: type[T]) -> tuple[T, ...]:
-    """A list's items. Raises: FormatError."""
+    """Returns the items of a member that is a list, after checking their type. Raises: FormatError."""
     values = member(document, key, list)
     if any(type(value) is not kind for value in values):
         raise FormatError(f"each item of {key!r} has to be {_KINDS[kind]}")
@@ -42,6 +47,6 @@ def members(document: Mapping[str, Any], key: str, kind: type[T]) -> tuple[T, ..
 
 
 def string_map(document: Mapping[str, Any], key: str) -> dict[str, str]:
-    """Labels or annotations. Raises: FormatError."""
+    """Returns a member that maps strings to strings, such as labels or annotations. Raises: FormatError."""
     values = member(document, key, dict)
     return {name: member(values, name, str) for name in values}

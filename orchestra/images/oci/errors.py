@@ -1,4 +1,4 @@
-"""The error of this package."""
+"""The error that is raised for a malformed reference, digest or image document."""
 
 from orchestra.base.errors import OrchestraError
 

@@ -17,7 +17,7 @@ _NONE: Final[Mapping[str, str]] = MappingProxyType({})
 
 
 class Descriptor(NamedTuple):
-    """Points to a blob or a manifest. urls: other places that have it."""
+    """A pointer to a blob or a manifest, by digest."""
 
     media_type: str
     digest: str
@@ -25,10 +25,11 @@ class Descriptor(NamedTuple):
     platform: Platform | None = None
     annotations: Mapping[str, str] = _NONE
     artifact_type: str = ""
+    # Other places from which the content can be downloaded.
     urls: tuple[str, ...] = ()
 
     def document(self) -> dict[str, Any]:
-        """For json.dumps."""
+        """Returns the descriptor in its JSON form, ready for json.dumps."""
         optional = {
             "platform": self.platform
             and {key: part for key, part in self.platform._asdict().items() if part},
@@ -52,7 +53,7 @@ class Manifest(NamedTuple):
 
 
 class Index(NamedTuple):
-    """A list of manifests."""
+    """A list of manifests, usually one for each platform."""
 
     media_type: str
     manifests: tuple[Descriptor, ...]
@@ -61,7 +62,10 @@ class Index(NamedTuple):
     annotations: Mapping[str, str] = _NONE
 
     def choose(self, platform: Platform) -> Descriptor:
-        """The best manifest for a machine; one without a platform comes last. Raises: FormatError."""
+        """Returns the manifest that suits a platform best. One that names no platform is the last choice.
+
+        Raises: FormatError.
+        """
         for wanted in (*platform.runs(), None):
             for each in self.manifests:
                 is_known = each.media_type in media_types.MANIFESTS + media_types.INDEXES
@@ -72,7 +76,10 @@ class Index(NamedTuple):
 
 
 def parse_manifest(data: bytes, content_type: str = "") -> Manifest | Index:
-    """content_type: counts if the document names no media type. Raises: FormatError."""
+    """Parses a manifest or an index. `content_type` is used if the document names no media type.
+
+    Raises: FormatError.
+    """
     document = load_object(data, "the manifest", MANIFEST_BYTES_MAX)
     try:
         return _parse(document, content_type)
@@ -111,7 +118,7 @@ def _parse(document: dict[str, Any], content_type: str) -> Manifest | Index:
 
 
 def parse_descriptor(document: Mapping[str, Any]) -> Descriptor:
-    """Raises: FormatError."""
+    """Parses the JSON form of a descriptor. Raises: FormatError."""
     size = member(document, "size", int)
     if not 0 <= size < 1 << 63:
         raise FormatError("a size is out of range")

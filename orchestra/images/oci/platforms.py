@@ -19,7 +19,7 @@ _ARM_VARIANTS: Final = ("v8", "v7", "v6", "v5")
 
 
 class Platform(NamedTuple):
-    """In Go's names."""
+    """An operating system and a processor, named as in Go (GOOS, GOARCH) and in image indexes."""
 
     os: str
     architecture: str
@@ -29,7 +29,7 @@ class Platform(NamedTuple):
         return "/".join(filter(None, self))
 
     def normalized(self) -> "Platform":
-        """The same platform has the same spelling: arm64/v8 is arm64, and arm is arm/v7."""
+        """Returns the platform in its canonical spelling: arm64/v8 becomes arm64, and arm becomes arm/v7."""
         architecture, implied = _ALIASES.get(self.architecture, (self.architecture, ""))
         variant = f"v{self.variant}" if self.variant.isdigit() else self.variant or implied
         if (architecture, variant) in (("amd64", "v1"), ("arm64", "v8"), ("arm64", "v8.0")):
@@ -37,7 +37,7 @@ class Platform(NamedTuple):
         return Platform(self.os, architecture, variant or ("v7" if architecture == "arm" else ""))
 
     def runs(self) -> list["Platform"]:
-        """The platforms whose programs it runs, normalized, the best first."""
+        """Returns the platforms whose programs run on this one, normalized, the best first."""
         own = self.normalized()
         if own.architecture == "amd64":
             return [own, Platform(own.os, "amd64"), Platform(own.os, "386")]
@@ -48,5 +48,5 @@ class Platform(NamedTuple):
 
 
 def platform_of(machine: str) -> Platform:
-    """machine: os.uname().machine."""
+    """Returns the Linux platform for a machine name as os.uname().machine gives it."""
     return Platform("linux", machine).normalized()

@@ -16,8 +16,10 @@ _TAG: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 
 
 class Reference(NamedTuple):
-    """host: "" if it names none: the masters come first, and then `qualified()`. It has a tag or a digest."""
+    """A parsed image reference. It has a tag, a digest or both."""
 
+    # The registry, or "" if the reference names none. The image is then looked for on the masters first, and
+    # after that under the name that `qualified()` returns.
     host: str
     repository: str
     tag: str = ""
@@ -25,7 +27,7 @@ class Reference(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Without tag and digest."""
+        """The reference without its tag and digest."""
         return f"{self.host}/{self.repository}" if self.host else self.repository
 
     @property
@@ -34,14 +36,14 @@ class Reference(NamedTuple):
         return self.digest or self.tag
 
     def qualified(self) -> "Reference":
-        """As Docker normalizes it: nginx:1 is docker.io/library/nginx:1."""
+        """Returns the reference as Docker normalizes it: nginx:1 becomes docker.io/library/nginx:1."""
         if self.host not in ("", DOCKER_HUB, "index.docker.io"):
             return self
         repository = self.repository if "/" in self.repository else f"library/{self.repository}"
         return self._replace(host=DOCKER_HUB, repository=repository)
 
     def names_on_nodes(self) -> tuple[str, str]:
-        """What a node lists it as: if it is from the masters, and if it is from a registry."""
+        """Returns the two names that a node may list the image under: from the masters, from a registry."""
         plain = self._replace(tag="") if self.digest else self
         return str(plain), str(plain.qualified())
 
@@ -55,12 +57,15 @@ def is_repository(text: str) -> bool:
 
 
 def is_tag(text: str) -> bool:
-    """Whether it is a tag."""
+    """Whether a text is a valid tag."""
     return _TAG.fullmatch(text) is not None
 
 
 def parse_reference(text: str) -> Reference:
-    """One with a host is normalized. The default tag is latest. Raises: FormatError."""
+    """Parses an image reference, and normalizes it if it names a host. The default tag is latest.
+
+    Raises: FormatError.
+    """
     try:
         return _parse(text)
     except FormatError as error:

@@ -1,4 +1,7 @@
-"""Moves bodies between connections and files. Bound: a chunk in memory, and a minute of silence."""
+"""Streams HTTP bodies between connections and files.
+
+Bound: a transfer holds one chunk in memory, and ends after a minute of silence.
+"""
 
 import asyncio
 import os
@@ -18,7 +21,7 @@ _SILENCE_SECONDS: Final = 60
 
 
 async def read(request: web.BaseRequest, size: int) -> bytes:
-    """Fewer bytes only at the end of the body. Raises: Refusal."""
+    """Reads `size` bytes of a request's body, or fewer if the body ends first. Raises: Refusal."""
     parts = []
     try:
         while size and not request.content.at_eof():
@@ -31,7 +34,7 @@ async def read(request: web.BaseRequest, size: int) -> bytes:
 
 
 async def receive(request: web.BaseRequest, disk: Disk, draft: Draft) -> None:
-    """Appends the body. Raises: Refusal, OSError."""
+    """Appends a request's body to a draft. Raises: Refusal, OSError."""
     while chunk := await read(request, CHUNK_BYTES):
         await disk.run(draft.append, chunk)
 

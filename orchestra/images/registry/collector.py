@@ -1,8 +1,8 @@
-"""Removes what nothing refers to: first its record from the store, then its file from each disk.
+"""The registry's garbage collector: it removes unused pieces from the store, and then from each disk.
 
-No push loses a piece to it. A record is marked a day before it goes, and whoever asks for it takes the mark
-away. The collector's write fails if anybody has pushed since it looked. A file without a record stays for
-longer than a push takes to write one.
+Three rules keep it from taking a piece that a push relies on. A record is marked a day before it is deleted,
+and any lookup clears the mark. The collector's write fails if anything was pushed since it read the records.
+A file without a record is kept for longer than a push takes to write the record.
 """
 
 import re
@@ -27,7 +27,10 @@ _WORKLOADS: Final = (
 
 
 def plan(records: Iterable[Record], used: Container[bytes], now: int) -> list[Op]:
-    """Manifests go before blobs. now: Unix time."""
+    """Returns the writes that mark unused records, unmark used ones, and delete the long unused.
+
+    Manifests come before blobs. `now` is Unix time.
+    """
     ops: list[Op] = []
     for record in sorted(records, key=lambda each: not each.media_type):
         if record.key in used:
@@ -41,7 +44,7 @@ def plan(records: Iterable[Record], used: Container[bytes], now: int) -> list[Op
 
 
 async def collect(records: Records, pieces: Pieces, now: int) -> None:
-    """One round. Every master runs it. Raises: ApiError, OSError."""
+    """Runs one round of garbage collection. Every master does this. Raises: ApiError, OSError."""
     revision = await records.revision()
     found = {
         kv.key: record_of(kv)
@@ -63,7 +66,10 @@ async def collect(records: Records, pieces: Pieces, now: int) -> None:
 
 
 async def _used(records: Records, pieces: Pieces, found: Mapping[bytes, Record], revision: int) -> set[bytes]:
-    """Even an unused manifest keeps its parts, so that an image is whole for as long as it is there."""
+    """Returns the keys of the records that a tag, a manifest or a workload refers to.
+
+    Even an unused manifest keeps its parts, so that an image is complete for as long as it exists.
+    """
     used = {
         key_of(MANIFESTS, record_of(kv).repository, record_of(kv).digest)
         async for kv in records.scan(key_of(TAGS), revision)
@@ -82,7 +88,8 @@ async def _used(records: Records, pieces: Pieces, found: Mapping[bytes, Record],
             used.add(record.key)
     used.update(key for key, each in found.items() if each.repository in unreadable)
     if any(each.media_type and key not in used for key, each in found.items()):
-        # A digest is plain text in an encoded object, in a template as in a status.
+        # A digest appears as plain text in an encoded object, in a pod template or in a status, so the
+        # objects need not be decoded.
         for plural in _WORKLOADS.split():
             async for kv in records.scan(f"{REGISTRY}{plural}/".encode()):
                 for digest in _DIGEST.findall(kv.value):

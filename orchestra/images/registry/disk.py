@@ -23,7 +23,7 @@ _UNSYNCED_BYTES_MAX: Final = 16 << 20
 
 
 def reserve_of(total_bytes: int) -> int:
-    """The free space that images leave to the store."""
+    """Returns the free space that images must leave for the store on a disk of this size."""
     return min(max(total_bytes // 10, 512 << 20), 4 << 30)
 
 
@@ -36,7 +36,10 @@ class Draft:
         self._digester = Digester()
 
     def append(self, data: bytes | bytearray) -> None:
-        """Raises: Refusal, OSError."""
+        """Appends data, unless the blob would get too large or the disk too full.
+
+        Raises: Refusal, OSError.
+        """
         size = self.size + len(data)
         if size > BLOB_BYTES_MAX:
             raise Refusal(
@@ -54,7 +57,7 @@ class Draft:
         self.size = size
 
     def check(self, digest: str) -> None:
-        """Raises: Refusal, OSError."""
+        """Raises Refusal unless the content has this digest, and OSError if it cannot be read."""
         found, algorithm = self._digester.digest(), digest.partition(":")[0]
         if not found.startswith(algorithm):
             with self.path.open("rb") as file:
@@ -63,37 +66,41 @@ class Draft:
             raise Refusal(400, "DIGEST_INVALID", f"the contents have the digest {found}, and not {digest}")
 
     def discard(self) -> None:
-        """Does nothing once the piece is kept."""
+        """Deletes the draft's file. It does nothing if the draft has been kept as a piece."""
         self.path.unlink(missing_ok=True)
 
 
 class Disk:
-    """A file in pieces/ is whole, durable, and named by its digest. Methods raise OSError."""
+    """The folder in which a master keeps its pieces and its unfinished uploads.
+
+    A file in pieces/ is complete, durable, and named by its digest. Methods raise OSError.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._pieces, self._drafts = folder / "pieces", folder / "uploads"
-        # The store's work must not queue behind uploads in the loop's own pool.
+        # Uploads have their own threads, so that the store's work does not queue behind them in the loop's
+        # pool.
         self._threads = ThreadPoolExecutor(4, "registry")
         self._lock = threading.Lock()
         self._has_folders = False
 
     async def run(self, work: Callable[..., T], *arguments: Any) -> T:
-        """Runs blocking work."""
+        """Runs blocking work in one of the registry's threads."""
         return await asyncio.get_running_loop().run_in_executor(self._threads, work, *arguments)
 
     def path(self, digest: str) -> Path:
-        """Where a piece is, if it is there."""
+        """Returns the path that a piece has or would have."""
         return self._pieces / check_digest(digest)
 
     def drop_old_drafts(self) -> None:
-        """Removes what an earlier process was writing."""
+        """Removes the drafts that an earlier process has left."""
         with self._lock:
             if not self._has_folders and self._drafts.exists():
                 shutil.rmtree(self._drafts)
 
     def draft(self) -> Draft:
-        """An empty one."""
+        """Creates an empty draft."""
         self.drop_old_drafts()
         with self._lock:
             for folder in (self._folder, self._pieces, self._drafts):
@@ -106,7 +113,7 @@ class Disk:
         return Draft(path)
 
     def keep(self, draft: Draft, digest: str) -> None:
-        """Makes it a piece. Raises: also Refusal."""
+        """Verifies a draft, and stores it durably as a piece. It raises Refusal if the digest is wrong."""
         draft.check(digest)
         _sync(draft.path)
         os.utime(draft.path)
@@ -115,7 +122,7 @@ class Disk:
         _sync(self._pieces)
 
     def write(self, data: bytes, digest: str) -> None:
-        """Keeps a small piece. Raises: also Refusal."""
+        """Stores a small piece from memory. It raises Refusal if the digest is wrong."""
         draft = self.draft()
         try:
             draft.append(data)
@@ -124,14 +131,14 @@ class Disk:
             draft.discard()
 
     def size(self, digest: str) -> int | None:
-        """None if the piece is not there."""
+        """Returns the size of a piece, or None if it is not on this disk."""
         try:
             return self.path(digest).stat().st_size
         except FileNotFoundError:
             return None
 
     def sweep(self, wanted: Container[str], before_seconds: float) -> None:
-        """Removes the other pieces, if they were last written before that Unix time."""
+        """Removes the pieces that are not `wanted` and were last written before a Unix time."""
         for path in self._pieces.glob("*"):
             with self._lock:
                 if path.name not in wanted and path.stat().st_mtime < before_seconds:

@@ -4,7 +4,7 @@ from orchestra.base.errors import BadRequest
 
 
 class Refusal(BadRequest):
-    """status: HTTP's. word: the specification's code."""
+    """The registry refuses a request. `status` is the HTTP status, and `word` the specification's code."""
 
     def __init__(self, status: int, word: str, message: str) -> None:
         super().__init__(message)

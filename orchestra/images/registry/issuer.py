@@ -13,7 +13,10 @@ from orchestra.security.pki.web_tokens import issuer_configuration, key_set
 
 
 class IssuerExchange:
-    """One request for one of ISSUER_PATHS. rights: what it needs. Raises: Refusal."""
+    """One request for one of ISSUER_PATHS. Its attribute `rights` lists the permissions that it needs.
+
+    The constructor raises Refusal for any method but GET and HEAD.
+    """
 
     def __init__(self, gate: Gate, request: web.BaseRequest) -> None:
         if request.method not in ("GET", "HEAD"):
@@ -23,7 +26,7 @@ class IssuerExchange:
         self.rights = [Attributes("get", path=request.path)]
 
     async def answer(self) -> web.StreamResponse:
-        """Raises: ApiError."""
+        """Responds with the discovery document or with the key set. Raises: ApiError."""
         keys = self._gate.keys
         try:
             await self._gate.records.ready()
@@ -32,5 +35,6 @@ class IssuerExchange:
         if self._request.path == KEY_SET_PATH:
             valid = {id_: key for id_, key in keys.keyring.token_keys.items() if id_ in keys.unretired}
             return web.json_response(key_set(valid), content_type="application/jwk-set+json")
-        # No name server knows the issuer's name, so the keys are where the caller has found this document.
+        # The issuer's name does not resolve, so the keys' URL uses the host at which the caller found this
+        # document.
         return web.json_response(issuer_configuration(f"https://{self._request.host}{KEY_SET_PATH}"))

@@ -1,4 +1,4 @@
-"""Loads the modules that need aiohttp."""
+"""Imports the modules that need aiohttp on first use, so that a master starts without them."""
 
 import asyncio
 import importlib
@@ -8,7 +8,10 @@ _loaded: Final[dict[str, Any]] = {}
 
 
 async def load(name: str) -> Any:
-    """A module of this package. A thread imports it: that takes longer than a leader may be silent."""
+    """Imports a module of this package in a thread, and returns it.
+
+    On the event loop, the import would keep a leader silent for longer than its followers allow.
+    """
     if name not in _loaded:
         _loaded[name] = await asyncio.to_thread(importlib.import_module, f"{__package__}.{name}")
     return _loaded[name]

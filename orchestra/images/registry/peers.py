@@ -16,12 +16,15 @@ from orchestra.images.registry.disk import Disk
 
 # The header with a master's name. Two addresses may lead to one master, which must count once.
 MASTER: Final = "Orchestra-Master"
-# A copy gets this long, and a second more for each MiB.
+# The time limit of a copy, to which one second is added for each MiB.
 _COPY_SECONDS: Final = 20
 
 
 class Peers:
-    """One transfer. addresses: of all masters, also this one."""
+    """Sends one piece to the other masters, or fetches it from them. An instance serves one transfer.
+
+    `addresses` are those of all masters, including this one.
+    """
 
     def __init__(
         self, disk: Disk, name: str, addresses: Sequence[str], tls: Callable[[str], Tls | None]
@@ -36,7 +39,7 @@ class Peers:
             return session, response.headers.get(MASTER, "")
 
     async def _others(self) -> AsyncGenerator[Session, None]:
-        """In the order in which they answer, so that a frozen master delays nothing."""
+        """Yields a session for each other master as it answers, so that a frozen master delays nothing."""
         greetings = [asyncio.create_task(self._greet(each)) for each in self._sessions]
         try:
             for greeting in asyncio.as_completed(greetings):
@@ -56,7 +59,7 @@ class Peers:
                 await session.close()
 
     async def send(self, digest: str, size: int, copies: int) -> None:
-        """Returns once so many others have it on disk. Raises: Unavailable, OSError."""
+        """Uploads a piece until `copies` other masters have it on disk. Raises: Unavailable, OSError."""
         async with aclosing(self._others()) as others:
             async for session in others:
                 url, path = session.url(f"_pieces/{digest}"), self._disk.path(digest)
@@ -74,7 +77,7 @@ class Peers:
         raise Unavailable(f"no majority of masters has stored {digest}: {why}")
 
     async def fetch(self, digest: str, size: int) -> None:
-        """Raises: Unavailable, OSError."""
+        """Downloads a piece to this disk from the first master that has it. Raises: Unavailable, OSError."""
         disk = self._disk
         async with aclosing(self._others()) as others:
             async for session in others:

@@ -14,7 +14,7 @@ from orchestra.store.image_records import Record
 if TYPE_CHECKING:
     from orchestra.images.registry.peers import Peers
 
-# From the moment that a piece is on this disk until its record is written.
+# The longest time between a piece's arrival on this disk and the writing of its record.
 SPREAD_SECONDS_MAX: Final = 1800
 _FETCHES_MAX: Final = 8
 
@@ -28,7 +28,7 @@ class Masters(Protocol):
 
 
 class Pieces:
-    """Methods raise Unavailable and OSError."""
+    """Reads pieces and replicates them between the masters' disks. Methods raise Unavailable and OSError."""
 
     def __init__(self, disk: Disk, masters: Masters, keys: MasterKeys) -> None:
         self.disk = disk
@@ -49,7 +49,10 @@ class Pieces:
                 await (await self._peers()).send(record.digest, record.size, copies)
 
     async def ensure(self, record: Record) -> None:
-        """Brings a piece to this disk. Callers share one fetch, which outlasts them."""
+        """Fetches a piece unless this disk has it.
+
+        Callers share one fetch, which survives their cancelling.
+        """
         digest = record.digest
         if await self.disk.run(self.disk.size, digest) == record.size:
             return
@@ -63,7 +66,7 @@ class Pieces:
             await (await self._peers()).fetch(record.digest, record.size)
 
     async def read(self, record: Record) -> bytes:
-        """A manifest. Another master's copy replaces a damaged one."""
+        """Returns the bytes of a manifest. A damaged file is replaced with another master's copy."""
         path = self.disk.path(record.digest)
         for _ in range(2):
             await self.ensure(record)
@@ -74,11 +77,11 @@ class Pieces:
         raise Unavailable(f"the disk of master {self.master} damages {record.digest}")
 
     async def manifest(self, record: Record) -> Manifest | Index:
-        """`read`, parsed."""
+        """Reads a manifest or an index, and parses it."""
         return await self.disk.run(parse_manifest, await self.read(record), record.media_type)
 
     async def close(self) -> None:
-        """Ends the fetches."""
+        """Cancels the fetches that are running."""
         for task in self._fetches.values():
             task.cancel()
         await asyncio.gather(*self._fetches.values(), return_exceptions=True)

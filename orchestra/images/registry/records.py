@@ -1,4 +1,4 @@
-"""What the repositories contain, as the store has it."""
+"""Reads and writes the store's records of the blobs, manifests and tags in each repository."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
@@ -13,7 +13,7 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Range, Result, Target
 from orchestra.store.objects.guarded_store import GuardedStore
 
-# Below the limit of operations in a transaction.
+# The number of records that one transaction changes. It is below the store's limit on operations.
 BATCH: Final = 100
 _PAGE: Final = 500
 _TRIES: Final = 64
@@ -21,7 +21,7 @@ _BUSY: Final = "others keep changing this repository: try again"
 
 
 def parts_of(repository: str, manifest: Manifest | Index) -> list[tuple[bytes, Descriptor]]:
-    """What it points to, with the keys of their records."""
+    """Returns the descriptors that a manifest or an index points to, each with the key of its record."""
     if isinstance(manifest, Index):
         kind, parts = MANIFESTS, manifest.manifests
     else:
@@ -30,22 +30,25 @@ def parts_of(repository: str, manifest: Manifest | Index) -> list[tuple[bytes, D
 
 
 def unwritten_since(prefix: bytes, revision: int) -> Compare:
-    """Holds if no key with the prefix is newer."""
+    """Returns a comparison that holds if no key with the prefix was written after `revision`."""
     return Compare(prefix, Target.MOD, Result.LESS, revision + 1, prefix_end(prefix))
 
 
 class Records:
-    """Reads are linearizable, so every master knows of a push at once. Methods raise ApiError."""
+    """The registry's records in the store.
+
+    Reads are linearizable, so every master knows of a push at once. Methods raise ApiError.
+    """
 
     def __init__(self, store: Store) -> None:
         self.store = GuardedStore(store)
 
     async def revision(self) -> int:
-        """The store's."""
+        """Returns the store's current revision."""
         return (await self.store.range(Range(REMOVALS))).revision
 
     async def scan(self, prefix: bytes, revision: int = 0, after: bytes = b"") -> AsyncIterator[KeyValue]:
-        """The keys with a prefix, at one revision."""
+        """Yields the keys with a prefix and their values, page by page and all at one revision."""
         start = after + b"\0" if after else prefix
         while True:
             page = await self.store.range(Range(start, prefix_end(prefix), _PAGE, revision))
@@ -57,7 +60,10 @@ class Records:
             await asyncio.sleep(0)
 
     async def find(self, key: bytes) -> Record | None:
-        """Takes the collector's mark away: a client that hears of a piece may build on it."""
+        """Returns the record at a key, or None if there is none.
+
+        It clears the collector's mark, because a client that hears of a piece may build on it.
+        """
         for _ in range(_TRIES):
             if (kv := await self.store.get(key)) is None:
                 return None
@@ -68,20 +74,20 @@ class Records:
         raise Unavailable(_BUSY)
 
     async def tagged(self, repository: str, tag: str) -> str:
-        """The digest, or ""."""
+        """Returns the digest that a tag points to, or "" if there is no such tag."""
         kv = await self.store.get(key_of(TAGS, repository, tag))
         return record_of(kv).digest if kv else ""
 
     async def add(
         self, record: Record, parts: Sequence[tuple[bytes, Descriptor]] = (), tag: str = ""
     ) -> None:
-        """Writes it and its tag, provided that all its parts are there at that moment."""
+        """Writes a record and its tag, provided that all its parts exist at that moment."""
         for _ in range(_TRIES):
             compare = [unwritten_since(REMOVALS, await self.revision())] if parts else []
             total = record.size
             for key, part in parts:
                 found = await self.find(key)
-                # A foreign layer stays with its owner.
+                # A foreign layer is downloaded from its URLs, so it need not be here.
                 if found is None and not part.urls:
                     raise Refusal(
                         400,
@@ -102,11 +108,11 @@ class Records:
         raise Unavailable(_BUSY)
 
     async def untag(self, repository: str, tag: str) -> None:
-        """The manifest stays."""
+        """Deletes a tag. The manifest that it points to stays."""
         await self.store.commit((), [DeleteRange(key_of(TAGS, repository, tag))])
 
     async def remove(self, record: Record) -> None:
-        """A manifest's tags go first."""
+        """Deletes a record. If it is a manifest's, the tags that point to it are deleted first."""
         prefix, digest = key_of(TAGS, record.repository), record.digest
         for _ in range(_TRIES):
             revision = await self.revision()

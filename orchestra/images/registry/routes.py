@@ -1,4 +1,4 @@
-"""The requests of the OCI distribution specification 1.1, once their caller has been let in."""
+"""Answers the requests of the OCI distribution specification 1.1, after the Gate has admitted them."""
 
 import re
 import time
@@ -30,7 +30,10 @@ _CHUNK: Final = re.compile(r"(?:bytes[ =])?([0-9]{1,18})-([0-9]{1,18})")
 
 
 class Exchange:
-    """One request. rights: what it needs. Raises: Refusal for one that the protocol does not have."""
+    """One request to the registry. Its attribute `rights` lists the permissions that it needs.
+
+    The constructor raises Refusal for a path or a method that the protocol does not have.
+    """
 
     def __init__(self, service: RegistryService, request: BaseRequest) -> None:
         self._request = request
@@ -47,7 +50,7 @@ class Exchange:
             self.rights = [CONNECT_PEER]
 
     async def answer(self) -> StreamResponse:
-        """Raises: ApiError, OSError, and FormatError for a digest."""
+        """Runs the request's handler. Raises: ApiError, OSError, and FormatError for a malformed digest."""
         if self._verb == "create" and not self._has_disk:
             raise Refusal(
                 405, "UNSUPPORTED", "masters on an external etcd keep no images: push to another registry"
@@ -66,7 +69,10 @@ class Exchange:
         return record
 
     async def _is_available(self, record: Record) -> bool:
-        """A client that hears no uploads the blob, which brings a lost one back."""
+        """Whether this master has a blob's file or can fetch it.
+
+        If not, the client is told that the blob is missing and uploads it, which restores a lost one.
+        """
         try:
             await self._pieces.ensure(record)
         except Unavailable:
@@ -262,7 +268,7 @@ class Exchange:
         return Response(status=201)
 
 
-# By part of the path and method: the verb in roles, and the handler.
+# Maps a part of the API and an HTTP method to the verb that a role must grant, and to the handler.
 _ROUTES: Final[dict[tuple[str, str], tuple[str, Callable[[Exchange], Awaitable[StreamResponse]]]]] = {
     ("", "GET"): ("", Exchange._version),
     ("_catalog", "GET"): ("list", Exchange._catalog),
@@ -284,7 +290,7 @@ _ROUTES: Final[dict[tuple[str, str], tuple[str, Callable[[Exchange], Awaitable[S
 
 
 def _split(path: str) -> tuple[str, str, str]:
-    """The repository, the part of the API, and the tag, digest or id."""
+    """Splits a URL path into the repository, the part of the API, and the tag, digest or upload id."""
     if path in ("/v2", "/v2/", "/v2/_catalog"):
         return "", path[len("/v2/") :], ""
     if path.startswith("/v2/_pieces/"):

@@ -35,7 +35,7 @@ from orchestra.security.auth.model import ISSUER_PATHS
 log = get_logger("registry")
 
 _IDLE_SECONDS: Final = 120
-# Each holds a chunk in memory, and a file.
+# Each running request holds a chunk in memory and an open file.
 _REQUESTS_MAX: Final = 512
 _STATUSES: Final = (
     (Unauthorized, 401, "UNAUTHORIZED"),
@@ -51,12 +51,15 @@ class _Connection(web.RequestHandler):
     origin: Origin
 
     def log_exception(self, *args: Any, **options: Any) -> None:
-        """Anyone can send any number of malformed requests. Server logs the errors of handlers."""
+        """Logs at debug level only, because anyone can send any number of malformed requests.
+
+        Server logs the errors of handlers itself.
+        """
         log.debug("a request failed", why=repr(options.get("exc_info")))
 
 
 class _Call:
-    """The part of a Context that the Gate reads."""
+    """Presents an HTTP request as a gRPC Context, as far as the Gate reads one."""
 
     def __init__(self, request: web.BaseRequest) -> None:
         self._request = request
@@ -80,7 +83,7 @@ class _Call:
 
 
 class Server:
-    """Bound: _REQUESTS_MAX at a time."""
+    """The registry's HTTP server. Bound: it serves _REQUESTS_MAX requests at a time."""
 
     def __init__(self, service: RegistryService) -> None:
         self._service = service
@@ -89,7 +92,7 @@ class Server:
         self._requests = 0
 
     def protocol(self, origin: Origin) -> web.RequestHandler:
-        """For a new connection."""
+        """Returns the asyncio protocol that serves a new connection."""
         made = _Connection(
             self._web,
             loop=asyncio.get_running_loop(),
@@ -149,9 +152,11 @@ class Server:
             release()
 
     def _refuse_browsers(self, request: web.BaseRequest, origin: Origin) -> None:
-        """The owner's browser is a local caller, and any web page can make it send requests.
+        """Refuses requests from web browsers.
 
-        A page whose own name leads to this machine sends no Origin with a GET, but that name as Host.
+        The owner's browser counts as a local caller, and any web page can make it send requests. A page whose
+        own name resolves to this machine (DNS rebinding) sends no Origin with a GET, but it sends that name
+        as Host.
         """
         headers = request.headers
         if (
@@ -171,7 +176,10 @@ class Server:
 
 
 def _as_bearer(value: str) -> str:
-    """Basic's password is the token. What is malformed stays a wrong token, and never becomes none."""
+    """Converts Basic credentials to a bearer token: the password is the token.
+
+    A malformed value becomes a wrong token, and never counts as no credentials.
+    """
     scheme, _, encoded = value.partition(" ")
     try:
         if scheme.lower() == "basic":

@@ -30,7 +30,10 @@ _RETRY_MS: Final = (200, 60_000)
 
 
 class RegistryService:
-    """folder: None for a master without a disk. hosts: the names by which local callers may call it."""
+    """Holds the parts of a master's registry together, and runs its replication and garbage collection.
+
+    `folder` is None for a master without a disk. `hosts` are the names by which local callers may address it.
+    """
 
     def __init__(
         self, store: Store, gate: Gate, folder: Path | None, masters: Masters, hosts: Sequence[str]
@@ -52,7 +55,7 @@ class RegistryService:
             supervisor.start("image-collector", self._tidy)
 
     async def protocol(self, origin: Origin) -> Any:
-        """An Http1."""
+        """Returns the asyncio protocol for a new HTTP/1 connection. This is the RPC server's Http1 hook."""
         module = await load("server")
         self._server = self._server or module.Server(self)
         return self._server.protocol(origin)
@@ -87,7 +90,7 @@ class RegistryService:
             await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def _fetch(self, kvs: Iterable[KeyValue]) -> bool:
-        """Whether all are here afterwards."""
+        """Fetches the pieces of these records, and returns whether all are on this disk afterwards."""
         missing, why = 0, ""
         for kv in kvs:
             try:

@@ -1,4 +1,4 @@
-"""Open uploads. Each lives with the master that began it, until that master stops."""
+"""Tracks unfinished blob uploads. Each is known only to the master that began it, until that stops."""
 
 import contextlib
 import time
@@ -23,14 +23,14 @@ class _Upload:
 
 
 class Uploads:
-    """An upload's id is the name of its draft."""
+    """The open uploads of one master. An upload's id is the name of its draft's file."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._open: dict[str, _Upload] = {}
 
     async def begin(self, repository: str) -> str:
-        """Returns its id. Raises: TooManyRequests, OSError."""
+        """Opens an upload, and returns its id. Raises: TooManyRequests, OSError."""
         if len(self._open) >= UPLOADS_MAX:
             raise TooManyRequests(f"{UPLOADS_MAX} uploads are open: try again in some minutes")
         draft = await self._disk.run(self._disk.draft)
@@ -39,7 +39,7 @@ class Uploads:
 
     @contextlib.asynccontextmanager
     async def use(self, repository: str, id_: str) -> AsyncIterator[Draft]:
-        """For one request at a time. A failure of the disk ends the upload. Raises: Refusal."""
+        """Lends an upload's draft to one request at a time. A disk error ends the upload. Raises: Refusal."""
         upload = self._open.get(id_)
         if upload is None or upload.repository != repository:
             raise Refusal(
@@ -57,12 +57,12 @@ class Uploads:
             upload.is_busy, upload.used_at = False, time.monotonic()
 
     async def end(self, id_: str) -> None:
-        """Frees its space."""
+        """Closes an upload, and deletes its draft."""
         if (upload := self._open.pop(id_, None)) is not None:
             await self._disk.run(upload.draft.discard)
 
     async def expire(self, now: float) -> None:
-        """Ends the abandoned ones. now: monotonic."""
+        """Ends the uploads that have been idle for too long. `now` is a time of time.monotonic()."""
         for id_, upload in tuple(self._open.items()):
             if not upload.is_busy and now - upload.used_at > IDLE_SECONDS_MAX:
                 await self.end(id_)
