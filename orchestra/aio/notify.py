@@ -1,4 +1,4 @@
-"""Tells whoever keeps this process running that it is ready, and that its event loop still turns.
+"""Tells the service manager that this process is ready, and that its event loop still runs.
 
 Source: sd_notify(3) and sd_watchdog_enabled(3). Without a service manager all of it does nothing.
 """
@@ -20,7 +20,7 @@ _EXIT_SECONDS = 20
 
 class _Manager:
     address = ""
-    # Goes with every message, so that the next one makes up for one that is lost.
+    # The state is repeated in every message, so that the next one makes up for one that is lost.
     state = ""
     is_deaf = False
 
@@ -37,13 +37,16 @@ def attach(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def ready(status: str) -> None:
-    """Says that this process has done all that needs no other machine. A boot waits for it."""
+    """Reports that this process is ready: it has done everything that needs no other machine.
+
+    The machine's boot waits for this.
+    """
     _Manager.state = f"READY=1\nSTATUS={status}\n"
     _send("")
 
 
 def needs_time(seconds: float) -> None:
-    """Asks, while stopping, for so much time and a little more to exit."""
+    """Asks the manager, while stopping, to allow `seconds` and a little more for the exit."""
     _Manager.state = ""
     _send(f"EXTEND_TIMEOUT_USEC={int((seconds + _EXIT_SECONDS) * 1e6)}\n")
 

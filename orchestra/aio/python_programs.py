@@ -9,7 +9,10 @@ from orchestra.base.errors import OrchestraError
 
 
 async def python(*words: str, cwd: Path | None = None) -> str:
-    """Returns the end of the program's output if it fails, else nothing. Cancelling kills the program."""
+    """Runs Python with these arguments, and returns "" on success or else the end of its output.
+
+    Cancelling kills the program.
+    """
     # -P: the user's own modules must not hide those that the program imports.
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", *words),
@@ -30,7 +33,10 @@ async def python(*words: str, cwd: Path | None = None) -> str:
 
 
 async def pip(verb: str, *words: str, needed_by: str, cwd: Path | None = None) -> str:
-    """Returns what `python` does. Raises: OrchestraError without pip."""
+    """Runs a pip command, and returns "" on success or else the end of its output.
+
+    Raises: OrchestraError, which names `needed_by`, if pip is not installed.
+    """
     if importlib.util.find_spec("pip") is None:
         raise OrchestraError(f"{needed_by} needs pip: run `{sys.executable} -m ensurepip`")
     quiet = "--quiet", "--no-input", "--disable-pip-version-check"

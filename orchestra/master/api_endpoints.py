@@ -15,12 +15,15 @@ from orchestra.objects.validation.addresses import ip_problem
 
 log = get_logger("master")
 
-# How long the address of a name, or of this machine, is taken to stay.
+# How long the address of a name, or of this machine, is cached.
 _KEPT_SECONDS: Final = 30.0
 
 
 class MasterEndpoints:
-    """An ApiEndpoints. own: this master's HOST:PORT, with an empty HOST if it listens on all addresses."""
+    """Returns the IP address and the port of each live master when called. It implements ApiEndpoints.
+
+    `own` returns this master's HOST:PORT, where HOST is empty if it listens on all addresses.
+    """
 
     def __init__(self, backend: StoreBackend, network: MasterNetwork, own: Callable[[], str]) -> None:
         self._backend = backend
@@ -44,11 +47,12 @@ class MasterEndpoints:
         return [(ip, port) for host, port in masters if (ip := self._known[host][0])]
 
     async def _address_of(self, host: str) -> str:
-        """One address, of the Service's IP family if there is a choice."""
+        """Returns one IP address for a host, of the Service's IP family if possible, or "" if it has none."""
         if not ip_problem(host):
             return host
         if not host:
-            # The others may be those of bridges for containers, which no other machine reaches.
+            # Addresses on an uplink come first. The others may belong to container bridges, which no other
+            # machine reaches.
             uplinks = machine_networks.uplink_networks()
             found = self._network.own_addresses() or ["127.0.0.1", "::1"]
             found.sort(key=lambda each: not any(ip_address(each) in block for block in uplinks))

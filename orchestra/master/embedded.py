@@ -56,7 +56,7 @@ class EmbeddedBackend:
         ask_hello: AskHello = ask_hello,
         gate: Gate | None = None,
     ) -> None:
-        """gate: None for a member that serves no port, as in a simulation."""
+        """Wraps an open member. `gate` is None for one that serves no port, as in a simulation."""
         self._gate = gate
         self._began_open = gate is not None and not gate.keys.is_secure
         self._settings = settings
@@ -80,31 +80,31 @@ class EmbeddedBackend:
 
     @property
     def store(self) -> Store:
-        """See StoreBackend."""
+        """The store that this member replicates."""
         return self._member.store
 
     @property
     def gate(self) -> Gate:
-        """See StoreBackend."""
+        """The Gate that admits the calls to this master."""
         assert self._gate is not None
         return self._gate
 
     @property
     def election(self) -> LeaderElection:
-        """See StoreBackend."""
+        """The election of the leading master, which follows Raft's leader."""
         return self._member.election
 
     @property
     def disk_bytes_written(self) -> int:
-        """See StoreBackend."""
+        """How many bytes this member has written to its disk."""
         return self._member.disk_bytes_written
 
     def addresses(self) -> tuple[str, ...]:
-        """See StoreBackend."""
+        """Returns the API addresses of all members that have one."""
         return tuple(info.api_address for info in self._member.membership() if info.api_address)
 
     async def live_addresses(self) -> list[str]:
-        """See StoreBackend."""
+        """Returns the API addresses of the active members, or of all if it is unknown which are active."""
         active = self._member.active()
         return [
             info.api_address
@@ -113,7 +113,7 @@ class EmbeddedBackend:
         ]
 
     def names(self) -> tuple[str, ...]:
-        """See StoreBackend."""
+        """Returns the names of all members that have one."""
         return tuple(info.name for info in self._member.membership() if info.name)
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
@@ -149,16 +149,16 @@ class EmbeddedBackend:
             supervisor.start("backups", partial(self._backups.run, recorder))
 
     def add_metrics(self, metrics: "Metrics") -> None:
-        """See StoreBackend."""
+        """Adds the metrics of scheduled backups to a scrape, if this master takes any."""
         if self._backups is not None:
             self._backups.add_metrics(metrics)
 
     async def failed(self) -> None:
-        """See StoreBackend."""
+        """Waits until the member fails or is removed from the cluster, and raises the reason."""
         await first_of(self._member.failed(), self._own.watch_removal())
 
     async def transfer_leadership(self) -> None:
-        """See StoreBackend."""
+        """Hands leadership to another voter before a stop, if this master leads. A failure is logged."""
         member = self._member
         voters = [info for info in member.membership() if info.is_voter]
         if member.leader != int(member.member_id, 16) or len(voters) < 2:
@@ -170,7 +170,7 @@ class EmbeddedBackend:
             log.info("could not transfer leadership", why=error)
 
     async def close(self) -> None:
-        """See StoreBackend."""
+        """Stops serving etcd's API, and closes the member and its links to the other masters."""
         if self._etcd is not None:
             await self._etcd.stop(STOP_GRACE_SECONDS)
         await self._member.close()

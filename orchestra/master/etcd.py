@@ -46,12 +46,12 @@ class EtcdBackend:
 
     @property
     def store(self) -> Store:
-        """See StoreBackend."""
+        """The store, which is kept in etcd."""
         return self._store
 
     @property
     def election(self) -> LeaderElection:
-        """See StoreBackend."""
+        """The election of the leading master, which is held through a key in etcd."""
         return self._election
 
     def addresses(self) -> tuple[str, ...]:
@@ -60,16 +60,16 @@ class EtcdBackend:
         return () if leader is None or not leader.address else (leader.address,)
 
     async def live_addresses(self) -> list[str]:
-        """See StoreBackend."""
+        """Returns the API addresses of the masters that announce their presence in etcd."""
         with mapped():
             return await self._presence.addresses()
 
     def names(self) -> tuple[str, ...]:
-        """See StoreBackend."""
+        """Returns no names, because masters on etcd are not members of a group."""
         return ()
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
-        """See StoreBackend."""
+        """Announces this master's API address in etcd, and makes it a candidate in the election."""
         supervisor.start("presence", lambda: self._presence.keep(api_address))
         await self._stack.enter_async_context(self._election)
 
@@ -89,7 +89,7 @@ class EtcdBackend:
         await self._presence.leave()
 
     async def close(self) -> None:
-        """See StoreBackend."""
+        """Leaves the election, and closes the connection to etcd."""
         await self._stack.aclose()
 
 

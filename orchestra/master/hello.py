@@ -13,7 +13,7 @@ class HelloResponder:
     """Answers even before the store is open. Set `member` once it is."""
 
     def __init__(self, *, is_new: bool) -> None:
-        """is_new: this master has never run on its data directory."""
+        """Starts without a member. `is_new` says that this master has never run on its data directory."""
         self._is_new = is_new
         self.member: Member | None = None
 

@@ -17,17 +17,19 @@ from orchestra.objects.validation.addresses import cidr_problem
 
 # Source: linux/route.h.
 _GATEWAY, _REJECT = 0x2, 0x200
-# By IP version. A wider route is a default route, or the half of one that a VPN sets.
+# The shortest prefix that counts as a network, by IP version. A wider route is a default route, or one of the
+# two halves of it that a VPN sets.
 _PREFIX_MIN: Final = {4: 8, 6: 16}
 _SOCKET: Final = "orchestra-range"
 _TURN_TRIES, _TURN_SECONDS = 200, 0.01
 
 
 class Route(NamedTuple):
-    """A network that this machine reaches. is_direct: without a gateway."""
+    """A network that this machine has a route to."""
 
     network: Network
     device: str
+    # Whether the network is reached without a gateway.
     is_direct: bool = True
 
     @property
@@ -74,7 +76,10 @@ class Reservations:
         self._sockets: list[socket.socket] = []
 
     def hold(self, cluster: str, networks: Iterable[Network]) -> None:
-        """Replaces what this master holds. cluster: up to 16 letters and digits that its masters share."""
+        """Replaces the ranges that this master reserves.
+
+        `cluster` is a name of up to 16 letters and digits that all masters of the cluster share.
+        """
         before, self._sockets = self._sockets, []
         for network in networks:
             self._sockets.append(socket.socket(socket.AF_UNIX))
@@ -83,7 +88,7 @@ class Reservations:
             each.close()
 
     def close(self) -> None:
-        """Holds nothing any more."""
+        """Releases all ranges."""
         self.hold("", ())
 
 
@@ -95,9 +100,9 @@ def reserved() -> set[tuple[Network, str]]:
 
 @asynccontextmanager
 async def turn_to_choose() -> AsyncIterator[None]:
-    """Lets one master of this machine choose at a time.
+    """Holds a machine-wide lock for the block, so that one master at a time chooses its ranges.
 
-    Bound: goes ahead after 2 s, as any user can block it.
+    Bound: it goes ahead without the lock after 2 s, because any user can hold it.
     """
     with socket.socket(socket.AF_UNIX) as lock:
         for _ in range(_TURN_TRIES):

@@ -1,4 +1,4 @@
-"""Starts what the leader does for the care of nodes: reboots and rebalancing."""
+"""Starts the leader's maintenance of nodes: the reboot controller and the rebalancer."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -24,7 +24,7 @@ def start_maintenance(
     plane: ControlPlane,
     supervisor: Supervisor,
 ) -> None:
-    """For one term. settings: the present ones."""
+    """Starts both for one term of leadership. `settings` returns the current settings."""
     loop = asyncio.get_running_loop()
     known_at = loop.time() + _ROLL_CALL_SECONDS
 

@@ -1,4 +1,4 @@
-"""Settles the cluster's ranges at a master's start, and follows them while it runs."""
+"""Settles the cluster's address ranges when a master starts, and follows their changes while it runs."""
 
 import asyncio
 import hashlib
@@ -28,27 +28,31 @@ from orchestra.store.objects import ObjectStore
 
 log = get_logger("master")
 
-# Begins the name under which a cluster holds ranges that it has not stored yet.
+# The prefix of the name under which a new cluster reserves ranges that it has not stored yet.
 _FOUNDING: Final = "new"
 
 
 class MasterNetwork:
-    """The first master that can write stores its choice, and the others take that."""
+    """A master's view of the cluster's pod and service ranges.
+
+    In a new cluster, the first master that can write stores its choice, and the others adopt it.
+    """
 
     def __init__(self, objects: ObjectStore, settings: MasterSettings, keys: MasterKeys) -> None:
-        # Without the review of callers: the master itself writes.
+        # The master itself writes here, so the checks that apply to callers are left out.
         self._objects = objects.guarded(())
         self._settings = settings
         self._keys = keys
         self._reservations = machine_networks.Reservations()
         self._is_settled = False
         self.ranges = ClusterRanges()
-        # Masters that begin together must not avoid each other's choice.
+        # Masters that found a cluster together share this name, so that they do not avoid each other's
+        # ranges.
         shared = sorted(settings.initial_cluster.values()) or sorted(settings.etcd) or uuid.uuid4()
         self._founding = _FOUNDING + hashlib.sha256(str(shared).encode()).hexdigest()[:12]
 
     def close(self) -> None:
-        """Leaves the ranges to other clusters on this machine."""
+        """Releases the ranges, so that other clusters on this machine may choose them."""
         self._reservations.close()
 
     def own_addresses(self) -> list[str]:
@@ -57,9 +61,10 @@ class MasterNetwork:
         return [each for each in machine_addresses() if not any(ip_address(each) in block for block in inner)]
 
     async def settle(self) -> None:
-        """Stores the ranges if the cluster has none.
+        """Reads the cluster's ranges, and chooses and stores them first if it has none.
 
-        Raises: ApiError of the store; OrchestraError for a flag that cannot hold.
+        Raises: ApiError from the store; OrchestraError for a flag that conflicts with the cluster or the
+        machine.
         """
         asked = self._settings.ranges
         try:
@@ -81,7 +86,7 @@ class MasterNetwork:
         self._is_settled = True
 
     async def settle_later(self) -> None:
-        """Repeats settle() until the store answers, then waits for ever. Raises: OrchestraError."""
+        """Repeats settle() until the store answers, then waits until cancelled. Raises: OrchestraError."""
         backoff = Backoff(20, 200, rng=self._objects.rng)
         while not self._is_settled:
             try:

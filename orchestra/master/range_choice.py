@@ -12,7 +12,10 @@ _PODS, _SERVICES = "--pod-cidr", "--service-cidr"
 
 
 def _candidates(flag: str, version: int) -> Iterator[Network]:
-    """The default first. Pods stay out of 10.96.0.0/12, where manifests name cluster IPs."""
+    """Yields the ranges to try for a flag, the default first.
+
+    Pod ranges stay out of 10.96.0.0/12, because manifests name cluster IPs there.
+    """
     for number in (*range(244, 255), *range(192, 244)) if flag == _PODS else range(96, 160):
         length = 56 if flag == _PODS else 112
         yield ip_network(f"10.{number}.0.0/16" if version == 4 else f"fd00:10:{number}::/{length}")
@@ -25,9 +28,11 @@ def _candidates(flag: str, version: int) -> Iterator[Network]:
 def choose(
     asked: ClusterRanges, versions: Sequence[int], routes: Sequence[Route], reserved: Sequence[Network]
 ) -> tuple[ClusterRanges, list[str]]:
-    """The ranges of a new cluster, and a sentence for each default that it cannot have.
+    """Returns the ranges of a new cluster, and a note for each default range that was taken.
 
-    versions: the IP versions if no flag names a range. reserved: those of other clusters on this machine.
+    `versions` are the IP versions to use if no flag names a range. `reserved` are the ranges of other
+    clusters on this machine.
+
     Raises: OrchestraError.
     """
     if why := overlap(asked, routes):
@@ -63,7 +68,7 @@ def _route_text(route: Route) -> str:
 
 
 def overlap(ranges: ClusterRanges, routes: Sequence[Route]) -> str:
-    """Which range overlaps which network of the machine, "" if none does."""
+    """Says which range overlaps which network of the machine, or returns "" if none does."""
     for flag, blocks in ((_PODS, ranges.pods), (_SERVICES, ranges.services)):
         for block in blocks:
             for route in routes:
@@ -73,7 +78,7 @@ def overlap(ranges: ClusterRanges, routes: Sequence[Route]) -> str:
 
 
 def check_agrees(asked: ClusterRanges, stored: ClusterRanges) -> None:
-    """Raises: OrchestraError if a flag contradicts what the cluster has."""
+    """Raises OrchestraError if a master's flag contradicts the ranges that the cluster has stored."""
     for flag, wanted, has in (
         (_PODS, joined(asked.pods), joined(stored.pods)),
         (_SERVICES, joined(asked.services), joined(stored.services)),

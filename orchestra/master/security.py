@@ -31,7 +31,10 @@ log = get_logger("master")
 
 
 async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
-    """is_new: the master has no data yet. One with data and without keys belongs to an open cluster.
+    """Loads or creates this master's keys, and returns the Gate that admits its calls.
+
+    `is_new` says that the master has no data yet. A master that has data but no keys belongs to an open
+    cluster.
 
     Raises: OrchestraError.
     """

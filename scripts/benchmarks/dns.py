@@ -45,9 +45,10 @@ class Server(NamedTuple):
 
 
 class Run(NamedTuple):
-    """cpu_us: the server's, for one query."""
+    """The result of one run of dnsperf."""
 
     per_s: float
+    # The server's processor time for one query.
     cpu_us: float
     lost: int
 

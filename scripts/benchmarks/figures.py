@@ -7,12 +7,14 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """value: for a latency its p50. anchor: a reference that was measured in the same run."""
+    """One measured result of a benchmark."""
 
     name: str
+    # For a latency, this is its p50.
     value: float
     unit: str
     p99: float | None = None
+    # The name of a reference that was measured in the same run.
     anchor: str = ""
     anchor_value: float | None = None
     notes: dict[str, float | int | str] = field(default_factory=dict)

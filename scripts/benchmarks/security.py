@@ -19,7 +19,10 @@ Measure = Callable[[], Awaitable[float]]
 
 
 async def _compare(name: str, unit: str, sides: list[Measure], rounds: int) -> Figure:
-    """sides: the secure one, then the open one. The ratio is the median of the rounds'."""
+    """Measures a figure on two `sides` in turns: the secure cluster, and then the open one.
+
+    The ratio that it reports is the median of the rounds' ratios.
+    """
     values: tuple[list[float], list[float]] = [], []
     for number in range(rounds):
         for side in (number % 2, 1 - number % 2):

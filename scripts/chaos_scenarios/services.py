@@ -33,7 +33,7 @@ Maps = dict[str, tuple[int, dict[int, int]]]
 
 
 async def _becomes(look: Callable[[], object], wanted: object) -> None:
-    """Raises: TimeoutError."""
+    """Polls `look` until it returns `wanted`. Raises: TimeoutError."""
     end = time.monotonic() + READY_SECONDS
     while (found := await asyncio.to_thread(look)) != wanted:
         if time.monotonic() > end:

@@ -109,7 +109,7 @@ class Connection:
         return self.sender.take_events()
 
     def _fail(self, failure: ConnectionFailure) -> None:
-        """Source: RFC 9113 §5.4.1."""
+        """Closes the connection because of a connection error. Source: RFC 9113 §5.4.1."""
         self.failure = failure
         self.control.close(failure.code, failure.reason)
         self.sender.events.append((CLOSED, None, failure, True))
@@ -203,7 +203,7 @@ class Connection:
         return size
 
     def _end_badly(self, id: int, failure: StreamFailure) -> None:
-        """Source: RFC 9113 §5.4.2."""
+        """Resets one stream because of a stream error. Source: RFC 9113 §5.4.2."""
         stream = self.streams.get(id)
         if stream is None:
             self.sender.send_reset(id, failure.code)
@@ -360,7 +360,7 @@ class Connection:
         return stream
 
     def _on_reset(self, id: int, payload: bytes) -> None:
-        """Source: RFC 9113 §6.4."""
+        """Handles an RST_STREAM frame from the peer. Source: RFC 9113 §6.4."""
         if len(payload) != 4:
             raise ConnectionFailure(ErrorCode.FRAME_SIZE_ERROR, "an RST_STREAM frame of another size")
         stream = self.streams.get(id)
@@ -377,7 +377,7 @@ class Connection:
 
 
 def _count_body(stream: Stream, size: int, ended: bool) -> None:
-    """Source: RFC 9113 §8.1.1."""
+    """Checks the data of a stream against its content-length. Source: RFC 9113 §8.1.1."""
     assert stream.body_left is not None
     stream.body_left -= size
     if stream.body_left < 0 or (ended and stream.body_left):
@@ -385,7 +385,7 @@ def _count_body(stream: Stream, size: int, ended: bool) -> None:
 
 
 def _without_padding(payload: bytes) -> bytes:
-    """Source: RFC 9113 §6.1."""
+    """Returns the payload of a padded frame without the padding. Source: RFC 9113 §6.1."""
     if not payload or payload[0] >= len(payload):
         raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "padding longer than its frame")
     return payload[1 : len(payload) - payload[0]]

@@ -85,7 +85,7 @@ class Control:
         self._sender.pump()
 
     def _set(self, setting: int, value: int) -> None:
-        """Source: RFC 9113 §6.5.2."""
+        """Checks and applies one of the peer's settings. Source: RFC 9113 §6.5.2."""
         self._work.charge(FRAME_COST)
         if setting == frames.HEADER_TABLE_SIZE:
             if value < frames.HEADER_TABLE_BYTES_DEFAULT:

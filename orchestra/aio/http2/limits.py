@@ -78,10 +78,12 @@ HELD_BYTES_MAX: Final = 512 << 20
 
 
 class Memory:
-    """What the connections of a server hold for their peers. Bound: bytes_max, and a message for each call.
+    """Counts the bytes that the connections of a server hold for their peers.
 
-    Once all hold more than bytes_max, a connection may hold no more than an equal share. So whoever holds
-    little does not notice those who hold much.
+    Once all together hold more than bytes_max, a connection may hold no more than an equal share. So a
+    connection that holds little is not affected by others that hold much.
+
+    Bound: bytes_max, and a message for each call.
     """
 
     __slots__ = ("bytes_max", "held", "holders")

@@ -185,7 +185,10 @@ class Sender:
             self._end(stream)
 
     def _send_long_block(self, id: int, block: bytes, flags: int) -> None:
-        """Source: RFC 9113 §6.10."""
+        """Sends a header block as a HEADERS frame and as many CONTINUATION frames as it needs.
+
+        Source: RFC 9113 §6.10.
+        """
         block, self._table_update = self._table_update + block, b""
         size = self._plain_block_bytes = self._peer_frame_bytes
         if len(block) <= size:

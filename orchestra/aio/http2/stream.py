@@ -31,7 +31,7 @@ PING_HELD: Final = 10
 
 
 class Stream:
-    """One call's part of the connection. `owner` belongs to whoever handles the events.
+    """One call's part of the connection. `owner` is for the use of the code that handles the events.
 
     Source: RFC 9113 §5.1. Open: neither end has ended it. Half-closed: one has. Closed: it is in no table.
     """

@@ -45,7 +45,7 @@ class BlockingChannel:
     def __init__(
         self, address: str, tls: "Tls | None" = None, seconds: tuple[float, float] | None = None
     ) -> None:
-        """seconds: for connecting, and for an answer."""
+        """Connects to HOST:PORT. `seconds` holds the time limits for connecting and for an answer."""
         connect_seconds, self._seconds = seconds or (CONNECT_SECONDS, ANSWER_SECONDS)
         host, _, port = address.rpartition(":")
         if not host or not port.isdecimal() or int(port) > 65535:

@@ -238,25 +238,23 @@ class Channel(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """How one end of a connection shows who it is, and whom it trusts. All bytes are PEM.
+    """How one end of a connection proves its identity, and which peers it trusts. All bytes are PEM."""
 
-    authorities: those that sign the other end's certificate. b"": a client trusts those that the machine
-    trusts; a server asks for no certificate.
-    certificate, key: this end's own; a server needs them.
-    requires_client: the server refuses clients without a certificate; False: it only asks for one.
-    allows_plain_text: the server also takes connections without TLS, on the same port.
-    server_name: what the server's certificate has to be for; "": the dialled host. Clusters set it, on both
-    ends, and then speak only TLS 1.3.
-    check: gets the server's certificate and the authority that it leads to, as DER; returns a reason to hang
-    up, or "".
-    """
-
+    # The authorities that sign the other end's certificate. If there are none, a client trusts the machine's
+    # authorities, and a server asks for no certificate.
     authorities: bytes = b""
+    # This end's own certificate and key. A server needs them.
     certificate: bytes = b""
     key: bytes = field(default=b"", repr=False)
+    # Whether the server refuses clients without a certificate. Otherwise it only asks for one.
     requires_client: bool = True
+    # Whether the server also takes connections without TLS, on the same port.
     allows_plain_text: bool = False
+    # The name that the server's certificate has to be for, or "" for the dialled host. Clusters set it on
+    # both ends, and then speak only TLS 1.3.
     server_name: str = ""
+    # Is called with the server's certificate and the authority that it leads to, as DER. It returns a reason
+    # to hang up, or "".
     check: Callable[[bytes, bytes], str] | None = None
 
 

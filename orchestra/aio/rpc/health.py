@@ -20,7 +20,7 @@ _UNKNOWN: Final = pb.HealthCheckResponse(status=pb.HealthCheckResponse.SERVICE_U
 
 
 class HealthService:
-    """names: the server's services."""
+    """Implements grpc.health.v1.Health for a server whose services are `names`."""
 
     def __init__(self, names: Sequence[str]) -> None:
         # "" stands for the server itself.

@@ -78,7 +78,7 @@ class ReflectionService:
 def _fill(
     response: pb.ServerReflectionResponse, pool: Any, request: pb.ServerReflectionRequest, which: str
 ) -> None:
-    """Raises: KeyError for what the pool does not have."""
+    """Answers one reflection request from a descriptor pool. Raises: KeyError if the pool lacks the item."""
     if which == "all_extension_numbers_of_type":
         message = pool.FindMessageTypeByName(request.all_extension_numbers_of_type)
         numbers = response.all_extension_numbers_response

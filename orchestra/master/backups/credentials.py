@@ -13,15 +13,19 @@ _FILE_BYTES_MAX = 1 << 16
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """token: only temporary credentials have one."""
+    """The keys that sign requests to an S3-like store."""
 
     access_key: str
     secret_key: str = field(repr=False)
+    # The session token, which only temporary credentials have.
     token: str = field(repr=False)
 
 
 def load_credentials(file: str) -> Credentials:
-    """file: "" for the environment. Raises: OrchestraError, which shows no value."""
+    """Reads credentials from `file`, or from the environment if that is "".
+
+    Raises: OrchestraError, whose message contains none of the values.
+    """
     values = _values_in(Path(file)) if file else os.environ
     access_key, secret_key, token = (values.get(name, "").strip() for name in _NAMES)
     if not (access_key and secret_key):

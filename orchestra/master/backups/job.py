@@ -1,6 +1,6 @@
-"""The work for one backup, which a child process of the master does.
+"""Hands the storing and the trial restore of one backup to a child process of the master.
 
-A trial takes as much memory as the store, and a mounted folder can hang: neither may reach the master.
+A trial takes as much memory as the store, and a mounted folder can hang. Neither may affect the master.
 """
 
 import asyncio
@@ -19,10 +19,12 @@ _EXIT_SECONDS = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """file: the new backup, in a folder that the job may use. due: the time that it is for."""
+    """Everything that the child process needs to store and try one backup."""
 
+    # The new backup. The job may use the folder that it is in as scratch space.
     file: Path
     backup: Backup
+    # The scheduled time that the backup is taken for.
     due: int
     location: Location
     keep: int
@@ -31,20 +33,22 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """backup: stored and tried. warning: why older ones are not deleted."""
+    """The result of a job that has succeeded."""
 
+    # The backup that was stored and restored on trial.
     backup: Backup
+    # Why older backups were not deleted, or "" if nothing prevented it.
     warning: str = ""
 
 
 async def run_in_child(job: Job) -> Outcome:
-    """Cancelling kills the child. Raises: OrchestraError, OSError."""
+    """Runs a job in a child process. Cancelling kills the child. Raises: OrchestraError, OSError."""
     pipe = asyncio.subprocess.PIPE
     child = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-X", "utf8", "-m", "orchestra.master.backups.worker"),
         stdin=pipe,
         stdout=pipe,
-        # Ctrl-C is for the master.
+        # Ctrl-C must reach only the master.
         start_new_session=True,
     )
     assert child.stdin is not None

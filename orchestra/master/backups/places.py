@@ -1,4 +1,7 @@
-"""Where backups are kept. Files are read and written blocking: a master leaves that to a child process."""
+"""The places where backups are kept: a folder on this machine, or one in an S3-like store.
+
+Their methods block on file I/O, so a master calls them only in a child process.
+"""
 
 import contextlib
 import os
@@ -15,14 +18,14 @@ _CHUNK_BYTES = 1 << 20
 
 
 class Place(Protocol):
-    """Files by name."""
+    """A flat collection of named files that holds backups."""
 
     async def sizes(self) -> dict[str, int]:
-        """Of all files, without those of folders inside."""
+        """Returns the size of each file by name, without the files in subfolders."""
         ...
 
     async def put(self, name: str, source: Path) -> None:
-        """Stores a file durably, wholly or not at all."""
+        """Stores a file durably and atomically."""
         ...
 
     async def get(self, name: str, target: Path) -> None: ...
@@ -31,13 +34,13 @@ class Place(Protocol):
 
 
 class Folder:
-    """A Place on this machine."""
+    """A Place that is a folder on this machine."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     async def sizes(self) -> dict[str, int]:
-        """See Place."""
+        """Returns the size of each file in the folder, by name."""
         found = {}
         for path in self._path.iterdir():
             # A master may be deleting it.
@@ -47,8 +50,8 @@ class Folder:
         return found
 
     async def put(self, name: str, source: Path) -> None:
-        """See Place."""
-        # What a killed master has left of the same series.
+        """Copies a file into the folder under a temporary name, syncs it, and renames it."""
+        # A master that was killed may have left partial files of the same series.
         for left in self._path.glob(f".{name.rpartition('-')[0]}-*.part"):
             left.unlink(missing_ok=True)
         disk, partial = SystemDisk(), self._path / f".{name}.{os.getpid()}.part"
@@ -63,21 +66,24 @@ class Folder:
             partial.unlink(missing_ok=True)
 
     async def get(self, name: str, target: Path) -> None:
-        """See Place."""
+        """Copies a file from the folder to `target`."""
         with (self._path / name).open("rb") as reader, target.open("wb") as writer:
-            # A trial is about what the disk holds, not the kernel's cache.
+            # A trial has to read what is on the disk, not what is in the kernel's cache.
             if hasattr(os, "posix_fadvise"):
                 os.posix_fadvise(reader.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             shutil.copyfileobj(reader, writer)
 
     async def delete(self, name: str) -> None:
-        """See Place."""
+        """Deletes a file, if it exists."""
         (self._path / name).unlink(missing_ok=True)
 
 
 @contextlib.asynccontextmanager
 async def open_place(location: Location, *, create: bool = False) -> AsyncIterator[Place]:
-    """create: makes a missing folder. Raises: OrchestraError, also for what fails in the place's methods."""
+    """Opens the Place at a location for the block. With `create`, a missing folder is made.
+
+    Raises: OrchestraError, also for failures in the place's methods.
+    """
     try:
         if isinstance(location, Path):
             if create and not location.exists():

@@ -1,4 +1,7 @@
-"""Which backup is due, and which ones go. Pure; times are whole seconds since the epoch."""
+"""Pure functions that decide when a backup is due, and which backups are deleted.
+
+Times are whole seconds since the epoch.
+"""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -15,36 +18,40 @@ _NAME = re.compile(r"orchestra-([0-9a-f]{12})-([0-9]{8}T[0-9]{6}Z)\.snapshot")
 
 @dataclass(frozen=True, slots=True, order=True)
 class Backup:
-    """A scheduled backup. series: 12 hexadecimal digits that only one cluster uses."""
+    """A scheduled backup. Backups sort by the time at which they were taken."""
 
     taken: int
+    # Twelve hexadecimal digits that tell this cluster's backups from those of other clusters.
     series: str
     size: int = field(default=0, compare=False)
 
     @property
     def name(self) -> str:
-        """Of its file."""
+        """The name of the backup's file."""
         return f"orchestra-{self.series}-{datetime.fromtimestamp(self.taken, UTC):%Y%m%dT%H%M%SZ}{SUFFIX}"
 
 
 def backups_among(sizes: Mapping[str, int]) -> list[Backup]:
-    """The files that are named as scheduled backups are, oldest first."""
+    """Returns the scheduled backups among some files, oldest first. It recognizes them by name."""
     found = []
     for name, size in sizes.items():
         if match := _NAME.fullmatch(name):
             try:
                 taken = datetime.fromisoformat(match[2])
             except ValueError:
-                # No date, so no master has written it.
+                # The digits are not a valid date, so no master has written this file.
                 continue
             found.append(Backup(int(taken.timestamp()), match[1], size))
     return sorted(found)
 
 
 def due_time(schedule: Schedule, last: int, now: int) -> int | None:
-    """The time that has no backup yet, None if all have one. last: of the last good backup, 0 for none."""
+    """Returns the scheduled time that has no backup yet, or None if no backup is due.
+
+    `last` is the time of the last good backup, or 0 if there is none.
+    """
     if not last:
-        # At once: a wrong setting shows while somebody is looking.
+        # The first backup is due at once, so that a wrong setting shows while somebody is watching.
         return 0
     if last > now + SKEW_SECONDS:
         # A clock that was years ahead must not stop backups for years.
@@ -53,12 +60,12 @@ def due_time(schedule: Schedule, last: int, now: int) -> int | None:
 
 
 def stored_for(due: int, new: Backup, stored: Iterable[Backup]) -> Backup | None:
-    """What an interrupted attempt has stored for the same time as `new` is for."""
+    """Returns the backup that an interrupted attempt has already stored for the time `due`, if any."""
     own = (each for each in stored if each.series == new.series)
     return max((each for each in own if due <= each.taken <= new.taken + SKEW_SECONDS), default=None)
 
 
 def expired(good: Backup, stored: Iterable[Backup], keep: int) -> list[Backup]:
-    """The backups to delete once `good` has passed its trial: only older ones of its series."""
+    """Returns the backups to delete once `good` has passed its trial: only older ones of its series."""
     older = [each for each in stored if each.series == good.series and each.taken < good.taken]
     return sorted(older, reverse=True)[keep - 1 :] if keep else []

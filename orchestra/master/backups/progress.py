@@ -1,4 +1,4 @@
-"""What the store remembers of scheduled backups, so that the next leader goes on from there."""
+"""Records the last scheduled backup in the store, so that the next leader goes on from there."""
 
 import json
 import re
@@ -17,21 +17,23 @@ KEY = b"/orchestra/backups"
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """taken, size, keyring_version: of the last good backup; 0 before the first.
-
-    series: random. The cluster's id does not serve: an empty cluster with the same --initial-cluster has it
-    too, and would delete the backups of the lost one.
-    """
+    """A cluster's series of backups, and its last good backup."""
 
     cluster: str
+    # A random name for the series. The cluster's id would not do: an empty cluster with the same
+    # --initial-cluster has the same id, and would delete the backups of the lost one.
     series: str
+    # The time, the size and the keyring version of the last good backup. All are 0 before the first.
     taken: int = 0
     size: int = 0
     keyring_version: int = 0
 
 
 async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -> Progress:
-    """Begins a series in a new or a restored cluster. Raises: StoreUnavailable."""
+    """Reads the progress from the store. In a new or a restored cluster it begins a new series.
+
+    Raises: StoreUnavailable.
+    """
     for kv in (await store.range(Range(KEY))).kvs:
         try:
             fields = json.loads(kv.value)
@@ -46,6 +48,6 @@ async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -
 
 
 async def save_progress(store: Store, progress: Progress, guards: Sequence[Compare]) -> None:
-    """guards: of the leader's term. Raises: StoreUnavailable."""
+    """Writes the progress, if the `guards` of the leader's term still hold. Raises: StoreUnavailable."""
     if not (await store.txn(Txn(guards, [Put(KEY, json.dumps(asdict(progress)).encode())]))).succeeded:
         raise StoreUnavailable("another master leads")

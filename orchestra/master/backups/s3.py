@@ -32,14 +32,14 @@ _REMEDIES = {
 
 
 class Bucket:
-    """A Place."""
+    """A Place that is a folder in a bucket of an S3-like store."""
 
     def __init__(self, client: S3Client, address: BucketAddress) -> None:
         self._client = client
         self._address = address
 
     async def sizes(self) -> dict[str, int]:
-        """See Place."""
+        """Lists the folder page by page, and returns the size of each object by name."""
         prefix = self._address.prefix
         query = {"list-type": "2", "prefix": prefix, "delimiter": "/"}
         found: dict[str, int] = {}
@@ -53,7 +53,7 @@ class Bucket:
         raise OrchestraError(f"{self._address}: has too many objects: give backups a folder of their own")
 
     async def put(self, name: str, source: Path) -> None:
-        """See Place."""
+        """Uploads a file in one request, with a checksum that the store verifies."""
         with source.open("rb") as file:
             digest, size = hashlib.file_digest(file, "sha256").hexdigest(), file.tell()
             file.seek(0)
@@ -63,14 +63,14 @@ class Bucket:
                 pass
 
     async def get(self, name: str, target: Path) -> None:
-        """See Place."""
+        """Downloads an object to `target`."""
         async with self._request("read", "GET", name) as response:
             with target.open("wb") as file:
                 async for chunk in response.content.iter_any():
                     file.write(chunk)
 
     async def delete(self, name: str) -> None:
-        """See Place."""
+        """Deletes an object."""
         async with self._request("delete", "DELETE", name):
             pass
 
@@ -78,7 +78,10 @@ class Bucket:
     async def _request(
         self, verb: str, method: str, name: str, **options: Any
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """name: "" for the bucket itself. Raises: OrchestraError."""
+        """Sends a request for the object `name`, or for the bucket itself if that is "".
+
+        `verb` names the action in error messages. Raises: OrchestraError.
+        """
         address = self._address
         path = f"{address.bucket}/{address.prefix}{name}" if name else address.bucket
         failed = f"cannot {verb} {address}/{name} at {address.endpoint}"
@@ -100,7 +103,7 @@ class Bucket:
 
 
 def _page(body: bytes) -> tuple[dict[str, int], str]:
-    """Sizes by key, and the token of the next page. Raises: ParseError.
+    """Parses one page of a listing into sizes by key and the next page's token. Raises: ParseError.
 
     The library's own parser drops objects without a storage class, which some stores leave out.
     """
@@ -121,7 +124,7 @@ async def _body(response: aiohttp.ClientResponse) -> bytes:
 
 
 async def _refusal(response: aiohttp.ClientResponse) -> str:
-    # Only the code: the rest may repeat the request, with its token.
+    # Only the error code is shown, because the rest may repeat the request with its token.
     match = re.search(rb"<Code>(\w{1,80})</Code>", await _body(response))
     code = match[1].decode() if match else f"{response.status} {response.reason}"
     return f"{code}: {_REMEDIES[code]}" if code in _REMEDIES else code
@@ -129,7 +132,7 @@ async def _refusal(response: aiohttp.ClientResponse) -> str:
 
 @contextlib.asynccontextmanager
 async def open_bucket(address: BucketAddress) -> AsyncIterator[Bucket]:
-    """Raises: OrchestraError."""
+    """Loads the credentials, and opens a Bucket for the block. Raises: OrchestraError."""
     keys = load_credentials(address.credentials_file)
     # With these the library does not look for credentials itself.
     credentials = StaticCredentials(keys.access_key, keys.secret_key, keys.token or None, address.region)

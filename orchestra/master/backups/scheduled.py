@@ -29,12 +29,12 @@ _ATTEMPT_SECONDS = 3600
 _RETRY_MS = (2_000, 900_000)
 # The wall clock may jump, as a Raspberry Pi's does after its boot.
 _SLEEP_SECONDS_MAX = 60
-# What a backup leaves free for the store, on whose disk it is tried.
+# A backup is tried on the store's disk, and must leave this much of it free.
 _SPARE_BYTES = 128 << 20
 
 
 class ScheduledBackups:
-    """The backups of one master, over all of its terms."""
+    """Takes the scheduled backups of one master. It lives across all the terms in which that leads."""
 
     def __init__(
         self, settings: BackupSettings, member: Member, keys: MasterKeys, data_dir: Path, clock: Clock
@@ -51,9 +51,9 @@ class ScheduledBackups:
         self._progress: Progress | None = None
 
     async def run(self, recorder: Recorder) -> None:
-        """Runs until it is cancelled, at the end of the term."""
+        """Takes backups as they become due, until it is cancelled at the end of the term."""
         guards, keys = (await self._member.election.won()).guards, self._keys
-        # Earlier, a new cluster's backup would be restored as an open cluster.
+        # A backup taken before a secure cluster has its keys would be restored as an open cluster.
         await keys.until(lambda: keys.has_keyring or not keys.is_secure)
         backoff = Backoff(*_RETRY_MS)
         try:
@@ -119,7 +119,7 @@ class ScheduledBackups:
             await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
 
     def add_metrics(self, metrics: Metrics) -> None:
-        """This master's attempts and, while it leads, the cluster's last good backup."""
+        """Reports this master's attempts and, while it leads, the cluster's last good backup."""
         for result, count in self._attempts.items():
             metrics.counter("orchestra_backups_total", "Attempts at a backup.", count, result=result)
         if (last := self._progress) is not None:
@@ -135,7 +135,10 @@ def _make_empty(folder: Path) -> None:
 
 
 def _append(file: Path, part: bytes, size: int) -> None:
-    """size: of the file with this part. The trial needs as much again."""
+    """Appends a part to the backup's file, if the disk has room for that and for the trial.
+
+    `size` is the file's size with this part. The trial needs as much again.
+    """
     if shutil.disk_usage(file.parent).free < len(part) + size + _SPARE_BYTES:
         raise OrchestraError(
             f"{file.parent}: a trial needs free space of twice the backup, and {_SPARE_BYTES >> 20} MiB"
@@ -146,7 +149,7 @@ def _append(file: Path, part: bytes, size: int) -> None:
 
 def _tell(recorder: Recorder, type_: EventType, reason: str, message: str) -> None:
     (log.info if type_ == "Normal" else log.warning)(message)
-    # Events about masters are a Lease's too.
+    # The event is attached to a Lease, as the events about masters are.
     subject = coordination.Lease()
     subject.metadata.name, subject.metadata.namespace = "backups", "default"
     recorder.record(subject, type_, reason, message)

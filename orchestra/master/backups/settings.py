@@ -8,16 +8,16 @@ from orchestra.objects.schedules import Schedule
 
 @dataclass(frozen=True, slots=True)
 class BucketAddress:
-    """A folder in an S3-like store. prefix: empty, or with a slash at its end.
-
-    credentials_file: "" for the environment's credentials. ca_file: "" for the machine's authorities.
-    """
+    """A folder in an S3-like store, and how to connect to it."""
 
     endpoint: str
     bucket: str
+    # The folder within the bucket. It is empty or ends in a slash.
     prefix: str
     region: str
+    # The file with the credentials, or "" to take them from the environment.
     credentials_file: str = ""
+    # The file with the certificate authorities to trust, or "" for the machine's own.
     ca_file: str = ""
 
     def __str__(self) -> str:
@@ -29,8 +29,9 @@ Location = Path | BucketAddress
 
 @dataclass(frozen=True, slots=True)
 class BackupSettings:
-    """keep: how many backups stay; 0 for all."""
+    """The schedule, the location and the retention of backups."""
 
     schedule: Schedule
     location: Location
+    # How many backups are kept. 0 keeps all.
     keep: int

@@ -1,4 +1,7 @@
-"""Restores a backup as `orchestra snapshot restore` does, and starts a store on the result. It blocks."""
+"""Proves that a backup works: restores it as `orchestra snapshot restore` does, and starts a store on it.
+
+This blocks, so a master runs it in a child process.
+"""
 
 from pathlib import Path
 
@@ -15,12 +18,15 @@ from orchestra.store.replication.member import Member
 
 
 async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[str]:
-    """Returns the Secrets that do not decrypt, as NAMESPACE/NAME. Raises: OrchestraError."""
+    """Restores a backup into `data_dir`, and checks its number of keys and its Secrets.
+
+    Returns the Secrets that do not decrypt, as NAMESPACE/NAME. Raises: OrchestraError.
+    """
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
     keys = restored_keys(store_of(file), key_file) or MasterKeys()
     member = await Member.open(data_dir, "trial")
     try:
-        # At the backup's revision, because leases begin to expire.
+        # The keys are counted at the backup's revision, because leases begin to expire once the store runs.
         everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
         secrets = await member.store.range(Range(SECRETS, prefix_end(SECRETS)))
     finally:

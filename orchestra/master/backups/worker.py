@@ -18,7 +18,10 @@ from orchestra.store.replication.backup import check_backup
 
 
 async def carry_out(job: Job) -> Outcome:
-    """Raises: OrchestraError; then no earlier backup has been deleted."""
+    """Stores a backup, reads it back, restores it on trial, and only then deletes old ones.
+
+    Raises: OrchestraError, in which case no earlier backup has been deleted.
+    """
     async with open_place(job.location, create=True) as place:
         stored = plan.backups_among(await place.sizes())
         backup = plan.stored_for(job.due, job.backup, stored)
@@ -42,7 +45,7 @@ async def _read_back(place: Place, name: str, file: Path) -> None:
     try:
         check_backup(file)
     except (Damaged, WrongIdentity) as error:
-        # Otherwise it counts as one of those that are kept, and a restore picks it.
+        # A damaged file would count among the backups that are kept, and a restore would pick it.
         await place.delete(name)
         raise OrchestraError(f"{name} was damaged when it was read back, and is deleted") from error
 

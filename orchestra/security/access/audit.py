@@ -27,11 +27,14 @@ _BUSY: Final = ("keys", "leases")
 
 
 class AuditSettings(NamedTuple):
-    """path: None for no log. It is rotated at bytes_max, and `files` are kept, the current one included."""
+    """Where the audit log is written, how much it records, and how much of it is kept."""
 
+    # The log's file, or None for no log.
     path: Path | None = None
     level: str = CHANGES
+    # The size at which the file is rotated.
     bytes_max: int = 10 << 20
+    # How many files are kept, including the current one.
     files: int = 5
 
 
@@ -67,7 +70,10 @@ class AuditLog:
         code: str,
         more: Mapping[str, Any],
     ) -> None:
-        """code: gRPC's, by name; "" for a stream that begins."""
+        """Queues the event for one call, or counts it as lost if the queue is full.
+
+        `code` is the name of the gRPC status code, or "" for a stream that is just beginning.
+        """
         if self.level == NONE:
             return
         named = zip(

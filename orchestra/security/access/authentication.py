@@ -40,10 +40,12 @@ _ROOT_UNSEEN: Final = " (this master is not root, so it cannot tell root from ro
 
 
 class Identity(NamedTuple):
-    """credential: the id of the stored one. expires_seconds: Unix time; 0 for never."""
+    """An authenticated user, and the credential that proved who it is."""
 
     user: User
+    # The id of the stored credential, or "" if there is none.
     credential: str = ""
+    # The Unix time at which the credential expires, or 0 if it never does.
     expires_seconds: int = 0
 
 
@@ -70,7 +72,7 @@ class Authenticator:
 
     @property
     def caches(self) -> tuple[Records, Policy]:
-        """Raises: Unavailable before `attach`."""
+        """The caches of credentials and of roles. Raises: Unavailable before `attach`."""
         if self._attached is None:
             raise Unavailable("this master is starting: call again", retry_after_ms=100, not_done=True)
         return self._attached
@@ -105,7 +107,7 @@ class Authenticator:
         )
 
     def check_expiry(self, identity: Identity) -> None:
-        """Raises: Unauthorized."""
+        """Raises Unauthorized if an identity's credential has expired, and says how to get a new one."""
         if not 0 < identity.expires_seconds <= self.caches[0].now_seconds():
             return
         when = f"{datetime.fromtimestamp(identity.expires_seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
@@ -118,7 +120,7 @@ class Authenticator:
         )
 
     def of_token(self, token: str, audience: str = "") -> Identity:
-        """Raises: Unauthorized."""
+        """Returns the identity behind a stored token or a ServiceAccount's token. Raises: Unauthorized."""
         if not (id_ := token_id(token)):
             return self._of_service_account(token, audience or AUDIENCE)
         found = self.caches[0].by_id.get(id_)

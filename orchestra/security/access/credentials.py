@@ -92,7 +92,11 @@ class Credentials:
         return [new], removed[:_REMOVALS_MAX]
 
     async def join_node(self, name: str, public_key: bytes, token: str, *, is_taken: bool) -> None:
-        """token: the id of a join token; "" for an administrator. is_taken: a Node has the name."""
+        """Stores the public key of a joining node as its credential.
+
+        `token` is the id of the join token, or "" if an administrator adds the node. `is_taken` says that a
+        Node of this name exists.
+        """
         load_public(public_key)
         new = Credential(
             id=key_id(public_key), type=Credential.NODE, name=name, public_key=public_key, token=token,

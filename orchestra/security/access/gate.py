@@ -60,7 +60,10 @@ class OpenStream(Protocol):
 
     @property
     def rests_on_objects(self) -> bool:
-        """Whether a role, a pod or the time can end it. An agent's session ends only with its credential."""
+        """Whether a change to a role or a pod, or the passing of time, can end the stream.
+
+        That is not so for an agent's session, which ends only with its credential.
+        """
         ...
 
     async def may_go_on(self) -> bool:
@@ -103,12 +106,12 @@ class Gate:
 
     @property
     def records(self) -> Records:
-        """Raises: Unavailable before `attach`."""
+        """The cache of the cluster's credentials. Raises: Unavailable before `attach`."""
         return self._authenticator.caches[0]
 
     @property
     def policy(self) -> Policy:
-        """Raises: Unavailable before `attach`."""
+        """The cache of roles that decides what users may do. Raises: Unavailable before `attach`."""
         return self._authenticator.caches[1]
 
     async def review(self, token: str, audience: str) -> User:
@@ -133,7 +136,10 @@ class Gate:
         return None
 
     async def identify(self, context: Context) -> Known:
-        """Raises: Unauthorized, Unavailable, BadRequest."""
+        """Authenticates a caller, and remembers the result on its connection for later calls.
+
+        Raises: Unauthorized, Unavailable, BadRequest.
+        """
         metadata, epoch, source = context.invocation_metadata(), self.epoch, context.peer()
         identity = await self._found(lambda: self._authenticator.identify(context, _token(metadata)))
         user, rights = impersonated(metadata)

@@ -47,16 +47,19 @@ class PortGuard:
 
     @property
     def tls(self) -> Tls | None:
-        """See Guard."""
+        """The master's current TLS settings, or None if it serves only plain text."""
         return self._gate.keys.server_tls
 
     @property
     def is_open(self) -> bool:
-        """See Guard."""
+        """Whether the cluster is open, so that every caller is let in."""
         return self._gate.keys.trust.stage == pb.OPEN
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
-        """See Guard."""
+        """Calls `renew` whenever the master's TLS settings change.
+
+        If the server cannot take them up, this master keeps the cluster from becoming secure.
+        """
         keys, current = self._gate.keys, self.tls
 
         def changed() -> None:
@@ -71,7 +74,7 @@ class PortGuard:
         keys.subscribe(changed)
 
     def protect(self, method: Method) -> Method:
-        """See Guard."""
+        """Wraps a method so that its calls pass the Gate first. Raises: KeyError if it has no rule."""
         gate, path, inner = self._gate, method.path, method.behave
         describe = (
             next((rule for start, rule in _BUILT_IN.items() if path.startswith(start)), None)
@@ -141,7 +144,10 @@ class _Visit(Caller):
         return "" if self._known.rights else self._known.identity.credential
 
     async def admit(self, describe: Describe, request: Any) -> None:
-        """Raises: ApiError."""
+        """Checks the caller's limits, its impersonation, and each right that the request needs.
+
+        Raises: ApiError.
+        """
         self._gate.count(self._known)
         await self._check_impersonation()
         rights = describe(request)
@@ -208,7 +214,7 @@ class _Visit(Caller):
 
     @property
     def rests_on_objects(self) -> bool:
-        """See OpenStream."""
+        """Whether a change to a role or a pod, or the passing of time, can end this stream."""
         is_session = (
             self.user.node
             and not self._known.rights
@@ -217,7 +223,7 @@ class _Visit(Caller):
         return not (self._known.is_free or is_session)
 
     async def may_go_on(self) -> bool:
-        """See OpenStream."""
+        """Authenticates and authorizes the stream's caller again, and returns whether it still passes."""
         try:
             known = await self._gate.identify_again(self._known, self._context)
             await self._check_impersonation()

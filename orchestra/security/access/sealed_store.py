@@ -63,16 +63,16 @@ class SealedStore:
 
     @property
     def revision(self) -> int:
-        """See Store."""
+        """The revision of the underlying store."""
         return self._store.revision
 
     async def range(self, request: Range) -> RangeResult:
-        """See Store."""
+        """Reads a range of keys, and decrypts the values if they are Secrets."""
         result = await self._store.range(request)
         return await self._opened_all(result) if request.key.startswith(SECRETS) else result
 
     async def txn(self, request: Txn) -> TxnResult:
-        """See Store."""
+        """Runs a transaction. If it touches Secrets, it encrypts those written and decrypts those read."""
         if not any(not isinstance(op, Txn) and op.key.startswith(SECRETS) for op in request.success):
             return await self._store.txn(request)
         success = [await self.sealed(op) if isinstance(op, Put) else op for op in request.success]
@@ -86,7 +86,7 @@ class SealedStore:
     def watch(
         self, key: bytes, range_end: bytes = b"", *, start_revision: int = 0, prev_kv: bool = False
     ) -> Watch:
-        """See Store."""
+        """Watches a range of keys, and decrypts the events if they are about Secrets."""
         watch = self._store.watch(key, range_end, start_revision=start_revision, prev_kv=prev_kv)
         return _SecretsWatch(watch, self) if key.startswith(SECRETS) else watch
 

@@ -1,4 +1,4 @@
-"""CertificateSigningRequests: who may write what in them, and the masters as their signer."""
+"""Authorizes writes to CertificateSigningRequests, and lets the masters sign the approved ones."""
 
 from collections.abc import Callable
 from typing import Final
@@ -25,7 +25,10 @@ _SECONDS_MAX: Final = 365 * 86400
 
 
 async def review_request(new: CertificateSigningRequest, old: CertificateSigningRequest | None) -> str:
-    """Notes the caller in a new request. Returns why the write is refused, or "". Raises: Denied."""
+    """Checks a write to a CertificateSigningRequest, and records the caller in a new one.
+
+    Returns why the write is refused, or "" if it is not. Raises: Denied.
+    """
     caller, spec = CALLER.get(), new.spec
     is_ours = spec.signerName == CLIENT_SIGNER
     if old is None:
@@ -36,7 +39,8 @@ async def review_request(new: CertificateSigningRequest, old: CertificateSigning
     elif new.status != old.status:
         await require_for_signer("sign", spec.signerName)
     if is_ours and has_condition(new, APPROVED) and not has_condition(old, APPROVED):
-        # An approver may have the key itself, and would get the rights of any user that it names.
+        # An approver may hold the request's private key, and would gain the rights of any user that it names.
+        # So approving takes the right to impersonate that user.
         applicant = applicant_of(spec.request)
         for resource, names in (("users", applicant.names), ("groups", applicant.groups)):
             for name in names:
@@ -45,7 +49,7 @@ async def review_request(new: CertificateSigningRequest, old: CertificateSigning
 
 
 async def require_for_signer(verb: str, signer: str) -> None:
-    """A role names one signer, or `example.com/*`. Raises: Denied."""
+    """Raises Denied unless the caller may use `verb` on a signer, by its name or as `example.com/*`."""
     caller = CALLER.get()
     asked = Attributes(verb, CERTIFICATE_SIGNING_REQUEST.group, "signers", name=signer)
     if not await caller.may(asked._replace(name=f"{signer.partition('/')[0]}/*")):
@@ -53,7 +57,7 @@ async def require_for_signer(verb: str, signer: str) -> None:
 
 
 class MasterAuthority:
-    """The controllers' Authority."""
+    """The masters' certificate authority, in the form that the controllers use (their Authority)."""
 
     def __init__(self, records: Records) -> None:
         self._records = records
@@ -61,7 +65,10 @@ class MasterAuthority:
         records.keys.subscribe(self._changed)
 
     def notify(self, method: Callable[[], None]) -> None:
-        """Holds the method weakly, so that the caches of a leader's term end with the term."""
+        """Sets the method to call when the keys change.
+
+        It is held weakly, so that the caches of a leader's term are freed when the term ends.
+        """
         self._listener = WeakMethod(method)
 
     def _changed(self) -> None:
@@ -69,7 +76,7 @@ class MasterAuthority:
             method()
 
     def certificates(self) -> bytes:
-        """Those that clients trust, as PEM. An open cluster has none."""
+        """Returns the CA certificates that clients trust, as PEM. An open cluster has none."""
         keys = self._records.keys
         return keys.certificate().authorities if keys.trust.keyring_version else b""
 

@@ -75,7 +75,7 @@ def retire_authorities(trust: pb.Trust, members: Collection[str] = ()) -> None:
 
 
 def add_secret_key(keyring: pb.Keyring) -> None:
-    """Raises: PreconditionFailed."""
+    """Adds a random key for encrypting Secrets. Raises: PreconditionFailed if the keyring is full."""
     if len(keyring.secret_keys) >= SECRET_KEYS_MAX:
         raise PreconditionFailed(
             f"the cluster has had {SECRET_KEYS_MAX} keys for Secrets, which is the limit"

@@ -29,7 +29,10 @@ def image_right(verb: str, repository: str = "") -> Attributes:
 
 
 def allows_machine(user: User, asked: Attributes, is_bound: Callable[[str, Attributes], bool]) -> bool:
-    """is_bound: whether the object is a pod of that node, or a Secret or ConfigMap of such a pod."""
+    """Whether a node, or the holder of a join token, may do what is asked.
+
+    `is_bound` says whether the object is a pod of that node, or a Secret or ConfigMap of such a pod.
+    """
     node = user.node
     if not node:
         return (asked[:3] == JOIN_AGENT[:3] and AGENT_JOINERS in user.groups) or (

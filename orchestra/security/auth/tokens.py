@@ -73,7 +73,10 @@ def without_join_strings(message: str) -> str:
 
 
 def parse_join_string(text: str) -> JoinString:
-    """Raises: UsageError, which never repeats the secret."""
+    """Splits a join string into its token, its pin and the masters' addresses.
+
+    Raises: UsageError, whose message never repeats the secret.
+    """
     found = _JOIN.fullmatch(text.strip(_PADDING))
     masters = tuple(found["masters"].split(",")) if found and found["masters"] else ()
     if found is not None and all(map(_ADDRESS.fullmatch, masters)):

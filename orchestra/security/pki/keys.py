@@ -31,7 +31,7 @@ def derived_key(secret: str, salt: str) -> bytes:
 
 
 def public_key_of(private_key: bytes) -> bytes:
-    """Raises: BadRequest."""
+    """Returns the public key of a private key in PEM, as a compressed point. Raises: BadRequest."""
     return point_of(load_private(private_key).public_key())
 
 
@@ -55,7 +55,7 @@ def unwrap(wrapped: bytes, private_key: bytes) -> bytes:
 
 @lru_cache(maxsize=8)
 def load_private(private_key: bytes) -> ec.EllipticCurvePrivateKey:
-    """Raises: BadRequest."""
+    """Parses an elliptic-curve private key from PEM. Raises: BadRequest."""
     try:
         key = serialization.load_pem_private_key(private_key, None)
     except (ValueError, TypeError, UnsupportedAlgorithm):

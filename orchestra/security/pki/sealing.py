@@ -11,13 +11,13 @@ _NONCE_BYTES: Final = 12
 
 
 def seal(key: bytes, data: bytes, place: bytes) -> bytes:
-    """place: where the result is stored. It cannot be opened anywhere else."""
+    """Encrypts data that will be stored at `place`. The result cannot be decrypted for any other place."""
     nonce = os.urandom(_NONCE_BYTES)
     return nonce + AESGCM(key).encrypt(nonce, data, place)
 
 
 def unseal(key: bytes, sealed: bytes, place: bytes) -> bytes:
-    """Raises: ValueError."""
+    """Decrypts what `seal` has made. Raises: ValueError if it is damaged, or the key or place differs."""
     try:
         return AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], place)
     except InvalidTag:

@@ -49,7 +49,7 @@ class RequestHead:
     )  # fmt: skip
 
     def __init__(self, request: Request) -> None:
-        """Raises: StreamFailure for a malformed deadline."""
+        """Parses the headers of a request. Raises: StreamFailure for a malformed deadline."""
         pseudo, self._fields, _ = request
         self._metadata: Metadata | None = None
         self.path = pseudo.get(b":path", b"").decode("latin-1")
@@ -146,7 +146,7 @@ class ResponseHead:
     __slots__ = ("code", "details", "encoding", "metadata", "others")
 
     def __init__(self, fields: Sequence[Field]) -> None:
-        """Raises: StreamFailure for a malformed response."""
+        """Parses the headers of a response. Raises: StreamFailure if they are malformed."""
         status, self.others = response_fields(fields)
         self.metadata = from_fields(self.others)
         self.encoding = next((value for name, value in self.others if name == b"grpc-encoding"), b"identity")
@@ -175,7 +175,7 @@ class Trailers:
     __slots__ = ("code", "details", "has_status", "metadata")
 
     def __init__(self, fields: Sequence[Field], *, first: bool = False) -> None:
-        """first: they came without headers before them. Raises: StreamFailure."""
+        """Parses trailers. `first` says that no headers came before them. Raises: StreamFailure."""
         others = response_fields(fields)[1] if first else trailer_fields(fields)
         values = dict(others)
         number = values.get(b"grpc-status", b"")

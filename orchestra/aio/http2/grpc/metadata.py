@@ -28,7 +28,7 @@ _TEXT: Final = re.compile(rb"[\x20-\x7e]*").fullmatch
 
 
 def to_fields(metadata: Iterable[tuple[str, str | bytes]]) -> list[Field]:
-    """Raises: ValueError for a key or a value that HTTP cannot carry."""
+    """Encodes metadata as header fields. Raises: ValueError for a key or value that HTTP cannot carry."""
     fields: list[Field] = []
     for key, value in metadata:
         if (key, value) == COMPRESSED:

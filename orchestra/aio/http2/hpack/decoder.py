@@ -123,7 +123,7 @@ class Decoder:
         return self._table[index - _STATIC_FIELDS - 1]
 
     def _add(self, field: Field) -> None:
-        """Source: RFC 7541 §4.4."""
+        """Adds a field to the dynamic table, and evicts old ones to make room. Source: RFC 7541 §4.4."""
         self._table.appendleft(field)
         self._table_bytes += len(field[0]) + len(field[1]) + FIELD_OVERHEAD_BYTES
         self._evict()
@@ -141,7 +141,10 @@ class Decoder:
 
 
 def _string(block: bytes, at: int) -> tuple[bytes, int]:
-    """Source: RFC 7541 §5.2."""
+    """Decodes the string literal at `at`, and returns it and the position after it.
+
+    Source: RFC 7541 §5.2.
+    """
     first = block[at]
     size, at = read_integer(block, at, 7)
     end = at + size

@@ -24,7 +24,7 @@ _BROKEN: Final = (
 
 
 class GrpcioChannel:
-    """See contract.Channel."""
+    """A connection to one server, which implements contract.Channel with grpc.aio."""
 
     def __init__(
         self, target: str, *, keepalive: Keepalive, request_bytes_max: int, tls: Tls | None = None
@@ -110,7 +110,7 @@ def _begin(
 
 
 class GrpcioCall:
-    """See contract.Call."""
+    """A caller's view of one call, which implements contract.Call around a call of grpc.aio."""
 
     __slots__ = ("__weakref__", "_begun", "_call")
 
@@ -187,7 +187,7 @@ class GrpcioCall:
         self._call.add_done_callback(callback)
 
     async def _fail(self, error: BaseException) -> NoReturn:
-        """Raises: CallError; CancelledError if it was the caller's task that was cancelled."""
+        """Raises a failure of grpc.aio as CallError, or as CancelledError if the caller was cancelled."""
         if isinstance(error, grpc.aio.AioRpcError):
             raise call_error(error) from None
         if isinstance(error, asyncio.CancelledError):

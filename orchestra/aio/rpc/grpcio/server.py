@@ -24,7 +24,7 @@ _MAKE_HANDLER: Final[Mapping[tuple[bool, bool], Callable[..., Any]]] = {
 
 
 class GrpcioServer:
-    """See contract.Server. methods: by path."""
+    """A server that implements contract.Server with grpc.aio. `methods` maps each path to its method."""
 
     def __init__(
         self,
@@ -89,7 +89,7 @@ def _serializer(encode: Callable[[Any], bytes] | None) -> Callable[[Any], bytes]
 
 
 class _ServedCall:
-    """See contract.Context. It iterates over the requests, too."""
+    """A handler's view of one call, which implements contract.Context and iterates over the requests."""
 
     __slots__ = ("_begun", "_context")
 

@@ -42,9 +42,10 @@ class Acceptor:
         make_room: Callable[[], bool] = bool,
         http1: Callable[[], asyncio.Protocol] | None = None,
     ) -> None:
-        """make_room: closes an established connection that matters less than a new one, if there is one.
+        """Prepares to accept connections, and to hand each to a protocol that `make` creates.
 
-        http1: the protocol of a connection to the registry, which shares the port.
+        `make_room` closes an established connection that matters less than a new one, if there is one.
+        `http1` creates the protocol for a connection to the registry, which shares the port.
         """
         self.http1 = http1
         self.make_room = make_room

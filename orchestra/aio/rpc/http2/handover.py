@@ -1,4 +1,4 @@
-"""A connection in HTTP/1: another protocol serves it, and it counts among the server's connections."""
+"""Hands a connection that speaks HTTP/1 to another protocol, while the RPC server still tracks it."""
 
 import asyncio
 from typing import Any
@@ -14,7 +14,11 @@ log = get_logger("rpc")
 
 
 class Handover(asyncio.Protocol):
-    """Bound: it keeps one read until the protocol is made. A caller has UNARY_SECONDS_MAX to become known."""
+    """Stands between a connection and the protocol that serves it, which is made when data first arrives.
+
+    Bound: it buffers one read until that protocol exists. A caller that has not been identified within
+    UNARY_SECONDS_MAX is disconnected.
+    """
 
     def __init__(self, server: ServerState, make: Http1) -> None:
         self._server = server
@@ -55,7 +59,7 @@ class Handover(asyncio.Protocol):
         elif self._making is not None:
             self._early += data
         elif data.startswith(b"PRI "):
-            # HTTP/2 over TLS without ALPN: the way to gRPC for a client that cannot offer h2 alone.
+            # This is HTTP/2 over TLS without ALPN, by which a client that cannot offer h2 alone reaches gRPC.
             self._leave()
             self._inner = ServerConnection(self._server)
             self._inner.connection_made(self._transport)
@@ -85,7 +89,7 @@ class Handover(asyncio.Protocol):
             self._inner.connection_lost(error)
 
     def go_away(self) -> None:
-        """HTTP/1 cannot announce a stop, so the server need not wait."""
+        """Reports the connection as drained at once, because HTTP/1 cannot announce that the server stops."""
         self._server.drained(self)
 
     def abort(self, why: str) -> None:
