@@ -39,7 +39,7 @@ class StoreBackend(Protocol):
         ...
 
     async def live_addresses(self) -> list[str]:
-        """Those of the masters that run, as the leader knows them. Raises: ApiError."""
+        """Returns the API addresses of the running masters, as the leader knows them. Raises: ApiError."""
         ...
 
     def names(self) -> tuple[str, ...]:
@@ -47,7 +47,7 @@ class StoreBackend(Protocol):
         ...
 
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
-        """Starts background tasks, and makes this master a candidate. api_address: its own."""
+        """Starts background tasks, and makes this master a candidate. `api_address` is this master's own."""
         ...
 
     def lead(self, supervisor: Supervisor, recorder: Recorder) -> None:
@@ -55,7 +55,7 @@ class StoreBackend(Protocol):
         ...
 
     def add_metrics(self, metrics: "Metrics") -> None:
-        """Adds those of its own tasks to a scrape."""
+        """Adds the metrics of the backend's own tasks to a scrape."""
         ...
 
     async def failed(self) -> None:
@@ -63,7 +63,7 @@ class StoreBackend(Protocol):
         ...
 
     async def transfer_leadership(self) -> None:
-        """Called before an orderly stop. Bound: a second."""
+        """Hands leadership to another master before an orderly stop. Bound: it takes at most a second."""
         ...
 
     async def close(self) -> None:

@@ -276,7 +276,7 @@ class Guard(Protocol):
         ...
 
     def protect(self, method: Method) -> Method:
-        """The method behind its checks. Raises: KeyError if there is no rule for it."""
+        """Returns the method wrapped in its access checks. Raises: KeyError if there is no rule for it."""
         ...
 
 

@@ -72,7 +72,10 @@ class OpenStream(Protocol):
 
 
 class Gate:
-    """Each port reaches it through a PortGuard. Give `run` to a supervisor."""
+    """Authenticates and authorizes the calls to a master.
+
+    Each port reaches it through a PortGuard. Give `run` to a supervisor.
+    """
 
     def __init__(
         self, keys: MasterKeys, limits: CallerLimits, audit: AuditLog, *, trusts_local: bool = True
@@ -174,7 +177,10 @@ class Gate:
             return await find()
 
     async def allows(self, user: User, asked: Attributes) -> bool:
-        """The decision. A right that was granted a moment ago, at any master, counts. Raises: Unavailable."""
+        """Whether a user may do what is asked. A right just granted at any master counts.
+
+        Raises: Unavailable.
+        """
         if user.is_superuser or self.policy.allows(user, asked):
             return True
         await self._catch_up()
