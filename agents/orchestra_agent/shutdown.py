@@ -23,13 +23,14 @@ RESTART_SECONDS: Final = 60
 
 @dataclass(frozen=True, slots=True)
 class AgentShutdown:
-    """close: called before the agent stops its pods. It starts and reports no pods from then on."""
+    """The steps by which an agent ends, and the parts of the agent that they need."""
 
     settings: AgentSettings
     session: MasterSession
     registry: PodRegistry
     store: LocalStore
     death_notice: DeathNoticeUpdater
+    # Called before the agent stops its pods. The agent starts and reports no pods from then on.
     close: Callable[[], None]
 
     async def run(self) -> bool:

@@ -17,14 +17,15 @@ FOLDER = "identity"
 
 
 class State(NamedTuple):
-    """name: the node's. version: see Certificate. masters: their last known addresses, with commas.
+    """What a node remembers about having joined a cluster, as it is kept in state.json."""
 
-    joined_by: the id of a join token, or else the addresses at which the agent asked.
-    """
-
+    # The node's name.
     name: str = ""
+    # The id of the join token, or else the addresses at which the agent asked to join.
     joined_by: str = ""
+    # The `version` of the Certificate message that the masters last issued.
     version: str = ""
+    # The masters' last known addresses, separated by commas.
     masters: str = ""
 
 
@@ -51,7 +52,7 @@ class IdentityFiles:
         return State(*(str(found.get(field, "")) for field in State._fields))
 
     def load_tls(self) -> Tls:
-        """Raises: OSError."""
+        """Reads the authorities, the node's certificate and its key. Raises: OSError."""
         return Tls(
             self.authorities.read_bytes(),
             self.certificate.read_bytes(),
@@ -60,7 +61,10 @@ class IdentityFiles:
         )
 
     def save(self, state: State, issued: pb.Certificate | None = None) -> None:
-        """Raises: OSError. A renewal may be cut off: old and new files work together."""
+        """Writes the state, and before it a newly issued certificate if there is one.
+
+        A renewal may be cut off at any point, because old and new files work together. Raises: OSError.
+        """
         if issued is not None:
             self.write(self.authorities, issued.authorities)
             self.write(self.certificate, issued.certificate)

@@ -5,13 +5,15 @@ from typing import NamedTuple
 
 
 class JoinOrder(NamedTuple):
-    """joined_by: see State. only_own_master: it must run as root or as this user, on this machine."""
+    """The agent's order to the joining program: as which node to join, at which master, and with what."""
 
     data_dir: str
     name: str
     master: str
     join_string: str
+    # The value to store as `State.joined_by`.
     joined_by: str
+    # If set, the master must run on this machine, as root or as this user.
     only_own_master: bool
 
 

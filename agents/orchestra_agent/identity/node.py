@@ -40,9 +40,7 @@ _RENEW_MS: Final = (100, 30_000)
 
 
 class NodeIdentity:
-    """tls: None until the node has joined, and in an open cluster.
-
-    calls: on the session's connection, with TLS.
+    """The node's credentials, with which it joins a cluster and dials the masters.
 
     A node that has joined never falls back to plain text: an impostor could then run programs on it. The
     exception is a new cluster of the same user on this machine, which takes the place of an earlier one.
@@ -51,8 +49,10 @@ class NodeIdentity:
     def __init__(self, settings: AgentSettings) -> None:
         """Reads the identity's files. Raises: OSError, OrchestraError."""
         self.files = IdentityFiles(settings.data_dir)
+        # None until the node has joined, and in an open cluster.
         self.tls: Tls | None = None
         self.state = State()
+        # The stub for the Identity service on the session's connection, if that has TLS.
         self.calls: IdentityAsyncStub | None = None
         self._settings = settings
         self._by = token_id(settings.join.token) if settings.join else ",".join(settings.masters)
@@ -70,7 +70,10 @@ class NodeIdentity:
         self._must_join = self.tls is None and (settings.join is not None or self._is_local)
 
     def _load(self) -> None:
-        """Raises: OSError, and keeps what it has, for a fault that may pass."""
+        """Reads the state and the certificate from the disk, and moves the files aside if they are damaged.
+
+        For a fault that may pass it raises OSError, and keeps what it has.
+        """
         try:
             state = self.files.load_state()
             tls = self.files.load_tls() if state.name else None

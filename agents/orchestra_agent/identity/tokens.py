@@ -53,10 +53,11 @@ class NodeTokens:
 
 
 class PodTokens:
-    """folder: the one to mount, as the spawner sees it; None if the pod gets none.
+    """Fetches and renews the ServiceAccount tokens of one pod.
 
-    changed: called when a projected token is new. warn: records an event. spawner_root: see Runtime.
-    masters: turns the agent's list of masters into the pod's.
+    `changed` is called when a projected token is new, and `warn` records an event. `spawner_root` is the path
+    through which the agent sees the spawner's mounts. `masters` turns the agent's list of masters into the
+    pod's.
     """
 
     def __init__(
@@ -69,6 +70,7 @@ class PodTokens:
         warn: Callable[[str], None],
         masters: Callable[[str], str] = str,
     ) -> None:
+        # The folder to mount, as the spawner sees it; None if the pod gets none.
         self.folder: Path | None = None
         self._pod = pod
         self._node = node

@@ -29,8 +29,9 @@ _LOCAL = (
 
 @dataclass(frozen=True)
 class ClusterDns:
-    """address: "" where the node serves no DNS. Its pods then share the node's network."""
+    """The cluster's DNS server and domain, as a pod's resolv.conf names them."""
 
+    # The server's address. It is "" if the node serves no DNS, and its pods then share the node's network.
     address: str
     domain: str
 

@@ -1,19 +1,19 @@
-"""Where the containers of a pod with an address of its own listen."""
+"""Works out on which ports the containers of a pod listen, if the pod has an address of its own."""
 
 import itertools
 
 from orchestra.pb import core
 from orchestra_agent.life.environment import HostPort, told_port
 
-# For a container whose containerPort another one has.
+# A container gets a spare port from here on if another container of the pod has its containerPort.
 _SPARE_PORTS_FROM = 20_000
 
 
 def own_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
-    """By container: each listens on its containerPort.
+    """Returns the ports on which each container listens, by container name.
 
-    On a node's network two containers of a pod can declare the same port, and a program can be told to listen
-    on its hostPort. Such manifests work here too.
+    Normally that is the containerPort. But on a node's network two containers of a pod can declare the same
+    port, and a program can be told to listen on its hostPort. Such manifests work here too.
     """
     containers = (*pod.spec.containers, *pod.spec.initContainers)
     declared = {
@@ -35,7 +35,7 @@ def own_ports(pod: core.Pod, address: str) -> dict[str, list[HostPort]]:
 
 
 def published_ports(pod: core.Pod) -> list[core.ContainerPort]:
-    """The ports with a hostPort. Their containerPort is the one that the container listens on."""
+    """Returns the ports that have a hostPort, each with the port that really listens as its containerPort."""
     listening = own_ports(pod, "")
     return [
         core.ContainerPort(

@@ -54,7 +54,7 @@ def _first(services: Iterable[core.Service]) -> list[core.Service]:
 
 
 def _variables(service: core.Service, host: str, ports: list[tuple[core.ServicePort, int]]) -> dict[str, str]:
-    """ports: each with the number at which it answers."""
+    """Returns the variables of one Service. `ports` pairs each port with the number at which it answers."""
     name, found = variable_name("", service.metadata.name), {}
     for port, number in ports:
         protocol = port.protocol or "TCP"

@@ -161,7 +161,10 @@ def container_id(uid: str, name: str, run: int) -> str:
 
 
 def _terminated(ended: Termination, newest: str) -> core.ContainerStateTerminated:
-    """newest: the containerID of the newest run, from which this run's is derived."""
+    """Returns the status of a run that has ended.
+
+    Its containerID is derived from `newest`, the containerID of the container's newest run.
+    """
     found = core.ContainerStateTerminated(
         exitCode=ended.code, reason=ended.reason, containerID=f"{newest.rpartition('/')[0]}/{ended.run}"
     )

@@ -44,7 +44,7 @@ class DeathNoticeUpdater:
         vouch: wire.VouchRequest,
         tls: Callable[[], Sequence[str]],
     ) -> None:
-        """tls: what the spawner needs for it; empty in an open cluster."""
+        """Prepares the notice. `tls` returns what the spawner needs for TLS: nothing in an open cluster."""
         self._tls = tls
         self._session = session
         self._runtime = runtime

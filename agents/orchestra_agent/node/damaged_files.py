@@ -76,7 +76,7 @@ def _moved_ns(path: Path) -> int:
 
 
 def _remove(path: Path) -> None:
-    """Raises: OSError."""
+    """Removes a file, a link or a whole directory, if it exists. Raises: OSError."""
     if path.is_dir() and not path.is_symlink():
         remove_tree(path)
     else:

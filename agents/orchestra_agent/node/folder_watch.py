@@ -20,7 +20,11 @@ class FolderWatch:
     """Calls `changed` on the running event loop after each change in a folder."""
 
     def __init__(self, folder: Path, changed: Callable[[], None], *, writes: bool = False) -> None:
-        """writes: also after each write to a file. Raises: OSError, as when too many folders are watched."""
+        """Begins to call `changed` when the folder's entries change.
+
+        With `writes` it is also called after each write to a file. Raises: OSError, as when too many folders
+        are watched.
+        """
         libc = ctypes.CDLL(None, use_errno=True)
         self._fd = libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         mask = _MASK | _MODIFY if writes else _MASK

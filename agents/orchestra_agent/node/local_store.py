@@ -78,7 +78,7 @@ def without_transient_fields(pod: core.Pod, status: core.PodStatus) -> core.Pod:
 
 
 def _pod_of(name: str, content: bytes) -> core.Pod:
-    """Raises: DecodeError, ValueError."""
+    """Decodes a stored pod, and checks its uid against the file's name. Raises: DecodeError, ValueError."""
     pod = core.Pod.FromString(content)
     if not pod.metadata.uid or name != _POD + pod.metadata.uid:
         raise ValueError("the pod in it has another uid")
@@ -157,7 +157,10 @@ class LocalStore:
         )
 
     def _open_configs(self, stored: bytes) -> bytes:
-        """Raises: OSError, ValueError, DecodeError."""
+        """Unseals the stored ConfigMaps and Secrets, and seals the file if it was still in plain text.
+
+        Raises: OSError, ValueError, DecodeError.
+        """
         content = sealed_configs.opened(stored, self._folder.parent)
         if content == stored:
             # An agent of 0.3.0 has left Secrets in plain text. On a full disk they stay so until they change.

@@ -15,7 +15,7 @@ from orchestra.pb import core
 
 log = get_logger("agent")
 
-# Debian's and Ubuntu's packages create it.
+# Debian's and Ubuntu's packages create this file when an update needs a reboot.
 _REQUIRED: Final = Path("/run/reboot-required")
 _UNIT: Final = ":/system.slice/orchestra-agent.service"
 _LOOK_SECONDS: Final = 60.0
@@ -23,14 +23,20 @@ _COMMAND_SECONDS: Final = 600.0
 
 
 def default_command() -> tuple[str, ...]:
-    """Empty unless systemd has started this process as the agent's unit. A variable could be inherited."""
+    """Returns the command that reboots the machine, or () unless this is the agent's own systemd unit.
+
+    It looks at the parent process and the cgroup, because an environment variable could be inherited.
+    """
     groups = Path("/proc/self/cgroup")
     lines = groups.read_text().splitlines() if os.getppid() == 1 and groups.exists() else []
     return ("systemctl", "reboot") if any(line.endswith(_UNIT) for line in lines) else ()
 
 
 class Rebooter:
-    """command: empty if this agent may not reboot. changed: called when conditions() has news."""
+    """Runs the reboot command on an order, and keeps the Node's conditions about rebooting.
+
+    `command` is empty if this agent may not reboot. `changed` is called when `conditions` has changed.
+    """
 
     def __init__(
         self, command: Sequence[str], boot_id: str, changed: Callable[[], None], required: Path = _REQUIRED
@@ -45,7 +51,7 @@ class Rebooter:
         self._failure = ""
 
     def conditions(self, now_ns: int) -> list[core.NodeCondition]:
-        """CanReboot and RebootRequired."""
+        """Returns the conditions CanReboot and RebootRequired, or none if the agent may not reboot."""
         if not self._command:
             return []
         able = ("True", "HasCommand", "the agent may reboot its machine")
@@ -68,13 +74,20 @@ class Rebooter:
         ]
 
     def take(self, order: wire.Reboot) -> None:
-        """Masters repeat an order until the machine is back. It counts once, in the boot it names."""
+        """Accepts an order to reboot.
+
+        Masters repeat an order until the machine is back, so it counts only once, and only in the boot that
+        it names.
+        """
         if order.boot_id == self._boot_id and order.id != self._id:
             self._id = order.id
             self._ordered.set()
 
     async def run(self) -> None:
-        """Works until cancelled. Only for an agent with a command."""
+        """Carries out orders and looks whether a reboot is required, until it is cancelled.
+
+        Start it only if the agent has a command.
+        """
         while True:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._ordered.wait(), _LOOK_SECONDS)
@@ -89,7 +102,7 @@ class Rebooter:
                 self._changed()
 
     async def _run_command(self) -> str:
-        """Why it failed; "" if it did not. Its output goes to the agent's log."""
+        """Runs the reboot command, and returns why it failed, or "". Its output goes to the agent's log."""
         program = self._command[0]
         log.info("rebooting the machine", program=program)
         try:

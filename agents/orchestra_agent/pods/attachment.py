@@ -1,4 +1,4 @@
-"""A pod's place in the network: addresses of its own, or ports of the node."""
+"""Attaches a pod to the network, either with addresses of its own or with ports of the node."""
 
 import contextlib
 import os
@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 
 class Attachment:
-    """One pod's. ports: where each container listens."""
+    """The addresses and ports of one pod, from its start until its processes have ended."""
 
     def __init__(self, pod: core.Pod, state: PodState, context: WorkerContext, ports: Ports) -> None:
         self._pod = pod
@@ -42,8 +42,9 @@ class Attachment:
         self._state = state
         self._context = context
         self._links = context.network
+        # The ports on which each container listens.
         self.ports = ports
-        # What the pod holds of the node's ports.
+        # The ports of the node that are reserved for the pod.
         self._held: Ports = {}
         if state.stage is not Stage.CLOSED:
             self._links.pool.reserve(self._uid, state.addresses)
@@ -65,13 +66,16 @@ class Attachment:
 
     @property
     def is_stranded(self) -> bool:
-        """Whether the pod runs with an address that is not the node's to give any more."""
+        """Whether the pod runs with an address that is not in the node's range any more."""
         layout = self._links.layout
         runs = self.is_own and bool(self.ports) and self._state.stage is not Stage.CLOSED
         return runs and (layout is None or not number_of(layout, self.addresses[0]))
 
     async def reserve(self) -> events.PodFailed | None:
-        """Gets addresses and ports for a pod that starts. Returns the failure of one that cannot run here."""
+        """Reserves addresses and ports for a pod that starts.
+
+        Returns None, or the event that fails the pod if it cannot have them on this node.
+        """
         context, spec, layout = self._context, self._pod.spec, self._links.layout
         try:
             if layout is None or spec.hostNetwork:
@@ -121,7 +125,10 @@ class Attachment:
                 raise OSError(f"hostPort: {self._links.rules.error}")
 
     async def inside(self, make: Callable[[], T]) -> T:
-        """Makes a socket in the pod's network. Raises: RuntimeFailure, OSError."""
+        """Calls `make` in the pod's network namespace, so that a socket that it makes belongs there.
+
+        Raises: RuntimeFailure, OSError.
+        """
         with contextlib.ExitStack() as stack:
             if self.is_own:
                 namespace = await self._context.runtime.network_namespace(self._uid)
@@ -141,16 +148,16 @@ class Attachment:
             log.debug("cannot see a pod's connections", pod=self._pod.metadata.name, why=error)
 
     def masters(self, known: str) -> str:
-        """The masters' addresses as the pod reaches them. known: as the agent does."""
+        """Translates `known`, the masters' addresses as the agent reaches them, into those for the pod."""
         is_own = self.is_own or (self._state.stage is Stage.OPENING and self.can_be_own)
         return self._links.masters_for_pods(known) if is_own else known
 
     def ending(self) -> None:
-        """Lets a new pod wait for the hostPorts of this one."""
+        """Marks the pod's hostPorts as soon to be free, so that a new pod waits for them."""
         mark_claims_ending(self._held, self._context.ports)
 
     def release(self) -> None:
-        """The pod's processes have ended."""
+        """Frees the pod's addresses and ports, after its processes have ended."""
         release_ports(self._held, self._context.ports)
         self._held = {}
         self._links.release(self._uid)

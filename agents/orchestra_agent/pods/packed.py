@@ -1,4 +1,4 @@
-"""A pod that has ended and stays for its logs, as bytes: a worker takes many times the memory."""
+"""Packs a pod that has ended, and is kept for its logs, into bytes. Its worker takes far more memory."""
 
 import zlib
 
@@ -23,7 +23,7 @@ class PackedPod:
         return wire.PodReport.FromString(self._report)
 
     def unpack(self) -> PodWorker:
-        """A worker that continues as after a restart of the agent."""
+        """Rebuilds the pod's worker, which continues as it would after a restart of the agent."""
         text = zlib.decompress(self._checkpoint).decode()
         machine, pod, ports = checkpoint.load(text, self._context.backoff)
         pod.status.CopyFrom(self.pod_report().status)

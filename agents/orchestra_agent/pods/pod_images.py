@@ -19,21 +19,24 @@ from orchestra_agent.life.plans import container_of
 from orchestra_agent.life.states import Phase, PodState, Stage
 from orchestra_agent.pods.context import WorkerContext
 
-# Between two reports of a pull's progress: each is a write of the masters.
+# The least time between two reports of a pull's progress, because each costs the masters a write.
 _PROGRESS_S: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
 class ContainerImages:
-    """image: None for the node's files. layers: for the runtime. volumes: directories by volume name."""
+    """The images that one container needs in order to start."""
 
+    # The container's own image; None if it runs on the node's files.
     image: Image | None = None
+    # The directories from which the runtime makes the container's root.
     layers: tuple[str, ...] = ()
+    # The directory of each image volume, by the volume's name.
     volumes: Mapping[str, str] = field(default_factory=dict)
 
 
 class PodImages:
-    """send: delivers an event to the pod's machine."""
+    """Pulls and holds the images of one pod. `send` delivers an event to the pod's state machine."""
 
     def __init__(
         self, uid: str, state: PodState, context: WorkerContext, send: Callable[[events.Event], None]
@@ -43,7 +46,7 @@ class PodImages:
         self._context = context
         self._send = send
         self._holders: set[str] = set()
-        # By container: the image that its manifest named when the pull began.
+        # The running pull of each container, with the image that its manifest named when the pull began.
         self._pulls: dict[str, tuple[str, asyncio.Task[ContainerImages]]] = {}
         for c in state.containers:
             for volume, image_id in c.image_ids if c.live else ():
@@ -56,7 +59,10 @@ class PodImages:
         return holder
 
     async def fetch(self, pod: core.Pod, container: core.Container, run: int) -> ContainerImages:
-        """Raises: ImageFailure, with the reason PULL_ABANDONED when `follow` has ended the pull."""
+        """Gets a container's image and those of the volumes that it mounts, and pulls them if need be.
+
+        Raises: ImageFailure, with the reason PULL_ABANDONED when `follow` has ended the pull.
+        """
         mounted = {mount.name for mount in container.volumeMounts}
         wanted = {
             volume.name: (volume.volumeSource.image.reference, volume.volumeSource.image.pullPolicy)
@@ -87,7 +93,10 @@ class PodImages:
         run: int,
         wanted: Mapping[str, tuple[str, str]],
     ) -> ContainerImages:
-        """wanted: (reference, policy) by volume, and by "" for the container itself."""
+        """Gets the images in `wanted`, one after the other.
+
+        `wanted` maps a volume's name, or "" for the container itself, to a reference and a pull policy.
+        """
         found = {}
         for volume, (reference, policy) in wanted.items():
             report = _PullReport(pod, container.name, run, reference, self._context, self._send)
@@ -133,14 +142,14 @@ class PodImages:
                 self._send(events.Restart(c.plan.name, c.run))
 
     def release(self) -> None:
-        """The pod's processes have ended."""
+        """Lets go of all the pod's images, after its processes have ended."""
         while self._holders and self._context.images is not None:
             self._context.images.release(self._holders.pop())
 
 
 @dataclass(slots=True)
 class _PullReport:
-    """The events and the status of one pull. A present image has none."""
+    """Reports one pull in events and in the pod's status. If the image is present, it reports nothing."""
 
     pod: core.Pod
     container: str

@@ -15,9 +15,10 @@ _PENDING_REPORT_S = 0.15
 
 
 class StatusReporter:
-    """pod: its newest manifest."""
+    """Reports the status of one pod to the masters."""
 
     def __init__(self, pod: core.Pod, state: PodState, network: Attachment, context: WorkerContext) -> None:
+        # The pod's newest manifest.
         self.pod = pod
         self._state = state
         self._network = network

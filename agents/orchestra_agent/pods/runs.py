@@ -98,7 +98,10 @@ class Runs:
             await self._tell(events.Started(order.container, order.run, launch.started_ns))
 
     async def _describe(self, order: instructions.Start, name: str) -> ContainerSpec:
-        """Raises: ImageFailure, and what container_spec does."""
+        """Gets a container's images, and builds the spec from which the runtime starts it.
+
+        Raises: ImageFailure, and whatever `container_spec` raises.
+        """
         context, network = self._context, self._network
         images = await self._images.fetch(self.pod, self.spec(order.container), order.run)
         container = self.spec(order.container)

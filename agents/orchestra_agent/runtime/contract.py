@@ -107,15 +107,15 @@ class SandboxSpec:
 
 @dataclass(frozen=True, slots=True)
 class VolumeMount:
-    """source: a path in the volume (subPath), or `volume`, the volume's directory.
+    """A volume, or a path in it, that is to be mounted in a container."""
 
-    follows_host: whether later mounts of the host below source appear too (HostToContainer).
-    """
-
+    # What is mounted: the volume's directory, or a path in it (subPath).
     source: str
     target: str
     read_only: bool
+    # The volume's directory.
     volume: str
+    # Whether later mounts of the host below `source` appear in the container too (HostToContainer).
     follows_host: bool = False
 
 
@@ -150,10 +150,11 @@ class ContainerSpec:
 
 @dataclass(frozen=True, slots=True)
 class RunningContainer:
-    """signalled: whether `signal` was used on it."""
+    """A container whose main process is running."""
 
     pid: int
     started_ns: int
+    # Whether `signal` was used on the container.
     signalled: bool = False
 
 
@@ -218,13 +219,13 @@ class Usage:
 
 @dataclass(frozen=True, slots=True)
 class ControlGroups:
-    """version: 0 without control groups. missing: why they, or some controllers, are missing.
+    """What the node's control groups can enforce."""
 
-    missing_controllers: those of memory, cpu and pids whose limits are not enforced.
-    """
-
+    # The version of cgroups, 1 or 2; 0 without control groups.
     version: int = 0
+    # Why control groups, or some of their controllers, are missing.
     missing: str = ""
+    # Which of the controllers memory, cpu and pids are missing, so that their limits are not enforced.
     missing_controllers: tuple[str, ...] = ()
 
 

@@ -45,7 +45,7 @@ _START_TIMEOUT_S = REQUEST_TIMEOUT_S
 
 
 class LocalRuntime:
-    """See Runtime; also the node-port proxy's SocketProvider."""
+    """Implements Runtime by requests to the spawner. It is also the node-port proxy's SocketProvider."""
 
     def __init__(self, client: SpawnerClient) -> None:
         self._client = client
@@ -307,7 +307,7 @@ class LocalRuntime:
         return bool(reply.get("stays"))
 
     async def listen(self, host: str, port: int) -> socket.socket:
-        """See SocketProvider."""
+        """Returns a listening socket that the spawner holds too, so that it outlives the agent."""
         try:
             reply = await self._client.call("listen", host=host, port=port)
         except RuntimeLost as error:
@@ -328,6 +328,6 @@ class LocalRuntime:
         return socket.socket(fileno=udp), socket.socket(fileno=tcp)
 
     async def close_others(self, places: Collection[tuple[str, int]]) -> None:
-        """See SocketProvider."""
+        """Has the spawner close its listening sockets, except the ones at `places`."""
         with contextlib.suppress(RuntimeFailure):
             await self._client.call("keep_listening", places=[list(place) for place in places])

@@ -25,7 +25,8 @@ class Balancer:
         self._rng = rng
         self.active: dict[Address, int] = {}
         self._addresses = sorted(route.addresses, key=lambda a: (a.host, a.port))
-        # client address -> (endpoint, loop time at which it is forgotten), the oldest first.
+        # Maps a client's address to its endpoint and the loop time at which that is forgotten, the oldest
+        # first.
         self._clients: OrderedDict[str, tuple[Address, float]] = OrderedDict()
         self._changed: asyncio.Future[None] | None = None
         self.waiting = 0
@@ -79,7 +80,7 @@ class Balancer:
     async def wait_for_change(self, timeout_s: float) -> bool:
         """Waits until the endpoints change, or for the timeout.
 
-        False: it did not wait, because no time is left or too many connections wait already.
+        Returns False without waiting if no time is left or too many connections wait already.
         """
         if self.waiting >= _WAITING_MAX or timeout_s <= 0:
             return False
@@ -101,7 +102,7 @@ class Balancer:
         self._unanswered[address] += 1
 
     def answered(self, address: Address) -> None:
-        """The endpoint has sent the first byte of a connection, or the connection has ended without one."""
+        """Records that the endpoint has sent a connection's first byte, or that it ended without one."""
         self._unanswered[address] -= 1
         if self._unanswered[address] <= 0:
             del self._unanswered[address]
@@ -110,7 +111,7 @@ class Balancer:
                 answer.set_result(None)
 
     def disconnected(self, address: Address) -> None:
-        """A connection to an endpoint has ended."""
+        """Stops counting a connection to an endpoint, because it has ended."""
         left = self.active.get(address, 1) - 1
         if left > 0:
             self.active[address] = left
@@ -118,9 +119,9 @@ class Balancer:
             self.active.pop(address, None)
 
     def first_answers(self, addresses: Iterable[Address]) -> list[asyncio.Future[None]]:
-        """For each endpoint with unanswered connections a future that is done when it has answered all.
+        """Returns a future for each endpoint with unanswered connections, done when it has answered all.
 
-        Several callers may get the same future: do not cancel it.
+        Several callers may get the same future, so do not cancel it.
         """
         loop = asyncio.get_running_loop()
         return [self._answers.setdefault(a, loop.create_future()) for a in addresses if self._unanswered[a]]

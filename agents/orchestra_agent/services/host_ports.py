@@ -72,9 +72,10 @@ class PortReservations:
         self._change: asyncio.Future[None] | None = None
 
     def claim(self, address: str, port: int, protocol: str, *, running: bool = False) -> None:
-        """Claims a hostPort; address "" stands for all. running: the pod runs already, so it has the port.
+        """Claims a hostPort. The address "" stands for all addresses.
 
-        Raises: PortTaken, PortEnding.
+        With `running` the claim cannot fail, because the pod runs already and so has the port. Raises:
+        PortTaken, PortEnding.
         """
         wanted = (protocol, address or ANY_ADDRESS, port)
         taken = {claim for claim in self._claimed if conflict(wanted, claim)}

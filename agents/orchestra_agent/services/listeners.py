@@ -20,9 +20,11 @@ log = get_logger("agent.proxy")
 
 
 class NodePortListeners:
-    """accept: makes the protocol for a connection to a port. receive: serves the socket of a UDP port.
+    """The listening sockets of the proxy.
 
-    on_port: called with a port that cannot be listened on, and why; with "" once it can.
+    `accept` makes the protocol for a TCP connection to a port, and `receive` serves the socket of a UDP port.
+    `on_port` is called with a port that cannot be listened on and the reason, and with "" as the reason once
+    it can.
     """
 
     def __init__(
@@ -42,7 +44,7 @@ class NodePortListeners:
         self._servers: dict[Place, asyncio.Server | DatagramPort] = {}
         # The places that the provider was last told to keep.
         self._kept: list[tuple[str, int]] | None = None
-        # Ports of other programs, and the loop time of the last report.
+        # The ports that other programs have, each with the loop time of its last report.
         self._reported: dict[Place, float] = {}
         self._backoff = Backoff(200, 10_000, rng=rng)
         self._retry: asyncio.TimerHandle | None = None

@@ -16,11 +16,12 @@ _TABLES = (("tcp", "TCP", "0A"), ("tcp6", "TCP", "0A"), ("udp", "UDP", "07"), ("
 
 @dataclass(frozen=True, slots=True)
 class ListeningSocket:
-    """A socket that accepts connections or datagrams. inode: identifies it in /proc/PID/fd."""
+    """A socket that accepts connections or datagrams."""
 
     protocol: str
     address: str
     port: int
+    # The inode by which the socket appears in /proc/PID/fd.
     inode: int = 0
 
     def answers_at(self, address: str) -> bool:
@@ -41,7 +42,7 @@ def parse(lines: Iterable[str], protocol: str, state: str) -> Iterator[Listening
 
 
 def _address(text: str) -> str:
-    """The kernel writes each 32 bits of an address in the machine's byte order."""
+    """Decodes an address of /proc/net, where each 32 bits are in the machine's byte order."""
     words = [int(text[at : at + 8], 16) for at in range(0, len(text), 8)]
     found = ipaddress.ip_address(struct.pack(f"={len(words)}I", *words))
     mapped = found.ipv4_mapped if isinstance(found, ipaddress.IPv6Address) else None
@@ -49,7 +50,7 @@ def _address(text: str) -> str:
 
 
 def listening_sockets() -> set[ListeningSocket]:
-    """All in this process's network namespace. Blocks."""
+    """Returns all listening sockets of this process's network namespace. The call blocks."""
     found: set[ListeningSocket] = set()
     for name, protocol, state in _TABLES:
         # The file is missing where the kernel has no IPv6.

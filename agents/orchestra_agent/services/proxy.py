@@ -58,16 +58,22 @@ class NodePortProxy:
         self._router: Callable[[Key], list[Route]] | None = None
 
     def use_sockets(self, provider: SocketProvider) -> None:
-        """Gets listening sockets from there. Call it before the first sync()."""
+        """Makes the proxy get its listening sockets from `provider`. Call it before the first `sync`."""
         self._listeners.sockets = provider
 
     def serve_only(self, serves: Callable[[core.Service], bool]) -> None:
-        """Leaves other Services to the kernel, from the next `sync` on."""
+        """Serves only the Services for which `serves` is true, from the next `sync` on.
+
+        The others are left to the kernel.
+        """
         self._serves = serves
         self._changed_services.update(self.catalog.service_keys())
 
     def route_by(self, router: Callable[[Key], list[Route]] | None) -> None:
-        """Takes each Service's routes from `router`, from the next `sync` on. None: only node ports."""
+        """Takes each Service's routes from `router`, from the next `sync` on.
+
+        Without a router the proxy serves only node ports.
+        """
         self._router = router
         self._changed_services.update(self.catalog.service_keys())
 
@@ -209,7 +215,7 @@ async def _wait_for(answers: list[asyncio.Future[None]]) -> None:
 
 
 class _Refuser(asyncio.Protocol):
-    """For a connection that was accepted when its port was just removed."""
+    """Refuses a connection that was accepted just as its port was removed."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         cast(asyncio.Transport, transport).abort()

@@ -23,20 +23,22 @@ class Address:
 
 
 class Place(NamedTuple):
-    """Where the proxy listens. host: "" for the node's address."""
+    """A port on which the proxy listens."""
 
     port: int
     protocol: str = "TCP"
+    # The address to listen at; "" for the node's address.
     host: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """One port of the proxy and its endpoints. affinity_seconds: 0 without session affinity."""
+    """One port of the proxy and its endpoints."""
 
     place: Place
     service: tuple[str, str]
     addresses: frozenset[Address]
+    # How long a client stays with its endpoint; 0 without session affinity.
     affinity_seconds: int = 0
 
 
@@ -60,7 +62,10 @@ def routes_of(
     zone: str = "",
     offline: bool = False,
 ) -> list[Route]:
-    """A route for each of the places, by default the node ports. offline: see endpoints_of."""
+    """Returns a route for each of the places, which by default are the Service's node ports.
+
+    `offline` is passed on to `endpoints_of`, which explains it.
+    """
     spec, key = service.spec, (service.metadata.namespace, service.metadata.name)
     routes = []
     for place, port in node_ports(service) if places is None else places:
@@ -87,10 +92,10 @@ def endpoints_of(
     local_only: bool = False,
     offline: bool = False,
 ) -> frozenset[Address]:
-    """Where a node sends new connections to a port of a Service.
+    """Returns the endpoints to which a node sends new connections to a port of a Service.
 
-    local_only: the traffic policy is Local. offline: the objects come from this node's disk, and readiness
-    may have changed. A port without any ready endpoint then gets all of them.
+    `local_only` says that the traffic policy is Local. `offline` says that the objects come from this node's
+    disk, so that readiness may have changed. A port without any ready endpoint then gets all of them.
     """
     wanted = (port.name, port.protocol or "TCP")
     listed = [
@@ -108,7 +113,7 @@ def endpoints_of(
 
 
 def is_ready(endpoint: discovery.Endpoint) -> bool:
-    """Unset means ready, as in Kubernetes."""
+    """Returns whether an endpoint is ready. If the condition is unset, it is, as in Kubernetes."""
     return endpoint.conditions.ready or not endpoint.conditions.HasField("ready")
 
 

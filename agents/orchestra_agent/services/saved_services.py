@@ -9,7 +9,10 @@ from orchestra.pb import core, discovery
 
 
 def encode_services(services: Iterable[core.Service], slices: Iterable[discovery.EndpointSlice]) -> bytes:
-    """The objects without metadata that changes often: the file is written only when the bytes differ."""
+    """Encodes the objects for the disk, without the metadata that changes often.
+
+    That spares writes, because the file is written only when the bytes differ.
+    """
     found = wire.Orders()
     for service in services:
         found.orders.add().object.service.CopyFrom(service)

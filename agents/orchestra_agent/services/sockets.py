@@ -24,7 +24,7 @@ def datagram_socket(host: str, port: int, *, connect: bool = False) -> socket.so
 
 
 def bind_error(host: str, port: int, protocol: str) -> int:
-    """The errno that a program gets which tries to listen there; 0 if it can."""
+    """Returns the errno that a program would get if it tried to listen there, or 0 if it could."""
     kind = socket.SOCK_DGRAM if protocol == "UDP" else socket.SOCK_STREAM
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind) as probe:
@@ -44,7 +44,7 @@ class SocketProvider(Protocol):
         ...
 
     async def close_others(self, places: Collection[tuple[str, int]]) -> None:
-        """Stops listening everywhere else. places: (host, port) of each."""
+        """Stops listening everywhere but at `places`, each of which is a host and a port."""
         ...
 
 
@@ -52,7 +52,7 @@ class OwnSockets:
     """A SocketProvider whose sockets end with this process."""
 
     async def listen(self, host: str, port: int) -> socket.socket:
-        """See SocketProvider."""
+        """Opens a listening socket in this process."""
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         return socket.create_server((host, port), family=family, backlog=BACKLOG)
 

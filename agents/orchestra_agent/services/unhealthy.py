@@ -22,7 +22,7 @@ _PROBE_TIMEOUT_S: Final = 1.0
 
 
 class UnhealthyEndpoints:
-    """A set of addresses. endpoints: returns all that the proxy routes to.
+    """The set of unhealthy endpoints. `endpoints` returns all endpoints that the proxy routes to.
 
     Bound: 256 endpoints, each dialled every 10 s after some quicker tries.
     """
@@ -40,10 +40,10 @@ class UnhealthyEndpoints:
         return bool(self._probes)
 
     def add(self, address: Address, *, unreachable: bool) -> None:
-        """Notes an endpoint that did not accept a connection. unreachable: it did not even refuse it.
+        """Notes an endpoint that did not accept a connection.
 
-        Its machine may then be down, so the other endpoints there are unhealthy too until they answer a
-        probe, which is sent at once.
+        `unreachable` says that it did not even refuse it. Its machine may then be down, so the other
+        endpoints there are unhealthy too until they answer a probe, which is sent at once.
         """
         if address in self._probes:
             return

@@ -24,7 +24,7 @@ _PIECE_BYTES: Final = 256 << 10
 
 
 def objection(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
-    """Why the command is not safe on this node at present; "" if it is."""
+    """Returns why the command is not safe on this node at present, or "" if it is safe."""
     volume = catalog.volumes.get(command.volume)
     if volume is None or not catalog.is_current or int(volume.metadata.resourceVersion) < command.revision:
         return "the node has not heard of the volume's last change"
@@ -53,7 +53,10 @@ async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -
 
 
 def _make_home(home: Path, data_dir: Path) -> None:
-    """A folder that a class names is not made: its disk may not be mounted."""
+    """Makes a volume's directory.
+
+    A parent folder that a storage class names is not made, because its disk may not be mounted.
+    """
     if home.parent == data_dir / volumes.VOLUMES_FOLDER:
         home.parent.mkdir(DATA_DIR_MODE, exist_ok=True)
     home.mkdir(0o700, exist_ok=True)
@@ -62,7 +65,10 @@ def _make_home(home: Path, data_dir: Path) -> None:
 
 
 async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) -> None:
-    """Raises: OrchestraError."""
+    """Waits until an encoded CopyCommand is safe, runs a copier for it, and sends the result on `call`.
+
+    Raises: OrchestraError.
+    """
     command, catalog, settings = CopyCommand.FromString(encoded), context.volumes, context.settings
     await _until_safe(command, catalog, settings.name)
     home = settings.data_dir / volumes.home_of(catalog.volumes[command.volume])
@@ -116,7 +122,10 @@ async def _end(process: asyncio.subprocess.Process) -> None:
 
 
 async def _pass_frames(call: StreamCall, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Until the copier ends. If it leaves input unread, its last line says why."""
+    """Passes bytes between the call and the copier in both directions, until the copier ends.
+
+    A failed write is ignored: if the copier leaves input unread, its last line says why.
+    """
 
     async def write(message: streams.StreamInput) -> None:
         with contextlib.suppress(ConnectionError):

@@ -97,7 +97,10 @@ class StreamServer:
             await call.close()
 
     async def _serve(self, order: wire.MasterMessage, grpc_call: Any, call: StreamCall) -> None:
-        """Raises: OrchestraError, whose text the client gets."""
+        """Serves one order of the master, by handing it to the module for its kind of stream.
+
+        Raises: OrchestraError, whose text the client gets.
+        """
         if len(self._tasks) > STREAMS_MAX:
             raise OrchestraError(
                 f"this node serves {STREAMS_MAX} logs, commands and connections already: close some"

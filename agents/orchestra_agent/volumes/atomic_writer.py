@@ -35,8 +35,8 @@ _GROUP_ENTERS = 0o2550
 def write_files(root: Path, files: Mapping[str, File], group: int = -1) -> bool:
     """Replaces the files of the volume at `root`. Returns whether anything changed.
 
-    The old files stay until remove_replaced(), for programs that are just opening one. group: the pod's
-    fsGroup or -1. Raises: OSError.
+    The old files stay until `remove_replaced`, for programs that are just opening one. `group` is the pod's
+    fsGroup, or -1 if it has none. Raises: OSError.
     """
     wanted = {os.path.normpath(path): _owned(file, group) for path, file in files.items()}
     for path in wanted:

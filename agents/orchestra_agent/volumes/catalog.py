@@ -9,28 +9,31 @@ from orchestra.pb import storage
 
 
 class VolumeCatalog:
-    """volumes: by name. claims: by namespace and name.
-
-    is_current: they are from a master's complete list, not from the node's disk.
-    failures: why the node cannot provide a volume, by its name.
-    """
+    """The node's view of volumes and claims, on which pods and the volume keeper wait for changes."""
 
     def __init__(self) -> None:
+        # The volumes, by name.
         self.volumes: dict[str, storage.PersistentVolume] = {}
+        # The claims, by namespace and name.
         self.claims: dict[tuple[str, str], storage.PersistentVolumeClaim] = {}
+        # True once a master has sent its complete list. Until then the objects may be from the node's disk.
         self.is_current = False
+        # Why the node cannot provide a volume, by the volume's name.
         self.failures: dict[str, str] = {}
         self._listed: VolumeCatalog | None = None
         self._used: dict[str, set[str]] = {}
         self._listeners: list[Callable[[], None]] = []
 
     def subscribe(self, changed: Callable[[], None]) -> Callable[[], None]:
-        """Calls `changed` after each change, also of users. Returns what ends that."""
+        """Calls `changed` after each change of the objects or their users.
+
+        Returns a function that ends the subscription.
+        """
         self._listeners.append(changed)
         return lambda: self._listeners.remove(changed)
 
     async def wait_for(self, holds: Callable[[], bool]) -> None:
-        """Returns once something holds of the catalog."""
+        """Waits until `holds` returns True. It is asked again after each change of the catalog."""
         changed = asyncio.Event()
         unsubscribe = self.subscribe(changed.set)
         try:
@@ -70,7 +73,7 @@ class VolumeCatalog:
             self._notify()
 
     def _take(self, order: wire.Order) -> bool:
-        # Copies: a part of a message keeps all of the message in memory.
+        # The objects are copied, because a reference to a part of a message keeps all of it in memory.
         if order.object.HasField("persistent_volume"):
             volume = storage.PersistentVolume()
             volume.CopyFrom(order.object.persistent_volume)
@@ -89,18 +92,21 @@ class VolumeCatalog:
         return True
 
     def dump(self) -> bytes:
-        """The volumes and claims as encoded orders, for the node's disk."""
+        """Encodes the volumes and claims as orders, to be saved on the node's disk."""
         objects = [wire.OrderedObject(persistent_volume=volume) for volume in self.volumes.values()]
         objects += [wire.OrderedObject(persistent_volume_claim=claim) for claim in self.claims.values()]
         orders = wire.Orders(orders=[wire.Order(object=each) for each in objects])
         return orders.SerializeToString(deterministic=True)
 
     def users(self, volume: str) -> set[str]:
-        """The uids of the pods that may have the volume open. No pod joins them while it is on hold."""
+        """Returns the uids of the pods that may have the volume open.
+
+        No further pod becomes a user while the volume is on hold.
+        """
         return {uid for uid, used in self._used.items() if volume in used}
 
     def use(self, uid: str, volumes: set[str]) -> None:
-        """Notes the volumes of a pod: none, once its processes are gone."""
+        """Records which volumes a pod uses. Pass an empty set once its processes are gone."""
         before = self._used.pop(uid, set())
         if volumes:
             self._used[uid] = volumes

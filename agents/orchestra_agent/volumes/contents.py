@@ -1,4 +1,4 @@
-"""The files of configMap, secret, downwardAPI and projected volumes. Pure.
+"""Computes the files of configMap, secret, downwardAPI and projected volumes. Pure.
 
 Source: Kubernetes, "Projected Volumes", "Downward API".
 """
@@ -24,21 +24,22 @@ _ESCAPES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """One file of a volume. user: its owner, -1 for the agent's user."""
+    """One file of a volume."""
 
     data: bytes
     mode: int
+    # The file's owner; -1 for the agent's user.
     user: int = -1
 
 
-# By path in the volume.
+# The files of a volume, by their paths in it.
 Files: TypeAlias = dict[str, File]
 # Returns the token for a projection. Raises: VolumeFailure.
 Tokens: TypeAlias = Callable[[core.ServiceAccountTokenProjection], bytes]
 
 
 def no_tokens(wanted: core.ServiceAccountTokenProjection) -> bytes:
-    """The Tokens of a pod that has none."""
+    """Refuses every projection of a token. It serves as the Tokens of a pod that has none."""
     raise VolumeFailure("projected: this node does not support serviceAccountToken")
 
 
@@ -53,7 +54,7 @@ class Sources:
 
 
 def has_contents(source: core.VolumeSource) -> bool:
-    """Whether a volume is of one of these kinds."""
+    """Returns whether a volume is a configMap, secret, downwardAPI or projected volume."""
     return any(source.HasField(kind) for kind in _SOURCES)
 
 
@@ -128,7 +129,10 @@ def _bundle(wanted: core.ClusterTrustBundleProjection, default: File, of: Source
 
 
 def _token(wanted: core.ServiceAccountTokenProjection, default: File, of: Sources) -> File:
-    """A token is closed to other users where the pod says who reads it: one user, or its fsGroup."""
+    """Returns the file for a ServiceAccount token.
+
+    It is closed to other users if the pod says who reads it: one user, or its fsGroup.
+    """
     spec = of.pod.spec
     if wanted.HasField("user") or default.user >= 0:
         return File(of.tokens(wanted), default.mode, wanted.user if wanted.HasField("user") else default.user)
@@ -197,7 +201,7 @@ def _downward_value(item: core.DownwardAPIVolumeFile, of: Sources) -> str:
 
 
 def _lines(values: Mapping[str, str]) -> str:
-    """`key="value"`, one a line, in the keys' order; values are quoted as Go does."""
+    """Formats a map as lines of `key="value"`, in the keys' order. Values are quoted as Go does."""
     return "\n".join(f'{key}="{_quoted(values[key])}"' for key in sorted(values))
 
 

@@ -25,7 +25,7 @@ _NAME_MAX = 120
 
 @dataclass(frozen=True, slots=True)
 class PodDirectory:
-    """The paths in it."""
+    """The paths in one pod's directory."""
 
     path: Path
 
@@ -52,7 +52,7 @@ class PodDirectory:
 
     @property
     def used(self) -> Path:
-        """The names of the pod's PersistentVolumes."""
+        """The folder that has an entry for each PersistentVolume that the pod uses."""
         return self.path / "used"
 
     def link(self, name: str) -> Path:
@@ -60,13 +60,16 @@ class PodDirectory:
         return self.path / "links" / name
 
     def mounts(self, pod: core.Pod) -> Path:
-        """Where NFS and devices go: in the spawner's tmpfs, whose mounts reach every new container."""
+        """Returns where the pod's NFS exports and devices are mounted.
+
+        The place is in the spawner's tmpfs, whose mounts reach every new container.
+        """
         return self.data_dir.resolve() / "spawner" / f"mounts-{pod.metadata.uid}"
 
     def account(self, pod: core.Pod, *, in_memory: bool) -> Path:
-        """The files of the pod's ServiceAccount.
+        """Returns the folder for the files of the pod's ServiceAccount.
 
-        in_memory: in the spawner's own tmpfs, which saves a mount.
+        With `in_memory` it is in the spawner's own tmpfs, which saves a mount.
         """
         return (
             self.data_dir / "spawner" / f"account-{pod.metadata.uid}" if in_memory else self.path / "account"
@@ -105,10 +108,10 @@ class PodDirectory:
 
 
 def remove_others(data_dir: Path, uids: Callable[[], set[str]]) -> None:
-    """Removes the directories of pods that are no longer on this node.
+    """Removes the directories of pods that are not on this node any more.
 
-    uids: returns those of the node's pods. It is called after listing the disk, so that a pod that is just
-    being added keeps its directory.
+    `uids` returns the uids of the node's pods. It is called after listing the disk, so that a pod that is
+    just being added keeps its directory.
     """
     pods = data_dir / "pods"
     try:

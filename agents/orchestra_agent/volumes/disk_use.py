@@ -8,14 +8,16 @@ _BLOCK_BYTES = 512
 
 
 class DiskUse(NamedTuple):
-    """size: bytes on the disk. files: inodes."""
+    """What a directory takes of its file system."""
 
+    # The bytes on the disk.
     size: int = 0
+    # The number of inodes.
     files: int = 0
 
 
 def disk_use(path: str | os.PathLike[str]) -> DiskUse:
-    """A directory and everything in it on the same file system, without what cannot be read."""
+    """Adds up everything in a directory that is on the same file system. It skips what cannot be read."""
     try:
         device = os.lstat(path).st_dev
     except OSError:

@@ -19,9 +19,9 @@ _KEEPS_GROUP: Final = 0o2000
 
 
 def provide_empty_dir(source: core.EmptyDirVolumeSource, directory: Path, group: int = -1) -> None:
-    """Makes the directory if it is missing, and sets its mode and group. group: the pod's fsGroup or -1.
+    """Makes the directory if it is missing, and sets its mode and group.
 
-    Raises: VolumeFailure, OSError.
+    `group` is the pod's fsGroup, or -1 if it has none. Raises: VolumeFailure, OSError.
     """
     if source.medium not in ("", MEMORY):
         raise VolumeFailure(f'emptyDir: medium "{source.medium}" is not supported: use "" or Memory')
@@ -34,9 +34,9 @@ def provide_empty_dir(source: core.EmptyDirVolumeSource, directory: Path, group:
 
 
 def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod) -> int:
-    """The size limit of a volume in memory, in bytes; 0 for none.
+    """Returns the size limit of a volume in memory, in bytes, or 0 if it has none.
 
-    The lesser of its sizeLimit and the memory limits of all the pod's containers together.
+    It is the lesser of its sizeLimit and the memory limits of all the pod's containers together.
     """
     limits = [parse_quantity(source.sizeLimit.string).value()] if source.sizeLimit.string else []
     amounts = [container.resources.limits for container in pod.spec.containers]

@@ -12,9 +12,11 @@ _BYTES_MAX = 1 << 20
 
 
 def env_files(pod: core.Pod, directory: PodDirectory, spawner_root: str) -> Callable[[str, str], str | None]:
-    """Returns a function that reads a file: (volume, path) -> its text, None if it does not exist.
+    """Returns a function that takes a volume and a path, and returns the file's text or None if it is
+    missing.
 
-    That function raises EnvironmentFailure, also for files over 1 MiB. spawner_root: see Runtime.
+    That function raises EnvironmentFailure, also for files over 1 MiB. `spawner_root` is the path through
+    which the agent sees the spawner's mounts.
     """
 
     def read(volume: str, path: str) -> str | None:

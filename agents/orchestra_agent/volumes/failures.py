@@ -1,4 +1,4 @@
-"""The error of volumes."""
+"""The error that says why a volume cannot be provided, and its wording for events."""
 
 from orchestra.base.errors import OrchestraError
 
@@ -8,7 +8,7 @@ class VolumeFailure(OrchestraError):
 
 
 def in_words(error: VolumeFailure | OSError) -> str:
-    """An error for an event. That of a full disk names no file."""
+    """Returns the text of an error for an event. An OSError may name no file, as that of a full disk."""
     if isinstance(error, VolumeFailure):
         return str(error)
     return f"{error.strerror}: {error.filename}" if error.filename else str(error.strerror)

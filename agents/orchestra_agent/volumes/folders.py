@@ -19,7 +19,7 @@ _DATA_MODE = 0o777
 
 
 def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
-    """The folder of a volume that was provided. Raises: VolumeFailure if it is gone."""
+    """Returns the data folder of a volume that was provided. Raises: VolumeFailure if it is gone."""
     path = data_dir.absolute() / volumes.home_of(volume) / volumes.DATA_FOLDER
     if not path.is_dir():
         raise VolumeFailure(
@@ -29,21 +29,25 @@ def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
 
 
 class DiskFolders:
-    """See Folders. are_mounted: containers get volumes by mounts, so no other user has to reach HOME."""
+    """Makes and erases volumes on the real disks, as `keeper.Folders` describes.
+
+    `are_mounted` says that containers get their volumes by mounts. No other user then has to reach a volume's
+    directory, so it is closed to them.
+    """
 
     def __init__(self, data_dir: Path, *, are_mounted: bool) -> None:
         self._data_dir = data_dir.absolute()
         self._home_mode = 0o700 if are_mounted else DATA_DIR_MODE
-        # One thread for each, so that many volumes leave threads to the pods.
+        # At most one thread provides and one erases, so that many volumes leave threads to the pods.
         self._providing, self._erasing = asyncio.Lock(), asyncio.Lock()
 
     async def provide(self, volume: storage.PersistentVolume) -> bool:
-        """See Folders."""
+        """Makes a new volume's folder and sets its size. Returns whether a quota enforces the size."""
         async with self._providing:
             return await asyncio.to_thread(self._provide, volume)
 
     async def erase(self, volume: storage.PersistentVolume) -> None:
-        """See Folders."""
+        """Removes a volume's directory with all that is in it, unless something is mounted there."""
         async with self._erasing:
             await asyncio.to_thread(_erase, self._data_dir / volumes.home_of(volume))
 
@@ -60,7 +64,7 @@ class DiskFolders:
         if home.parent == self._data_dir / volumes.VOLUMES_FOLDER:
             home.parent.mkdir(mode=DATA_DIR_MODE, exist_ok=True)
         elif not home.parent.is_dir():
-            # Its disk may not be mounted: the data would fill another one.
+            # The folder is not made here: its disk may not be mounted, and the data would fill another disk.
             raise VolumeFailure(f"this node has no folder {home.parent}, which the volume's class names")
         home.mkdir(mode=self._home_mode, exist_ok=True)
         data = home / volumes.DATA_FOLDER

@@ -12,7 +12,7 @@ from typing import Final
 from orchestra.pb import core
 from orchestra_agent.volumes.failures import VolumeFailure
 
-# By type: the check, and the words for an error.
+# For each type of hostPath, the check of its file mode and the words for an error.
 _CHECKS: Final[dict[str, tuple[Callable[[int], bool], str]]] = {
     "Directory": (stat.S_ISDIR, "a directory"),
     "DirectoryOrCreate": (stat.S_ISDIR, "a directory"),
@@ -27,7 +27,10 @@ _MAKES_DIRECTORY: Final = ("DirectoryOrCreate", "")
 
 
 def provide_host_path(source: core.HostPathVolumeSource) -> Path:
-    """The path; made first if its type allows that. Raises: VolumeFailure if it is not of its type."""
+    """Returns the path of a hostPath volume, and creates it first if its type allows that.
+
+    Raises: VolumeFailure if it is not of its type.
+    """
     path, kind = Path(source.path), source.type
     try:
         if kind in _MAKES_DIRECTORY and not path.exists():

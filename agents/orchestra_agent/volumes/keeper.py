@@ -23,19 +23,25 @@ _RETRY_MS, _RETRY_MAX_MS = 500, 30_000
 
 
 class Folders(Protocol):
-    """The node's disks. Both methods are safe to repeat. They raise VolumeFailure and OSError."""
+    """What the keeper needs of the node's disks.
+
+    Both methods are safe to repeat. They raise VolumeFailure and OSError.
+    """
 
     async def provide(self, volume: storage.PersistentVolume) -> bool:
-        """Makes the folder of a new volume, and sets its size. Whether the file system enforces that."""
+        """Makes a new volume's folder and sets its size. Returns whether the file system enforces it."""
         ...
 
     async def erase(self, volume: storage.PersistentVolume) -> None:
-        """Removes the volume's HOME."""
+        """Removes the volume's directory, with its data, copies and snapshots."""
         ...
 
 
 class VolumeKeeper:
-    """Give `run` to a supervisor."""
+    """Provides or erases each volume as the catalog demands, and tries again after a failure.
+
+    Give `run` to a supervisor.
+    """
 
     def __init__(
         self, node: str, catalog: VolumeCatalog, folders: Folders, report: Callable[[wire.VolumeReport], None]
@@ -44,14 +50,18 @@ class VolumeKeeper:
         self._catalog = catalog
         self._folders = folders
         self._report = report
-        # Each volume as its work was done. Any order, also of a new session, brings another object.
+        # For each volume, the object whose work is done. Every order, also one of a new session, brings a new
+        # object, and so makes the work due again.
         self._done: dict[str, storage.PersistentVolume] = {}
         self._busy: set[str] = set()
         self._changed = asyncio.Event()
         catalog.subscribe(self._changed.set)
 
     async def run(self) -> None:
-        """Gives each volume with work a task, so that a long erasure delays no new volume. Endless."""
+        """Starts a task for each volume that has work due, until it is cancelled.
+
+        Each volume has its own task, so that a long erasure delays no new volume.
+        """
         async with asyncio.TaskGroup() as tasks:
             while True:
                 self._changed.clear()

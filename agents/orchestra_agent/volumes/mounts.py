@@ -46,9 +46,10 @@ def mounts_of(
     spawner_root: str = "",
     images: Mapping[str, str] | None = None,
 ) -> list[VolumeMount]:
-    """The mounts of one container. Makes missing subPath directories.
+    """Returns the mounts of one container, and makes missing subPath directories.
 
-    spawner_root: see Runtime. images: the directory of each image volume. Raises: VolumeFailure, OSError.
+    `spawner_root` is the path through which the agent sees the spawner's mounts. `images` has the directory
+    of each image volume. Raises: VolumeFailure, OSError.
     """
     volumes = {volume.name: volume for volume in pod.spec.volumes}
     found = []
@@ -106,7 +107,10 @@ def _expanded(mount: core.VolumeMount, environment: Mapping[str, str]) -> str:
 
 
 def volume_paths(container: core.Container, mounts: list[VolumeMount], *, mounted: bool) -> dict[str, str]:
-    """The path of each volume for VOLUME_<NAME>. mounted: False where nothing can be mounted."""
+    """Returns the path of each volume, for the variable VOLUME_<NAME>.
+
+    If nothing can be mounted, `mounted` is False, and the path is the one on the node.
+    """
     found: dict[str, str] = {}
     for wanted, mount in zip(container.volumeMounts, mounts, strict=True):
         found.setdefault(wanted.name, mount.target if mounted else mount.source)

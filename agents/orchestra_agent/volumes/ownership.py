@@ -1,4 +1,7 @@
-"""fsGroup: opens a volume's files to a group. Source: Kubernetes, "Configure a Security Context"."""
+"""Implements a pod's fsGroup, which opens a volume's files to a group.
+
+Source: Kubernetes, "Configure a Security Context".
+"""
 
 import os
 import stat
@@ -11,16 +14,18 @@ _DIRECTORY_BITS = 0o770 | stat.S_ISGID
 
 
 def give_to_group(top: Path, group: int, *, trusts_top: bool) -> None:
-    """trusts_top: changes nothing if the top folder is right, which is changed last.
+    """Gives the files below `top` to a group, and lets the group read and write them.
 
-    Raises: OSError, VolumeFailure.
+    With `trusts_top` nothing is changed if the top folder is right already. That is safe after an
+    interruption, because the top folder is changed last. Raises: OSError, VolumeFailure.
     """
     if trusts_top and _is_right(top.stat(), group):
         return
     for path, found in walk(top):
         if not _is_right(found, group):
             os.chown(path, -1, group)
-            # Read again: chown takes set-ID bits from programs, and these must not come back.
+            # The mode is read again, because chown takes set-ID bits from programs, and these must not come
+            # back.
             os.chmod(path, stat.S_IMODE(os.stat(path).st_mode) | _bits(found))
 
 

@@ -22,15 +22,20 @@ from orchestra_agent.volumes.host_path import provide_host_path
 
 @dataclass(frozen=True, slots=True)
 class VolumeAccess:
-    """What the agent provides. mount_namespace: see LocalRuntime. record: takes a reason and message."""
+    """What the agent gives a pod so that it can use persistent volumes."""
 
     catalog: VolumeCatalog = field(default_factory=VolumeCatalog)
+    # The path of the spawner's mount namespace, as LocalRuntime gives it.
     mount_namespace: str = ""
+    # Records an event about the pod, with a reason and a message.
     record: Callable[[str, str], None] = lambda reason, message: None
 
 
 def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) -> storage.PersistentVolume:
-    """The volume of a pod's claim, if the pod may start with it. Raises: VolumeFailure, NotKnownYet."""
+    """Returns the volume of a pod's claim, if the pod may start with it.
+
+    Raises: VolumeFailure, NotKnownYet.
+    """
     claim, title = catalog.claims.get((pod.metadata.namespace, name)), f'persistentvolumeclaim "{name}"'
     if claim is None:
         raise VolumeFailure(f"{title} not found")
@@ -55,7 +60,11 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
 
 
 class PersistentVolumes:
-    """take() runs in the event loop, so that no order comes between a check and the use. provide() blocks."""
+    """The persistent volumes of one pod.
+
+    `take` runs in the event loop, so that no order can come between checking a volume and using it. `provide`
+    blocks.
+    """
 
     def __init__(
         self, pod: core.Pod, directory: PodDirectory, access: VolumeAccess, spawner_root: str
@@ -85,14 +94,17 @@ class PersistentVolumes:
             self._catalog.use(self._pod.metadata.uid, set(os.listdir(self._directory.used)))
 
     def report(self) -> None:
-        """Records what provide() has done to devices."""
+        """Records an event for each device that `provide` has formatted."""
         while self._formatted:
             self._access.record(
                 "Formatted", f"made a file system on {self._formatted.pop()}, which was blank"
             )
 
     def provide(self, wanted: core.Volume, group: int) -> None:
-        """group: the pod's fsGroup or -1. Raises: VolumeFailure, OSError."""
+        """Makes a volume ready, and links it into the pod's directory.
+
+        `group` is the pod's fsGroup, or -1 if it has none. Raises: VolumeFailure, OSError.
+        """
         if wanted.volumeSource.HasField("nfs"):
             volume = storage.PersistentVolume()
             volume.spec.persistentVolumeSource.nfs.CopyFrom(wanted.volumeSource.nfs)
@@ -138,7 +150,10 @@ class PersistentVolumes:
         return self._mount(volume, name) if is_device and source.HasField("local") else self._visible(path)
 
     def _visible(self, path: Path) -> Path:
-        """Containers must not write to the folder that lies under a disk."""
+        """Resolves a path, and checks that the spawner sees the same folder there as the agent.
+
+        Otherwise containers would write to the folder that is hidden under a disk's mount point.
+        """
         path = path.resolve()
         inside = f"{self._spawner_root}{path}"
         if not (os.path.exists(inside) and path.samefile(inside)):
@@ -165,7 +180,10 @@ class PersistentVolumes:
         return point
 
     def unmount(self) -> None:
-        """Blocks, but asks no server, which may be gone. Raises: OSError."""
+        """Detaches the pod's NFS exports and devices.
+
+        It blocks, but does not contact any NFS server, since that may be gone. Raises: OSError.
+        """
         folder = Path(f"{self._spawner_root}{self._directory.mounts(self._pod)}")
         with contextlib.suppress(FileNotFoundError):
             # Removing a mount point from another namespace detaches its mounts. Source: mount_namespaces(7).

@@ -45,15 +45,15 @@ _DISK_SECRETS_MODE = 0o711
 _OWNER_ONLY, _GROUP_TOO = 0o700, 0o770
 
 
-# Runs in a thread. Returns the next step, to be run a while later.
+# A step of an update runs in a thread, and returns the next step, which is run a while later.
 _Step: TypeAlias = Callable[[], "_Step | None"]
 
 
 class PodVolumes:
-    """The volumes of one pod.
+    """The volumes of one pod. Call `refresh` after a change of `pod`.
 
-    spawner_root: see Runtime. Where it is not empty, Secrets are in memory.
-    Call refresh() after a change of `pod`.
+    `spawner_root` is the path through which the agent sees the spawner's mounts. If it is not empty, Secrets
+    are kept in memory.
     """
 
     def __init__(
@@ -84,9 +84,9 @@ class PodVolumes:
     # -- before the first container --------------------------------------------------------------------
 
     async def prepare(self, refused: Callable[[str], None]) -> bool:
-        """Waits until everything that the volumes need exists. False if the pod is closed meanwhile.
+        """Waits until everything that the volumes need exists. Returns False if the pod closes meanwhile.
 
-        refused: called with what is missing, whenever that changes.
+        `refused` is called with what is missing, whenever that changes.
         """
         if not await self._persist(partial(asyncio.to_thread, self._prepare), refused):
             return False
@@ -99,7 +99,7 @@ class PodVolumes:
             unsubscribe()
 
     async def _provide_persistent(self) -> None:
-        """Raises: VolumeFailure, NotKnownYet."""
+        """Takes and provides the pod's claims and NFS exports. Raises: VolumeFailure, NotKnownYet."""
         self._persistent.take(self._node.name)
         try:
             for volume in filter(is_persistent, self.pod.spec.volumes):
@@ -109,18 +109,24 @@ class PodVolumes:
             self._persistent.report()
 
     async def fill(self, refused: Callable[[str], None]) -> bool:
-        """Writes the volumes' files, once those of `memory` are mounted. Otherwise like prepare()."""
+        """Writes the volumes' files. Call it once the volumes that `memory` lists are mounted.
+
+        It waits, reports and returns as `prepare` does.
+        """
         self._filled = await self._persist(partial(asyncio.to_thread, self._fill), refused)
         return self._filled
 
     def resume(self, *, is_open: bool = True) -> None:
-        """Notes that an earlier agent has filled the volumes. is_open: the pod may have processes."""
+        """Notes that an earlier agent has filled the volumes.
+
+        `is_open` says that the pod may still have processes, and so still uses its persistent volumes.
+        """
         if is_open and self._has_persistent:
             self._persistent.resume()
         self._filled = True
 
     def memory(self) -> tuple[tuple[str, int], ...]:
-        """(directory, size limit or 0) of the volumes that have to be mounted in memory."""
+        """Returns the directory and the size limit (0 for none) of each volume to mount in memory."""
         found = []
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
@@ -145,7 +151,10 @@ class PodVolumes:
     async def _persist(
         self, act: Callable[[], Awaitable[None]], refused: Callable[[str], None], *, repeats: bool = True
     ) -> bool:
-        """Acts until it works. repeats: and until nothing has changed meanwhile."""
+        """Calls `act` until it succeeds, and returns False if the pod is closed first.
+
+        With `repeats` it also calls `act` again if something has changed while it ran.
+        """
         if not self.pod.spec.volumes and self._configs.complete:
             return not self._closed
         backoff, reported = Backoff(_RETRY_MS, _RETRY_MAX_MS), ""
@@ -171,7 +180,10 @@ class PodVolumes:
         return False
 
     def _prepare(self) -> None:
-        """Raises: VolumeFailure, NotKnownYet, OSError."""
+        """Checks that the volumes' sources exist, and makes their directories.
+
+        Raises: VolumeFailure, NotKnownYet, OSError.
+        """
         look = self._configs.lookup(self.pod.metadata.namespace)
         for kind, name in content_references(self.pod):
             look(kind, name)
@@ -190,7 +202,10 @@ class PodVolumes:
                 root.mkdir(parents=True, exist_ok=True)
 
     def _fill(self) -> None:
-        """Raises: VolumeFailure, NotKnownYet, OSError."""
+        """Sets up the emptyDirs, and writes the files of the volumes that have contents.
+
+        Raises: VolumeFailure, NotKnownYet, OSError.
+        """
         if self._has_secrets():
             self._in_spawner(self._directory.secrets).chmod(
                 _SECRETS_MODE if self._spawner_root else _DISK_SECRETS_MODE
@@ -273,7 +288,7 @@ class PodVolumes:
                 remove_replaced(self._root(volume))
 
     async def close(self) -> None:
-        """The pod ends. Returns when nothing more is written."""
+        """Stops all updates because the pod ends, and waits for a write that is under way."""
         self._closed = True
         self._changed.set()
         async with self._writing:

@@ -26,15 +26,16 @@ _QUOTA, _BLOCK_BYTES, _BLOCK_LIMITS = struct.Struct("8QI4x"), 1024, 1
 _ATTRIBUTES, _INHERITS = struct.Struct("I8sI12s"), 0x200
 _GET_ATTRIBUTES, _SET_ATTRIBUTES = 0x801C581F, 0x401C5820
 _NO_QUOTAS = (errno.ENOSYS, errno.ESRCH, errno.EINVAL, errno.EPERM, errno.EOPNOTSUPP)
-# Far above the numbers that people give to projects.
+# The first project id that is used here. It is far above the numbers that people give to projects.
 _FIRST_PROJECT = 1 << 30
 _TRIES_MAX = 1000
 
 
 def limit_folder(folder: Path, size: int) -> bool:
-    """Sets the limit in bytes. False where the file system, the kernel or the agent's rights allow none.
+    """Limits a folder to `size` bytes, and returns whether it could.
 
-    Raises: OSError, VolumeFailure.
+    It cannot where the file system, the kernel or the agent's rights allow no project quota. Raises: OSError,
+    VolumeFailure.
     """
     if os.geteuid() != 0:
         return False
@@ -78,7 +79,7 @@ def _unused_project(fd: int, start: int) -> int:
         try:
             files = _QUOTA.unpack(_control(fd, _GET_QUOTA, project, bytes(_QUOTA.size)))[5]
         except FileNotFoundError:
-            # XFS says so of a project that it has never seen.
+            # XFS answers ENOENT for a project that it has never seen.
             return project
         if not files:
             # An earlier folder's limit must not stop files from joining.

@@ -63,7 +63,7 @@ def _empty(top: int) -> None:
 
 
 def _flatten(folder: int, top: int, numbers: Iterator[int]) -> bool:
-    """Removes a directory's files and moves its directories to `top`. Whether anything changed."""
+    """Removes a directory's files and moves its directories to `top`. Returns whether anything changed."""
     changed = False
     for name in os.listdir(f"/proc/self/fd/{folder}"):
         with contextlib.suppress(OSError):

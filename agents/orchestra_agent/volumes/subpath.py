@@ -42,7 +42,7 @@ def read_subpath(root: str, path: str, bytes_max: int) -> bytes:
 
 
 def _open(root: str, path: str, *, make: bool) -> int:
-    """An O_PATH descriptor of a relative path. make: makes missing directories."""
+    """Opens a path below `root` with O_PATH. With `make` it creates the directories that are missing."""
     names, links = deque(path.split("/")), 0
     # The root and each directory on the way, for "..".
     opened = [os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)]
@@ -76,7 +76,7 @@ def _open(root: str, path: str, *, make: bool) -> int:
 
 
 def _open_entry(folder: int, name: str, mode: int | None) -> int:
-    """Opens an entry of a directory. mode: makes a missing one a directory with it."""
+    """Opens an entry of a directory. If `mode` is given, a missing entry is made as a directory with it."""
     made = False
     if mode is not None:
         with contextlib.suppress(FileExistsError):

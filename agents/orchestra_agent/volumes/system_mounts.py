@@ -22,22 +22,28 @@ _FORMATTING = threading.Lock()
 
 
 def nfs_arguments(source: core.NFSVolumeSource, options: Sequence[str]) -> list[str]:
-    """The arguments of `mount` before the mount point."""
+    """Returns the arguments of `mount` for an NFS export, without the mount point."""
     server = (
         f"[{source.server}]" if ":" in source.server and not source.server.startswith("[") else source.server
     )
-    # The agent tries again itself, and says meanwhile what is wrong.
+    # `mount` must not retry: the agent does that itself, and says meanwhile what is wrong.
     options = ["retry=0", *options, *(["ro"] if source.readOnly else [])]
     return mount_arguments("nfs", f"{server}:{source.path}", options)
 
 
 def mount_arguments(kind: str, source: str, options: Sequence[str]) -> list[str]:
-    """The same for any file system. kind: "" for the one that a device has."""
+    """Returns the arguments of `mount` for any file system, without the mount point.
+
+    If `kind` is "", `mount` detects the type of the file system on the device.
+    """
     return ["-t", kind or "auto", "-o", ",".join(["nodev", *options]), "--source", source]
 
 
 def format_if_blank(device: Path, kind: str) -> bool:
-    """Makes a file system on a blank device. Whether it did. Raises: VolumeFailure, OSError."""
+    """Makes a file system on a device if it is blank. Returns whether it did.
+
+    Raises: VolumeFailure, OSError.
+    """
     if not kind.isalnum():
         raise VolumeFailure(f'fsType "{kind}" is not the name of a file system')
     with _FORMATTING:
@@ -54,7 +60,11 @@ def _is_blank(device: Path) -> bool:
 
 
 class SystemMounts:
-    """spawner_root, namespace: see LocalRuntime. Methods block, and raise VolumeFailure and OSError."""
+    """Mounts file systems in the spawner's mount namespace.
+
+    `spawner_root` and `namespace` are the paths of the spawner's root and of that namespace, as LocalRuntime
+    gives them. Methods block, and raise VolumeFailure and OSError.
+    """
 
     def __init__(self, spawner_root: str, namespace: str) -> None:
         if not namespace or os.geteuid() != 0:
@@ -63,7 +73,7 @@ class SystemMounts:
         self._enter = ["nsenter", f"--mount={namespace}", "--"]
 
     def mount(self, arguments: Sequence[str], point: Path) -> None:
-        """Does nothing if something is mounted there."""
+        """Mounts a file system at `point`, unless something is already mounted there."""
         inside = Path(f"{self._root}{point}")
         inside.mkdir(parents=True, exist_ok=True)
         if not inside.is_mount():
@@ -86,7 +96,7 @@ def _run(command: Sequence[str], seconds: int) -> None:
         try:
             _, said = process.communicate(timeout=seconds)
         except subprocess.TimeoutExpired:
-            # The whole group: `mount` leaves the work to a helper.
+            # The whole process group is killed, because `mount` leaves the work to a helper program.
             os.killpg(process.pid, signal.SIGKILL)
             raise VolumeFailure(f"its server or device did not answer in {seconds} s") from None
     if process.returncode:

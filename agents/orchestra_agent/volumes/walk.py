@@ -12,10 +12,10 @@ _DEPTH_MAX = 256
 
 
 def walk(top: Path) -> Iterator[tuple[str, os.stat_result]]:
-    """A path and the status of each directory and regular file, a directory after its entries.
+    """Yields a path and the status of each directory and regular file, a directory after its entries.
 
-    The path is that of a descriptor, valid until the next item, so no symlink can lead out of the volume.
-    Raises: OSError, VolumeFailure.
+    The path is that of a descriptor, so no symlink can lead out of the volume. It is valid until the next
+    item. Raises: OSError, VolumeFailure.
     """
     fd = os.open(top, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     return _visit(fd, 0)

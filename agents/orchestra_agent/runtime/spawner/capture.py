@@ -109,7 +109,7 @@ class LogFile(Serializable):
                 return
 
     def _append(self, data: bytes) -> None:
-        """Raises: OSError; the file then ends with a whole record."""
+        """Appends records to the file. After an OSError the file still ends with a whole record."""
         if self._fd < 0:
             self._open()
         done = 0

@@ -103,7 +103,7 @@ class Cgroups(Serializable):
         return made
 
     def _open_v1(self, own: Mapping[str, str], name: str) -> None:
-        """own: the agent's group by controller."""
+        """Makes the node's group for each controller of version 1, below the agent's group in `own`."""
         missing = [key for key in cgroupfs.CONTROLLERS if key not in own]
         self.missing, why = "", "not mounted"
         for key, group in own.items():
@@ -120,7 +120,10 @@ class Cgroups(Serializable):
             self.missing = f"no {', '.join(missing)} controller: {why}"
 
     def _open_v2(self, top: str, own: str, name: str) -> None:
-        """top: the mount point. own: the agent's group."""
+        """Makes the node's group in version 2, below the agent's group if that is allowed, else at the top.
+
+        `top` is the mount point of the hierarchy, and `own` is the agent's group.
+        """
         # In a container the mount point is an ordinary group, which the real top is not: it has cgroup.type.
         may_use_own = (
             not syscalls.is_host_root() or cgroupfs.is_delegated(own) or os.path.exists(f"{top}/cgroup.type")

@@ -37,12 +37,7 @@ _DATA, _HEADERS, _RESET, _SETTINGS, _PING, _GO_AWAY = 0, 1, 3, 4, 6, 7
 
 
 class DeathNotice(Serializable):
-    """call: the bytes to send to host:port. hold_s: how long the call is held open; 0: until it is answered.
-
-    tls: the server's name, and the files of authorities, certificate and key; empty for plain text.
-    due: when to send it, by the monotonic clock; 0 while the agent lives.
-    sender: a pidfd of the process that sends it, also after that has ended; -1 for none.
-    """
+    """The call that the spawner makes to a master when the agent has died, and the process that makes it."""
 
     STATE_NAME = "Will"
     STATE_FIELDS: ClassVar = {"call": "words", "hold_s": "stays_s", "sender": "speaker"}
@@ -50,10 +45,16 @@ class DeathNotice(Serializable):
     def __init__(self, host: str = "", port: int = 0, call: bytes = b"", hold_s: float = 0.0) -> None:
         self.host = host
         self.port = port
+        # The bytes to send to host:port.
         self.call = call
+        # How long the call is held open; 0 means until it is answered.
         self.hold_s = hold_s
+        # The server's name, and the files of the authorities, the certificate and the key. It is empty for
+        # plain text.
         self.tls: list[str] = []
+        # When to send the call, by the monotonic clock; 0 while the agent lives.
         self.due = 0.0
+        # A pidfd of the process that sends the call, kept after that has ended; -1 for none.
         self.sender = -1
 
     @classmethod
@@ -113,7 +114,7 @@ class DeathNotice(Serializable):
             pause_s = min(2 * pause_s, _RETRY_MAX_S)
 
     def _connect(self) -> socket.socket:
-        """Raises: OSError."""
+        """Connects to the master, with TLS if the notice has files for it. Raises: OSError."""
         master = socket.create_connection((self.host, self.port), _CONNECT_S)
         if not self.tls:
             return master

@@ -9,7 +9,11 @@ from orchestra_agent.runtime.spawner.descriptors import close_all
 
 
 def bind(sockets: dict[str, list[int]], host: str) -> list[int]:
-    """New descriptors of a UDP and a listening TCP socket, on free ports of an address. Raises: OSError."""
+    """Returns new descriptors of a UDP socket and a listening TCP socket, on free ports of `host`.
+
+    The sockets are kept in `sockets` for the next call, and those of any other host are closed. Raises:
+    OSError.
+    """
     if host not in sockets:
         while sockets:
             close_all(sockets.popitem()[1])

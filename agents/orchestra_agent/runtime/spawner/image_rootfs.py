@@ -16,9 +16,9 @@ _APP = "/app"
 
 
 def mount_root(node: NodeRootfs, names: str, layers: Sequence[str], upper: str) -> None:
-    """Mounts an image at `node.mount_point`. names: the pod's layer. Raises: OSError.
+    """Mounts an image at `node.mount_point`, below the pod's own layer `names`.
 
-    Without overlayfs `layers` is one directory, which the container cannot write to.
+    Without overlayfs `layers` is one directory, which the container cannot write to. Raises: OSError.
     """
     at = node.mount_point
     if node.image_options:
@@ -38,7 +38,7 @@ def mount_root(node: NodeRootfs, names: str, layers: Sequence[str], upper: str) 
 
 
 def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bool) -> VolumeMount:
-    """For an image that stands on the node's files: its /app, as a volume. Raises: OSError."""
+    """Returns the /app of an image that stands on the node's files, as a volume to mount. Raises: OSError."""
     if not node.image_options:
         return VolumeMount(layers[0] + _APP, _APP, True, layers[0])
     at = f"{node.directory}/app"
@@ -50,7 +50,10 @@ def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bo
 
 
 def _top_first(layers: Sequence[str]) -> list[str]:
-    """overlayfs refuses a directory twice. The higher one hides the lower one anyway."""
+    """Orders layers for overlayfs, the top one first, and drops repetitions.
+
+    overlayfs refuses a directory twice, and the higher one hides the lower one anyway.
+    """
     return list(dict.fromkeys(reversed(layers)))
 
 

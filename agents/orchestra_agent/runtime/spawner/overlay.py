@@ -52,10 +52,10 @@ def remove_upper(directory: str) -> None:
 
 
 def mount_overlay(at: str, lower: list[str], upper: str, options: str) -> None:
-    """lower: directories, the highest first. upper: made by make_upper(). Raises: OSError.
+    """Mounts an overlay of the directories `lower`, the highest first, with a writable layer on top.
 
-    They go to the kernel by descriptor: a comma or colon in a path would end the option, and all options
-    together have one page.
+    `upper` must have been made by `make_upper`. The directories go to the kernel by descriptor: a comma or
+    colon in a path would end the option, and all options together have one page. Raises: OSError.
     """
     fds: list[int] = []
     try:

@@ -39,7 +39,10 @@ class PodRootfs(Serializable):
 
     @classmethod
     def make(cls, node: NodeRootfs, name: str, files: Mapping[str, str]) -> Self:
-        """files: their texts by path. Raises: OSError."""
+        """Mounts the pod's tmpfs, and writes its own files there, such as /etc/hosts.
+
+        `files` maps the path of each to its text. Raises: OSError.
+        """
         self = cls(name, f"{node.directory}/pods/{name}")
         os.mkdir(self.path)
         flags = syscalls.MS_NOSUID | syscalls.MS_NODEV

@@ -21,13 +21,14 @@ _OUTPUT_MAX = 10 << 10
 
 
 class Process(Serializable):
-    """id: POD/CONTAINER/RUN, or for a command that and the request's number."""
+    """What the spawner knows about one process that it has started."""
 
     STATE_FIELDS: ClassVar = {"own_pids": "apart", "pause_pid": "pause", "client_fds": "given"}
 
     def __init__(
         self, name: str, pod: str, pid: int, tag: int, status_fd: int, request: dict[str, Any]
     ) -> None:
+        # POD/CONTAINER/RUN for a container. A command has its container's id and the request's number.
         self.id = name
         self.pod = pod
         self.pid = pid

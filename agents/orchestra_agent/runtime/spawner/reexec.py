@@ -54,7 +54,10 @@ def reexec(program: list[str], state: str, own: set[int]) -> None:
 
 
 def _rehearse(program: list[str], kept: list[int]) -> None:
-    """Raises: OSError when the program fails, or takes longer than 20 s."""
+    """Tries the new code in a child process, before the spawner replaces itself with it.
+
+    Raises: OSError when the program fails, or takes longer than 20 s.
+    """
     pid = os.fork()
     if pid == 0:
         try:

@@ -14,9 +14,10 @@ _REAP_S = 0.1
 
 
 class Standby:
-    """is_due: whether there is something to prepare."""
+    """Decides when the spawner prepares for the next start, and when it frees memory instead."""
 
     def __init__(self) -> None:
+        # Whether there is something to prepare.
         self.is_due = False
         # When memory is freed, by the monotonic clock; 0 once it is.
         self._idle_at = time.monotonic() + _IDLE_S

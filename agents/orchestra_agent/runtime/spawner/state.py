@@ -72,7 +72,10 @@ def pack(value: Any) -> str:
 
 
 def _plain(value: Any, known: dict[int, int]) -> Any:
-    """known: the number of each object that was stored already, by id()."""
+    """Turns a value into plain data that can be written as text.
+
+    `known` has the number of each object that was stored already, by id(), so that none is stored twice.
+    """
     if value is None or isinstance(value, (bool, int, float, str)):
         return value
     if isinstance(value, list):

@@ -21,15 +21,15 @@ _PTMX = os.makedev(5, 2)
 
 
 class Stdio:
-    """inner: the process's stdin (-1: /dev/null), stdout and stderr. outer: the other ends.
-
-    For pipes the outer ends are [stdin], stdout, stderr; for a terminal its one master side.
-    """
+    """Both ends of the standard streams of one process."""
 
     __slots__ = ("inner", "outer")
 
     def __init__(self, inner: tuple[int, int, int], outer: list[int]) -> None:
+        # The process's stdin (-1 for /dev/null), stdout and stderr.
         self.inner = inner
+        # The other ends. For pipes they are stdin (if there is one), stdout and stderr. For a terminal there
+        # is only its master side.
         self.outer = outer
         for fd in outer:
             os.set_blocking(fd, False)

@@ -21,18 +21,18 @@ _OPEN_AGAIN_MAX = 3
 
 
 class VolumeMount:
-    """source: an existing file or directory. volume: the volume's directory, which source must not leave.
-
-    follows_host: whether later mounts of the host below source appear in the container (HostToContainer).
-    """
+    """A volume, or a path in it, that is to be mounted in a container."""
 
     def __init__(
         self, source: str, target: str, read_only: bool, volume: str, follows_host: bool = False
     ) -> None:
+        # An existing file or directory.
         self.source = source
         self.target = target
         self.read_only = read_only
+        # The volume's directory, which `source` must not leave.
         self.volume = volume
+        # Whether later mounts of the host below `source` appear in the container (HostToContainer).
         self.follows_host = follows_host
 
 

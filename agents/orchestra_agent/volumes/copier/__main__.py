@@ -1,7 +1,8 @@
-"""Arguments: the volume's directory, the lock of pauses, a socket's descriptor, and the command in hex.
+"""The copier's entry point, which carries out one command and exits.
 
-Frames go through stdin and stdout. The socket has lines of JSON: the copier asks the agent for the processes
-to pause, and ends with `result` or `error`.
+Its arguments are the volume's directory, the lock file for pauses, the descriptor of a socket to the agent,
+and the command in hex. Frames go through stdin and stdout. The socket carries lines of JSON: the copier asks
+the agent for the processes to pause, and ends with `result` or `error`.
 """
 
 import ctypes
@@ -22,7 +23,10 @@ _PR_SET_PDEATHSIG = 1
 
 
 def main(home: str, lock: str, descriptor: str, command: str) -> None:
-    """Dies with the agent, so that it cannot act on an order that is outdated."""
+    """Carries out the command.
+
+    The process dies with the agent, so that it cannot act on an outdated order.
+    """
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
     agent = socket.socket(fileno=int(descriptor)).makefile("rw")
 
@@ -33,7 +37,7 @@ def main(home: str, lock: str, descriptor: str, command: str) -> None:
         tell(pause=True)
         return paused(json.loads(agent.readline()), Path(lock))
 
-    # Fails if the agent has died before the prctl.
+    # This empty message fails if the agent has died before the prctl took effect.
     tell()
     frames = Frames(sys.stdin.buffer, sys.stdout.buffer)
     try:

@@ -1,4 +1,4 @@
-"""The frames of trees_v1.proto on a pair of byte streams."""
+"""Sends and receives the frames of trees_v1.proto, each with its length before it, on byte streams."""
 
 from typing import IO, Any, Final
 
@@ -7,32 +7,32 @@ from google.protobuf.message import DecodeError
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.trees_v1_pb2 import Frame
 
-# The hashes of a file of 2.6 TiB.
+# The largest frame. It is enough for the hashes of a file of 2.6 TiB.
 FRAME_BYTES_MAX: Final = 1 << 30
 
 
 class Interrupted(OrchestraError):
-    """The other side has gone. It knows why."""
+    """The other side has closed the stream. It reports the reason itself."""
 
     def __init__(self) -> None:
         super().__init__("the copy was interrupted")
 
 
 class Frames:
-    """One end of a conversation. It blocks."""
+    """One end of the conversation between a sender and a receiver. Its methods block."""
 
     def __init__(self, reader: IO[bytes], writer: IO[bytes]) -> None:
         self._reader, self._writer = reader, writer
 
     def send(self, **fields: Any) -> None:
-        """Frames may wait in a buffer until `end`."""
+        """Sends a frame with these fields. It may wait in a buffer until a frame with `end` is sent."""
         data = Frame(**fields).SerializeToString()
         self._writer.write(len(data).to_bytes(4) + data)
         if "end" in fields:
             self._writer.flush()
 
     def receive(self) -> Frame:
-        """Raises: OrchestraError."""
+        """Reads the next frame. Raises: OrchestraError if it is damaged or too long, or the stream ends."""
         length = int.from_bytes(self._read(4))
         if length > FRAME_BYTES_MAX:
             raise OrchestraError(f"the other node has sent a message of {length} bytes, which is too long")

@@ -30,7 +30,10 @@ _LOCK_S: Final = 10.0
 
 
 class Home:
-    """Use it inside locked(). Its methods raise OrchestraError and OSError."""
+    """The directory of one volume, with the renames that move its folders from one role to the next.
+
+    Use it inside `locked`. Its methods raise OrchestraError and OSError.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -38,7 +41,10 @@ class Home:
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
-        """Waits for an earlier copier that is still dying, and completes its renames."""
+        """Locks the directory for a `with` block.
+
+        It first waits for an earlier copier that is still dying, and completes the renames that it has left.
+        """
         with opened(self._path, os.O_RDONLY | os.O_DIRECTORY) as fd:
             until = time.monotonic() + _LOCK_S
             while not _lock(fd):
@@ -57,7 +63,7 @@ class Home:
         return self._path / name
 
     def existing(self, name: str) -> Path:
-        """The same, of one that must be there."""
+        """Returns the path of a folder that a command names, and fails if the folder is missing."""
         if not (path := self.folder(name)).is_dir():
             raise OrchestraError(f"{path} is missing")
         return path
@@ -67,13 +73,13 @@ class Home:
         return self._path / "hashes" / str(folder.stat().st_ino)
 
     def open_draft(self) -> Path:
-        """The folder to receive in."""
+        """Returns the folder to receive into, and creates it if it is missing."""
         (self._path / "hashes").mkdir(mode=0o700, exist_ok=True)
         self.draft.mkdir(mode=0o700, exist_ok=True)
         return self.draft
 
     def accept(self, name: str) -> None:
-        """The draft is whole, and takes the place of the copy or becomes a snapshot."""
+        """Gives the finished draft its name: it replaces the copy, or becomes a snapshot or `restored`."""
         if name == DATA_FOLDER:
             raise OrchestraError("nothing is received in the place of a volume's data")
         if name == COPY_FOLDER:
@@ -93,7 +99,10 @@ class Home:
             self._rename(self._next, copy)
 
     def install(self, task: str, source: str, aside: str) -> bool:
-        """The copy becomes the data. Returns whether there was data before, which is then in `aside`."""
+        """Makes the folder `source` the volume's data. Repeating the same `task` changes nothing.
+
+        Returns whether there was data before, which is then in the folder `aside`.
+        """
         note, copy = self._path / "installed", self.folder(source)
         if copy.exists() or not note.exists() or note.read_text() != task:
             self.existing(source)
@@ -105,13 +114,16 @@ class Home:
         return self.folder(aside).exists()
 
     def retire(self, name: str) -> bool:
-        """Gives the data another name. Returns whether that folder exists."""
+        """Renames the data folder to `name`. Returns whether a folder of that name now exists."""
         if (data := self.folder(DATA_FOLDER)).exists():
             self._rename(data, self.folder(name))
         return self.folder(name).exists()
 
     def remove(self, names: Iterable[str]) -> bool:
-        """Removes folders and the draft, and the volume's directory after its last. Whether any was there."""
+        """Removes these folders and the draft, and returns whether any of them was there.
+
+        The volume's directory is removed too if that leaves no data, copy or snapshot in it.
+        """
         paths = [self.draft, *map(self.folder, names)]
         found = any(path.exists() for path in paths)
         for path in paths:

@@ -1,6 +1,7 @@
-"""Keeps all processes of some containers still for a moment, with SIGSTOP.
+"""Stops all processes of some containers for a moment with SIGSTOP, so that their files do not change.
 
-A process of its own does that. So they go on when the copier dies, or hangs on the network.
+A separate process stops and continues them. So they continue even if the copier dies, or hangs on the
+network.
 """
 
 import contextlib
@@ -18,17 +19,20 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.runtime.spawner import process_tags
 
-# Below the 20 s after which a liveness probe with default settings can have failed three times.
+# The longest pause. It is below the 20 s after which a liveness probe with default settings can have failed
+# three times.
 PAUSE_S_MAX: Final = 15.0
-# A process cannot stop while it waits for the disk, or for a stopped child of vfork(2).
+# How long each attempt waits for all processes to stop. A process cannot stop while it waits for the disk, or
+# for a stopped child of vfork(2).
 _TRIES_S: Final = (0.1, 0.1, 0.5, 2.0, 5.0)
 
 
 @contextlib.contextmanager
 def paused(pids: Sequence[int], lock: Path, seconds: float = PAUSE_S_MAX) -> Iterator[None]:
-    """pids: a process of each container. lock: the node's file by which pauses take turns.
+    """Keeps containers stopped during a `with` block, but for no longer than `seconds`.
 
-    Raises: OrchestraError if the containers were not still all the time.
+    `pids` has one process of each container. `lock` is the node's lock file, by which pauses take turns.
+    Raises: OrchestraError if the containers were not stopped all the time.
     """
     if not pids:
         yield
@@ -58,7 +62,10 @@ def _signal(pid: int, number: int) -> None:
 
 
 def _stop(marks: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
-    """Processes that were stopped before stay so."""
+    """Stops all processes that have one of these marks, and returns whether that succeeded in time.
+
+    `undo` continues only the processes that were stopped here. One that was stopped before stays so.
+    """
     until = time.monotonic() + seconds
     stopped: set[int] = set()
     listed: list[int] | None = None
@@ -66,7 +73,8 @@ def _stop(marks: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
         before, listed = listed, [pid for pid, mark in process_tags.tagged() if mark in marks]
         running = [pid for pid in listed if not _is_still(pid)]
         if not running:
-            # One may have forked between the list and its stop.
+            # The list must be stable, because a process may have forked between being listed and being
+            # stopped.
             if listed == before:
                 return True
             continue
@@ -83,7 +91,7 @@ def _stop(marks: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
 
 def _main(lock: str, seconds: str, *pids: str) -> int:
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    # Of two pauses of one pod, the first to end would let it go on.
+    # Pauses take turns, because of two pauses of one pod the first to end would let it continue.
     fcntl.flock(os.open(lock, os.O_RDWR | os.O_CREAT, 0o600), fcntl.LOCK_EX)
     marks = {mark for pid, mark in process_tags.tagged() if str(pid) in pids}
     for patience in _TRIES_S:

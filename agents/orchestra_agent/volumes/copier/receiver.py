@@ -28,11 +28,14 @@ _ITSELF: Final = os.O_PATH | os.O_NOFOLLOW
 
 
 def receive_tree(frames: Frames, root: Path, hashes: Path) -> str:
-    """Returns the checksum once the copy is on disk and has the sender's. The caller sends it, as `end`.
+    """Makes `root` equal to the sender's tree, and returns its checksum.
 
-    hashes: the file that remembers them. Raises: OrchestraError, OSError.
+    It returns once the copy is on disk and has the same checksum as the sender's. The caller then sends that
+    checksum as `end`. `hashes` is the file that remembers the hashes of the files in `root`. Raises:
+    OrchestraError, OSError.
     """
-    # The file is missing while a copy is under way: what that wrote may not be on disk.
+    # The file of hashes is absent while a copy is under way. If it is missing now, an earlier copy was
+    # interrupted, and what it wrote may not be on disk.
     was_interrupted = not hashes.exists() and any(root.iterdir())
     ours, known = _read(root, tree.load_hashes(hashes), set())
     for entry in ours.values():
@@ -71,11 +74,12 @@ def _read(root: Path, known: dict[str, bytes], touched: set[bytes]) -> tuple[tre
 
 
 class _Writer:
-    """touched: the paths whose attributes finish() sets, because writing changes them."""
+    """Applies the sender's frames to the directory."""
 
     def __init__(self, root: Path, entries: tree.Tree) -> None:
         self._root, self._entries = root, entries
         self._file, self._current = -1, Entry()
+        # The paths that were written to. Writing changes their attributes, so `finish` sets those.
         self.touched: set[bytes] = set()
 
     def close(self) -> None:
@@ -104,7 +108,10 @@ class _Writer:
 
     @contextlib.contextmanager
     def _place(self, path: bytes) -> Iterator[bytes]:
-        """A way to the path in which only the last name may be a symbolic link."""
+        """Checks a path of the sender, and yields a path to it that leads through no symbolic link.
+
+        Only its last name may be a symbolic link.
+        """
         names = path.split(b"/") if path else [b"."]
         if path and (b"\0" in path or {b"", b".", b".."} & set(names) or len(names) > tree.DEPTH_MAX):
             raise OrchestraError(f"the other node has sent {path[:200]!r}, which is no path in a volume")
@@ -116,7 +123,7 @@ class _Writer:
 
     @contextlib.contextmanager
     def _changing(self, path: bytes) -> Iterator[bytes]:
-        """The same, to create or remove it."""
+        """Works like `_place`, and also prepares the parent directory for creating or removing the path."""
         if not path:
             raise OrchestraError("the other node asks to replace the volume's own directory")
         with self._place(path) as place:
@@ -193,7 +200,7 @@ def _remove(place: bytes) -> None:
 
 def _set_attributes(found: tree.Found, entry: Entry) -> None:
     handle = found.handle
-    # First, because it clears the setuid bit and capabilities.
+    # The owner is set first, because chown clears the setuid bit and capabilities.
     os.chown(handle, entry.uid, entry.gid)
     if (present := tree.attributes_of(handle)) != list(entry.attributes):
         for attribute in present:

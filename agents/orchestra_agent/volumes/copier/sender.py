@@ -1,4 +1,4 @@
-"""Sends what the receiver's tree lacks."""
+"""Sends a directory tree to a receiver, but only the entries and blocks that the receiver's tree lacks."""
 
 import os
 import stat
@@ -15,7 +15,8 @@ from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.frames import Frames
 from orchestra_agent.volumes.copier.tree import HASH, Found
 
-# Times of files are coarse: a younger file may change again and keep them.
+# A file is settled when its last change is this old. File times are coarse, so a younger file may change
+# again without getting new times.
 SETTLED_NS: Final = 2_000_000_000
 _ROUNDS_MAX: Final = 4
 _SMALL_BYTES: Final = 8 << 20
@@ -24,10 +25,12 @@ Pause = Callable[[], AbstractContextManager[object]]
 
 
 def send_tree(frames: Frames, root: Path, hashes: Path, pause: Pause | None) -> CopyResult:
-    """Returns once the receiver has on disk what was read.
+    """Copies `root` to the receiver, and returns once the receiver has on disk all that was read.
 
-    hashes: the file that remembers them. pause: keeps the writers still, so that the copy is that of one
-    moment. Without it the copy is a draft, which only makes the next one short.
+    `hashes` is the file that remembers the hashes of the files in `root`. `pause` stops the writers for the
+    last round, so that the copy shows a single moment. Without it the copy is only a draft, which makes the
+    next one short.
+
     Raises: OrchestraError, OSError.
     """
     known = tree.load_hashes(hashes)
@@ -51,14 +54,16 @@ def send_tree(frames: Frames, root: Path, hashes: Path, pause: Pause | None) -> 
 
 
 class _Sender:
-    """theirs: the receiver's tree after all that was sent. known: the hashes of settled files, by version."""
+    """Sends the differences between a tree and the receiver's copy of it, in rounds."""
 
     def __init__(self, frames: Frames, root: Path, known: dict[str, bytes]) -> None:
+        # `known` has the hashes of the settled files, by their `Found.version`.
         self._frames, self._root, self.known = frames, root, known
         self._trusts_times = not _is_in_memory(root)
         self._versions: list[str] = []
         self._all_settled = False
         self.sent = 0
+        # The receiver's tree as it is after all that was sent.
         self.theirs: tree.Tree = {}
         while (frame := frames.receive()).HasField("entry"):
             self.theirs[frame.entry.path] = frame.entry
@@ -68,11 +73,11 @@ class _Sender:
         return self._versions != [found.version for found in tree.walk(self._root)]
 
     def is_exact(self) -> bool:
-        """Whether certainly nothing has changed since the last round began."""
+        """Returns whether it is certain that nothing has changed since the last round began."""
         return self._all_settled and not self.has_changed()
 
     def round(self) -> int:
-        """Sends every difference once. Returns the bytes of its blocks."""
+        """Sends every difference once. Returns how many bytes of blocks it has sent."""
         before, ours, known = self.sent, {}, {}
         self._versions, self._all_settled = [], True
         for found in tree.walk(self._root):
@@ -97,7 +102,7 @@ class _Sender:
         return self.sent - before
 
     def _send(self, found: Found) -> None:
-        """Also fills in the entry's hashes."""
+        """Sends what the receiver lacks of one entry, and fills in the entry's hashes."""
         entry, old = found.entry, self.theirs.get(found.entry.path)
         # A hard link is always sent: its first name may be a new file.
         if old is None or entry.same_as or _shape(old) != _shape(entry):
@@ -127,12 +132,15 @@ class _Sender:
 
 
 def _shape(entry: Entry) -> tuple[int, bytes, int]:
-    """What cannot be changed in place."""
+    """Returns the properties of an entry that cannot be changed in place, only by creating it again."""
     return stat.S_IFMT(entry.mode), entry.target, entry.device
 
 
 def _is_in_memory(root: Path) -> bool:
-    """Pages of such a file system are never clean, so that times say nothing of writes through mmap."""
+    """Returns whether a directory is on tmpfs or ramfs.
+
+    Pages of such a file system are never clean, so file times do not show writes through mmap.
+    """
     device = root.stat().st_dev
     number = f"{os.major(device)}:{os.minor(device)}".encode()
     return any(

@@ -19,29 +19,31 @@ BLOCK_BYTES: Final = 64 << 10
 DEPTH_MAX: Final = 400
 HASH: Final = struct.Struct(">Q16s")
 _ZEROS: Final = bytes(BLOCK_BYTES)
-# Each node's own policy sets it.
+# The SELinux label is not copied, because each node's own policy sets it.
 _LABEL: Final = "security.selinux"
 
 Tree = dict[bytes, Entry]
 
 
 class Found(NamedTuple):
-    """entry: without hashes. handle: names this very file until the walk goes on."""
+    """A file, directory or link that `walk` has found."""
 
+    # The entry, without its hashes.
     entry: Entry
+    # A path that leads to exactly this file, but only until the walk goes on.
     handle: str
     status: os.stat_result
 
     @property
     def version(self) -> str:
-        """Changes when the file does."""
+        """A string that changes when the file does, under which the file's hashes are remembered."""
         status = self.status
         return f"{status.st_dev} {status.st_ino} {status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
 
 
 @contextlib.contextmanager
 def opened(path: str | bytes | Path, flags: int, at: int | None = None) -> Iterator[int]:
-    """A descriptor that is closed afterwards."""
+    """Opens a descriptor for the length of a `with` block."""
     fd = os.open(path, flags, 0o600, dir_fd=at)
     try:
         yield fd
@@ -66,7 +68,7 @@ def naming(path: bytes) -> Iterator[None]:
 
 
 def walk(root: Path) -> Iterator[Found]:
-    """Everything, sorted by name, each directory before its content."""
+    """Yields everything in a tree, sorted by name, each directory before its content."""
     with opened(root, os.O_PATH | os.O_DIRECTORY) as fd:
         yield from _walk(fd, b"", {})
 
@@ -103,7 +105,10 @@ def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
 
 
 def attributes_of(handle: str) -> list[Attribute]:
-    """The extended attributes; none where the file system has none, or while the pod removes one."""
+    """Returns a file's extended attributes.
+
+    The list is empty if the file system has none, or if the pod removes one while they are read.
+    """
     try:
         names = sorted(os.fsencode(name) for name in os.listxattr(handle) if name != _LABEL)
         return [Attribute(name=name, value=os.getxattr(handle, name)) for name in names]
@@ -137,7 +142,7 @@ def _next_data(fd: int, offset: int, size: int) -> int:
 
 
 def compared(entry: Entry) -> bytes:
-    """Everything in which a copy must equal its original."""
+    """Serializes everything in which a copy must equal its original, which is all but the access time."""
     copy = Entry()
     copy.CopyFrom(entry)
     copy.atime_ns = 0
@@ -153,7 +158,7 @@ def checksum(tree: Tree) -> str:
 
 
 def load_hashes(file: Path) -> dict[str, bytes]:
-    """What save_hashes() wrote; nothing if that is missing or damaged, which only costs time."""
+    """Reads what `save_hashes` wrote. A missing or damaged file counts as empty, which only costs time."""
     try:
         data = file.read_bytes()
         is_whole = hashlib.sha256(data[32:]).digest() == data[:32]
@@ -163,15 +168,15 @@ def load_hashes(file: Path) -> dict[str, bytes]:
 
 
 def save_hashes(file: Path, known: Mapping[str, bytes]) -> None:
-    """known: the hashes of files by their versions."""
+    """Saves the hashes of files by their versions, so that the next copy need not read unchanged files."""
     data = KnownHashes(files=known).SerializeToString()
-    # A volume must be able to leave a full disk.
+    # A failure is ignored, because it must be possible to move a volume off a full disk.
     with contextlib.suppress(OSError):
         file.parent.mkdir(mode=0o700, exist_ok=True)
         file.write_bytes(hashlib.sha256(data).digest() + data)
 
 
 def sync_directory(path: Path) -> None:
-    """Makes its names survive a power cut."""
+    """Syncs a directory, so that the names in it survive a power cut."""
     with opened(path, os.O_RDONLY | os.O_DIRECTORY) as fd:
         os.fsync(fd)

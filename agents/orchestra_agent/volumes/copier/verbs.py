@@ -16,7 +16,7 @@ from orchestra_agent.volumes.copier.sender import Pause, send_tree
 
 
 def carry_out(command: CopyCommand, path: Path, frames: Frames, pause: Pause) -> CopyResult:
-    """path: the volume's directory. Raises: OrchestraError, OSError."""
+    """Carries out a command on the volume whose directory is `path`. Raises: OrchestraError, OSError."""
     if not path.is_dir():
         if command.verb in (CopyCommand.REMOVE, CopyCommand.RETIRE):
             return CopyResult()
