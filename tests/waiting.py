@@ -3,18 +3,21 @@
     await until(lambda: agent.ready)
     pod = await until(lambda: client.get("pods", "web"), lambda pod: pod.status.phase == "Running")
     until_blocking(lambda: log.read_text(), lambda text: "started" in text)
+    event = await until_read(watch, lambda event: event.type == "DELETED")
+    said = await until_heard(process.stdout, b"serving")
 
 The deadline only ends a test that would hang, so it is far away. On a virtual loop it is virtual too.
 """
 
 import asyncio
+import contextlib
 import inspect
 import reprlib
 import time
-from collections.abc import Callable, Iterator
-from typing import Any
+from collections.abc import AsyncIterable, Callable, Iterator
+from typing import Any, Self
 
-DEADLINE_SECONDS = 120.0
+DEADLINE_SECONDS = 120
 _FIRST_PAUSE_SECONDS = 0.002
 _LONGEST_PAUSE_SECONDS = 0.1
 _SHOWN = reprlib.Repr()
@@ -24,29 +27,55 @@ _SHOWN.maxlist = _SHOWN.maxdict = _SHOWN.maxset = _SHOWN.maxtuple = 50
 Errors = type[Exception] | tuple[type[Exception], ...]
 
 
-class _Wait:
-    """One wait: it judges each answer of `look`, and remembers the last one for the report."""
+class Wait:
+    """One wait: it judges what is seen with `holds`, and remembers the last of it for the report.
 
-    def __init__(self, look: Callable[[], Any], holds: Callable[[Any], object], what: str) -> None:
-        self._look, self._holds, self._what = look, holds, what
-        self._last = "nothing: the first look did not return"
+    The functions below are made of it. A test uses it directly where the changes come through a callback.
+    `async with` sets the deadline, at which the block fails with the report.
+    """
+
+    def __init__(
+        self,
+        holds: Callable[[Any], object],
+        what: str = "",
+        seconds: float = DEADLINE_SECONDS,
+        look: Callable[[], Any] | None = None,
+    ) -> None:
+        self._holds, self._what, self._seconds, self._look = holds, what or "a condition", seconds, look
+        self.last: object = "nothing at all"
+
+    async def __aenter__(self) -> Self:
+        self._deadline = await asyncio.timeout(self._seconds).__aenter__()
+        return self
+
+    async def __aexit__(self, *raised: Any) -> None:
+        __tracebackhide__ = True
+        try:
+            await self._deadline.__aexit__(*raised)
+        except TimeoutError:
+            raise self.in_vain() from None
 
     def is_over(self, seen: Any) -> bool:
-        self._last = seen
+        self.last = seen
         return bool(self._holds(seen))
 
-    def failed(self, error: Exception) -> None:
-        self._last = error
-
-    def in_vain(self, seconds: float) -> AssertionError:
-        """Builds the failure. A bare False says little, so it also shows the variables that `look` reads."""
-        lines = [
-            f"waited {seconds:g} s for {self._what or 'a condition'}, and last saw: {_SHOWN.repr(self._last)}"
-        ]
-        if inspect.isfunction(self._look):
-            for name, cell in zip(self._look.__code__.co_freevars, self._look.__closure__ or (), strict=True):
-                lines.append(f"  {name} = {_SHOWN.repr(cell.cell_contents)}")
+    def in_vain(self, how: str = "") -> AssertionError:
+        """Builds the failure. A bare False says little, so it also shows what `look` and `holds` read."""
+        how = how or f"waited {self._seconds:g} s"
+        lines = [f"{how} for {self._what}, and last saw: {_SHOWN.repr(self.last)}"]
+        variables = _variables_of(self._look) | _variables_of(self._holds)
+        lines += (f"  {name} = {_SHOWN.repr(value)}" for name, value in variables.items())
         return AssertionError("\n".join(lines))
+
+
+def _variables_of(function: object) -> dict[str, object]:
+    """Returns the variables that a function shares with the one around it, as far as they have a value."""
+    found = {}
+    if inspect.isfunction(function):
+        for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+            with contextlib.suppress(ValueError):
+                found[name] = cell.cell_contents
+    return found
 
 
 def _pauses() -> Iterator[float]:
@@ -67,26 +96,21 @@ async def until(
 ) -> Any:
     """Calls `look`, which may be async, until `holds` is true of its answer, and returns that answer.
 
-    An error of the types in `retry_on` counts as "not yet". Any other error ends the wait at once.
+    An error of the types in `retry_on`, from either of the two, counts as "not yet". Any other error ends the
+    wait at once.
     """
     __tracebackhide__ = True
-    wait = _Wait(look, holds, what)
-    try:
-        async with asyncio.timeout(seconds) as deadline:
-            for pause in _pauses():
-                try:
-                    seen = look()
-                    seen = await seen if inspect.isawaitable(seen) else seen
-                except retry_on as error:
-                    wait.failed(error)
-                else:
-                    if wait.is_over(seen):
-                        return seen
-                await asyncio.sleep(pause)
-    except TimeoutError:
-        if not deadline.expired():
-            raise
-    raise wait.in_vain(seconds)
+    pauses = _pauses()
+    async with Wait(holds, what, seconds, look) as wait:
+        while True:
+            try:
+                seen = look()
+                seen = await seen if inspect.isawaitable(seen) else seen
+                if wait.is_over(seen):
+                    return seen
+            except retry_on as error:
+                wait.last = error
+            await asyncio.sleep(next(pauses))
 
 
 def until_blocking(
@@ -99,16 +123,45 @@ def until_blocking(
 ) -> Any:
     """Does what `until` does, for a test without an event loop."""
     __tracebackhide__ = True
-    wait, end = _Wait(look, holds, what), time.monotonic() + seconds
+    wait, end = Wait(holds, what, seconds, look), time.monotonic() + seconds
     for pause in _pauses():
         try:
-            seen = look()
-        except retry_on as error:
-            wait.failed(error)
-        else:
-            if wait.is_over(seen):
+            if wait.is_over(seen := look()):
                 return seen
+        except retry_on as error:
+            wait.last = error
         if time.monotonic() >= end:
             break
         time.sleep(pause)
-    raise wait.in_vain(seconds)
+    raise wait.in_vain()
+
+
+async def until_read(
+    items: AsyncIterable[Any],
+    holds: Callable[[Any], object] = bool,
+    *,
+    what: str = "",
+    seconds: float = DEADLINE_SECONDS,
+) -> Any:
+    """Reads a stream or a watch up to the first item of which `holds` is true, and returns that item."""
+    __tracebackhide__ = True
+    async with Wait(holds, what, seconds) as wait:
+        async for item in items:
+            if wait.is_over(item):
+                return item
+    raise wait.in_vain("read to the end")
+
+
+async def until_heard(
+    pieces: AsyncIterable[bytes], *texts: bytes, seconds: float = DEADLINE_SECONDS
+) -> bytes:
+    """Reads a stream of bytes until each of the texts has come, and returns all that it has read."""
+    __tracebackhide__ = True
+    heard = bytearray()
+
+    def has_all(piece: bytes) -> bool:
+        heard.extend(piece)
+        return all(text in heard for text in texts)
+
+    await until_read(pieces, has_all, what="some output", seconds=seconds)
+    return bytes(heard)

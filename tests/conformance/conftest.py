@@ -5,18 +5,14 @@ from collections.abc import AsyncIterator
 import pytest
 import pytest_asyncio
 
-from orchestra.cli.readiness import wait_for_nodes
 from orchestra.client import Client
-from orchestra.hosts.local.cluster import LocalCluster, free_port
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import NAMESPACE
 from tests.conformance.place import Place, message
+from tests.integration.clusters import cluster_of, patient_client
 
 # What a node says it has, whatever this machine is.
 CAPACITY = "cpu=4,memory=4Gi,pods=110"
-
-
-def _quiet(line: str) -> None:
-    """Nobody is watching."""
 
 
 @pytest.fixture(scope="module")
@@ -27,25 +23,15 @@ def agent_flags() -> list[str]:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def cluster(agent_flags: list[str]) -> AsyncIterator[LocalCluster]:
-    """A master and two agents. Containers that keep ending are started again without a long wait. An agent
-    that a busy machine keeps from answering for seconds has lost its session, but not its pods."""
-    async with LocalCluster(
-        2,
-        port=free_port(),
-        capacity=CAPACITY,
-        master_flags=("--node-eviction-grace", "1h"),
-        agent_flags=("--max-container-restart-period", "100ms", *agent_flags),
-        keep=False,
-        report=_quiet,
-    ) as cluster:
+    """A master and two ready agents. Containers that keep ending are started again without a long wait."""
+    flags = ("--max-container-restart-period", "100ms", *agent_flags)
+    async with cluster_of(2, capacity=CAPACITY, agent_flags=flags, keep=False) as (cluster, _):
         yield cluster
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def client(cluster: LocalCluster) -> AsyncIterator[Client]:
-    """A client of the cluster, once its nodes are ready."""
-    async with Client(cluster.server) as client:
-        await wait_for_nodes(client, cluster, _quiet)
+    async with patient_client(cluster.server) as client:
         yield client
 
 

@@ -2,12 +2,12 @@
 
 import os
 import sys
-import time
 from pathlib import Path
 
 import pytest
 
-from tests.conformance.place import SECONDS, container, pod
+from tests.conformance.place import container, pod
+from tests.waiting import until_blocking
 
 needs_pod_network = pytest.mark.skipif(os.geteuid() != 0, reason="only root's agents make a pod network")
 
@@ -16,7 +16,12 @@ BOTH = [{"name": each.lower(), "port": 80, "targetPort": 8080, "protocol": each}
 
 
 def netexec(name, node, *, app="web", ports=(), listens=(8080, 8081), **spec):
-    ready = {"tcpSocket": {"port": listens[0]}, "periodSeconds": 1, "failureThreshold": 60}
+    ready = {
+        "tcpSocket": {"port": listens[0]},
+        "periodSeconds": 1,
+        "failureThreshold": 60,
+        "timeoutSeconds": 60,
+    }
     program = container(
         sys.executable, "-ISEc", _PROGRAM, *map(str, listens), readinessProbe=ready, ports=list(ports)
     )
@@ -30,7 +35,5 @@ def service(name="web", app="web", ports=BOTH, **spec):
 
 def becomes(look, wanted):
     """Polls, because nothing tells when a change has reached a node's kernel."""
-    end = time.monotonic() + SECONDS
-    while (found := look()) != wanted:
-        assert time.monotonic() < end, f"{found!r} did not become {wanted!r}"
-        time.sleep(0.05)
+    __tracebackhide__ = True
+    until_blocking(look, lambda found: found == wanted)

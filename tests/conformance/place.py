@@ -16,8 +16,9 @@ from orchestra.client import Client, WatchEvent
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.codec import from_manifest, to_manifest
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, NAMESPACE, POD, ApiObject, Kind, kind_of
+from tests.integration.clusters import PATIENT_COMMAND
+from tests.waiting import DEADLINE_SECONDS, Wait, until, until_heard, until_read
 
-SECONDS = 60.0
 SERVER = str(Path(__file__).parent / "server.py")
 SLEEP = ("sleep", "infinity")
 
@@ -192,29 +193,26 @@ class Place:
         await self.client.delete(kind, self.scope(kind), name, **options)
 
     async def until(
-        self, kind: Kind, name: str, holds: Callable[[Any], bool], *, seconds: float = SECONDS
+        self, kind: Kind, name: str, holds: Callable[[Any], bool], *, seconds: float = DEADLINE_SECONDS
     ) -> Any:
         """The first state of an object that is as wanted."""
         return (await self.history(kind, name, holds, seconds=seconds))[-1]
 
     async def history(
-        self, kind: Kind, name: str, holds: Callable[[Any], bool], *, seconds: float = SECONDS
+        self, kind: Kind, name: str, holds: Callable[[Any], bool], *, seconds: float = DEADLINE_SECONDS
     ) -> list[Any]:
         """Every state of an object that is seen from now on, up to the first that is as wanted."""
         seen: list[Any] = []
-        namespace = self.namespace if kind.namespaced else ""
-        try:
-            async with asyncio.timeout(seconds):
-                async with self.client.watch(kind, namespace, fields=f"metadata.name={name}") as watch:
-                    async for event in watch:
-                        assert event.type != "DELETED", f"{kind.kind} {name} is gone"
-                        seen.append(event.obj)
-                        if holds(event.obj):
-                            return seen
-        except TimeoutError:
-            last = to_manifest(seen[-1]) if seen else "it was never there"
-            raise AssertionError(f"{kind.kind} {name} did not become as wanted: {last}") from None
-        raise AssertionError("the watch ended")
+        async with (
+            Wait(holds, f"{kind.kind} {name}", seconds) as wait,
+            self.client.watch(kind, self.scope(kind), fields=f"metadata.name={name}") as watch,
+        ):
+            async for event in watch:
+                assert event.type != "DELETED", f"{kind.kind} {name} is gone"
+                seen.append(event.obj)
+                if wait.is_over(event.obj):
+                    return seen
+        raise wait.in_vain("watched to the end")
 
     async def until_all(
         self,
@@ -222,27 +220,25 @@ class Place:
         holds: Callable[[list[Any]], bool],
         *,
         labels: str = "",
-        seconds: float = SECONDS,
+        seconds: float = DEADLINE_SECONDS,
     ) -> list[Any]:
         """The first set of all objects of a kind that is as wanted."""
         objects: dict[str, Any] = {}
-        try:
-            async with asyncio.timeout(seconds):
-                async with self.client.watch(kind, self.namespace, labels=labels, bookmarks=True) as watch:
-                    async for event in watch:
-                        if event.obj is None:
-                            if holds(list(objects.values())):
-                                return list(objects.values())
-                        elif event.type == "DELETED":
-                            objects.pop(event.obj.metadata.name, None)
-                        else:
-                            objects[event.obj.metadata.name] = event.obj
-        except TimeoutError:
-            last = [to_manifest(obj) for obj in objects.values()]
-            raise AssertionError(f"{kind.resource} did not become as wanted: {last}") from None
-        raise AssertionError("the watch ended")
+        async with (
+            Wait(holds, kind.resource, seconds) as wait,
+            self.client.watch(kind, self.scope(kind), labels=labels, bookmarks=True) as watch,
+        ):
+            async for event in watch:
+                if event.obj is None:
+                    if wait.is_over(list(objects.values())):
+                        return list(objects.values())
+                elif event.type == "DELETED":
+                    objects.pop(event.obj.metadata.name, None)
+                else:
+                    objects[event.obj.metadata.name] = event.obj
+        raise wait.in_vain("watched to the end")
 
-    async def gone(self, kind: Kind, name: str, *, seconds: float = SECONDS) -> None:
+    async def gone(self, kind: Kind, name: str, *, seconds: float = DEADLINE_SECONDS) -> None:
         """Waits until there is no such object."""
         await self.until_all(kind, lambda found: name not in names(found), seconds=seconds)
 
@@ -271,15 +267,7 @@ class Place:
 
     async def namespace_gone(self) -> None:
         """Waits until the namespace is not there any more."""
-        async with asyncio.timeout(SECONDS):
-            async with self.client.watch(
-                NAMESPACE, fields=f"metadata.name={self.namespace}", bookmarks=True
-            ) as watch:
-                there = False
-                async for event in watch:
-                    there = event.type != "DELETED" if event.obj is not None else there
-                    if event.obj is None and not there:
-                        return
+        await self.gone(NAMESPACE, self.namespace)
 
     async def ready_pods(self, app: str, count: int, *, but: Sequence[str] = ()) -> list[Any]:
         """Waits for just so many pods of an app, all ready; those named by uid in `but` do not count."""
@@ -305,23 +293,13 @@ class Place:
         return await self.until(DEPLOYMENT, name, done)
 
     async def log(self, name: str, container: str = "", **options: Any) -> str:
-        """A container's output up to now."""
-        return await self._read(name, container, lambda _: False, **options)
+        """A container's output up to now. It is read anew if a busy machine has cost the agent its session."""
 
-    async def _read(self, name: str, container: str, enough: Callable[[str], bool], **options: Any) -> str:
-        """A log up to where it is enough, or to its end. Read anew when its node's agent was away: a busy machine
-        may keep it from answering for longer than a master waits."""
-        async with asyncio.timeout(SECONDS):
-            while True:
-                said = b""
-                try:
-                    async for data in self.client.logs(self.namespace, name, container, **options):
-                        said += data
-                        if enough(said.decode()):
-                            break
-                    return said.decode()
-                except Unavailable:
-                    await asyncio.sleep(0.1)
+        async def read() -> str:
+            pieces = self.client.logs(self.namespace, name, container, **options)
+            return b"".join([piece async for piece in pieces]).decode()
+
+        return await until(read, lambda _: True, what=f"the log of {name}", retry_on=Unavailable)
 
     async def log_until(self, name: str, wanted: str, container: str = "") -> str:
         """Follows a container's output, from its start, until it says something."""
@@ -335,12 +313,15 @@ class Place:
             )
 
         await self.until(POD, name, has_begun)
-        try:
-            said = await self._read(name, container, lambda said: wanted in said, follow=True)
-        except TimeoutError:
-            said = await self.log(name, container)
-        assert wanted in said, f"the log of {name} never said {wanted!r}: {said!r}"
-        return said
+        # The outer deadline is the later one, so that the report is that of the wait which has read the log.
+        said = await until(
+            lambda: until_heard(
+                self.client.logs(self.namespace, name, container, follow=True), wanted.encode()
+            ),
+            seconds=2 * DEADLINE_SECONDS,
+            retry_on=Unavailable,
+        )
+        return said.decode()
 
     async def output(self, manifest: Manifest) -> str:
         """Runs a pod to its end; what it said, having succeeded."""
@@ -372,7 +353,7 @@ class Place:
         given = ["--server", self.cluster.server, "-n", self.namespace]
         words = shlex.split(line)
         at = words.index("--") if "--" in words else len(words)
-        code = await run([*words[:at], *given, *words[at:]], out=out, err=err)
+        code = await run([PATIENT_COMMAND, *words[:at], *given, *words[at:]], out=out, err=err)
         return code, out.getvalue(), err.getvalue()
 
 
@@ -383,20 +364,20 @@ class Seen:
         self._watch = watch
         self.events: list[WatchEvent] = []
 
-    async def next(self, seconds: float = SECONDS) -> tuple[str, Any]:
+    async def next(self) -> tuple[str, Any]:
         """The next event's type and object."""
-        event = await asyncio.wait_for(anext(self._watch), seconds)
-        self.events.append(event)
+        event = await self._until(lambda _: True, "an event")
         return event.type, event.obj
 
     async def until(self, type: str, holds: Callable[[Any], bool] = lambda _: True) -> Any:
         """The object of the next event of a type that is as wanted."""
-        try:
-            async with asyncio.timeout(SECONDS):
-                while True:
-                    said, obj = await self.next()
-                    if said == type and holds(obj):
-                        return obj
-        except TimeoutError:
-            seen = [(event.type, event.obj and event.obj.metadata.name) for event in self.events]
-            raise AssertionError(f"no {type} as wanted came, only {seen}") from None
+        return (await self._until(lambda event: event.type == type and holds(event.obj), type)).obj
+
+    async def _until(self, holds: Callable[[WatchEvent], bool], what: str) -> WatchEvent:
+        events = self.events
+
+        def note(event: WatchEvent) -> bool:
+            events.append(event)
+            return holds(event)
+
+        return await until_read(self._watch, note, what=what)

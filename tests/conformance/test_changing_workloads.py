@@ -28,7 +28,7 @@ async def test_set_undo_and_restart(place: Place, tmp_path: Path, kind: str) -> 
 
     async def rolled_out() -> list[list[str]]:
         """The variables of two pods that were not there before."""
-        await place.type(f"rollout status {it} --timeout=60s")
+        await place.type(f"rollout status {it} --timeout=120s")
         pods = await place.ready_pods("w", 2, but=seen)
         seen.extend(pod.metadata.uid for pod in pods)
         return [[each.value for each in pod.spec.containers[0].env] for pod in pods]

@@ -81,7 +81,7 @@ async def database_is(place, holds):
     def there(pods):
         return any(is_ready(each) and holds(each) for each in pods)
 
-    return (await place.until_all(POD, there, labels="app=postgres", seconds=120))[0]
+    return (await place.until_all(POD, there, labels="app=postgres"))[0]
 
 
 @pytest.mark.beyond

@@ -1,6 +1,5 @@
 """Resources of pods on a real cluster, beyond what Kubernetes' conformance tests ask for."""
 
-import asyncio
 import sys
 from collections.abc import Callable
 from typing import Any
@@ -8,8 +7,9 @@ from typing import Any
 import pytest
 
 from orchestra.objects.kinds import POD
-from tests.conformance.place import SECONDS, SLEEP, Place, condition, container, is_over, is_running, pod
+from tests.conformance.place import SLEEP, Place, condition, container, is_over, is_running, pod
 from tests.conformance.resources import has, patch_of, resources
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -69,14 +69,11 @@ async def test_who_takes_more_memory_than_its_limit_is_oom_killed(place: Place) 
 async def top(place: Place, line: str, holds: Callable[[list[list[str]]], bool]) -> list[list[str]]:
     """What is shown, word by word, once it is as wanted: a slow machine gives a program little in some second,
     or the node no time to say what it was."""
-    words: list[list[str]] = []
-    try:
-        async with asyncio.timeout(SECONDS):
-            while not holds(words):
-                words = [line.split() for line in (await place.try_to_type(line))[1].splitlines()]
-    except TimeoutError:
-        raise AssertionError(f"{line} does not show what is wanted: {words}") from None
-    return words
+
+    async def shown() -> list[list[str]]:
+        return [row.split() for row in (await place.try_to_type(line))[1].splitlines()]
+
+    return await until(shown, holds, what=line)
 
 
 async def test_top_shows_what_pods_and_nodes_use(place: Place) -> None:

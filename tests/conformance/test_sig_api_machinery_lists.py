@@ -13,12 +13,7 @@ from orchestra.objects.kinds import (
     CONFIG_MAP,
     DEPLOYMENT,
 )
-from tests.conformance.place import (
-    SECONDS,
-    Place,
-    config_map,
-    keeper,
-)
+from tests.conformance.place import Place, config_map, keeper
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -160,11 +155,9 @@ async def test_watchers_same_order_on_concurrent_watches(place: Place) -> None:
 
     async def read(seen: Any) -> list[tuple[str, str]]:
         found: list[tuple[str, str]] = []
-        async with asyncio.timeout(SECONDS):
-            while not found or found[-1][0] != "END":
-                type_, obj = await seen.next()
-                end = obj.metadata.name == "end"
-                found.append(("END" if end else type_, obj.metadata.resourceVersion))
+        while not found or found[-1][0] != "END":
+            type_, obj = await seen.next()
+            found.append(("END" if obj.metadata.name == "end" else type_, obj.metadata.resourceVersion))
         return found
 
     start = await place.revision(CONFIG_MAP)

@@ -1,15 +1,15 @@
 """sig-api-machinery: ResourceQuotas."""
 
-import asyncio
 from typing import Any
 
 import pytest
 
 from orchestra.base.errors import Forbidden
 from orchestra.objects.kinds import CONFIG_MAP, POD, RESOURCE_QUOTA, kind_of
-from tests.conformance.place import SECONDS, Manifest, Place, config_map, keeper, names
+from tests.conformance.place import Manifest, Place, config_map, keeper, names
 from tests.conformance.policies import asking, quota, service, texts
 from tests.conformance.verbs import copies
+from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -70,11 +70,11 @@ async def test_config_map(place: Place) -> None:
 
     async def counted() -> None:
         """The cluster may add a ConfigMap of its own at any time."""
-        async with asyncio.timeout(SECONDS), place.client.watch(RESOURCE_QUOTA, place.namespace) as watch:
-            while texts((await anext(watch)).obj.status.used) != {
-                "configmaps": str(len(await place.all(CONFIG_MAP)))
-            }:
-                pass
+
+        async def used_and_present() -> tuple[dict[str, str], int]:
+            return texts((await place.get(RESOURCE_QUOTA, "q")).status.used), len(await place.all(CONFIG_MAP))
+
+        await until(used_and_present, lambda found: found[0] == {"configmaps": str(found[1])})
 
     await place.create(quota({"configmaps": 5}), config_map("c"))
     await counted()

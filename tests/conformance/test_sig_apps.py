@@ -35,7 +35,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 # A second version of a program that sleeps.
 OTHER = container(*SLEEP, env=[{"name": "VERSION", "value": "2"}])
-READY = {"httpGet": {"port": "http"}, "periodSeconds": 1}
+READY = {"httpGet": {"port": "http"}, "periodSeconds": 1, "timeoutSeconds": 60}
 # A second version that never becomes ready.
 STUCK = container(*SLEEP, readinessProbe={"exec": {"command": ["false"]}, "periodSeconds": 1})
 

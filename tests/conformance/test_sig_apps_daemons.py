@@ -71,7 +71,7 @@ async def test_rolling_update(place: Place) -> None:
     await place.create(daemon_set("d"))
     old = await on_every_node(place, "d")
     await place.type("set image ds/d c=second")
-    assert (await place.type("rollout status ds/d --timeout=60s")).endswith('"d" successfully rolled out\n')
+    assert (await place.type("rollout status ds/d --timeout=120s")).endswith('"d" successfully rolled out\n')
     new = await on_every_node(place, "d", old)
     assert {pod.spec.containers[0].image for pod in new} == {"second"}
     revisions = in_order(await place.all(CONTROLLER_REVISION))
@@ -95,7 +95,7 @@ async def test_rollback(place: Place) -> None:
     assert code == 1
     assert f"pod/{bad}" in err
     await place.type("rollout undo ds/d")
-    await place.type("rollout status ds/d --timeout=60s")
+    await place.type("rollout status ds/d --timeout=120s")
     pods = await on_every_node(place, "d")
     assert good.metadata.uid in uids(pods)
     assert not any(map(restarts, pods))

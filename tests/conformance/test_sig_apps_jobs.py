@@ -229,7 +229,7 @@ async def test_job_success_policy_succeeded_indexes(place: Place) -> None:
 @pytest.mark.beyond
 async def test_a_job_past_its_deadline_fails_and_is_deleted_after_its_time(place: Place) -> None:
     await ends(place, job(activeDeadlineSeconds=1), "Failed", "DeadlineExceeded")
-    code, _, said = await place.try_to_type("wait job/work --for=condition=complete --timeout=60s")
+    code, _, said = await place.try_to_type("wait job/work --for=condition=complete --timeout=120s")
     assert (code, "job/work has failed: DeadlineExceeded" in said) == (1, True)
     await place.patch(JOB, "work", {"spec": {"ttlSecondsAfterFinished": 1}})
     await place.gone(JOB, "work")
@@ -247,7 +247,7 @@ async def test_restarts_in_place_use_up_the_backoff_limit(place: Place) -> None:
 async def test_a_cronjob_is_run_by_hand_and_its_log_is_read(place: Place) -> None:
     await place.type("create cronjob backup --schedule='0 0 31 2 *' -- echo saved")
     assert await place.type("create job now --from=cronjob/backup") == "job.batch/now created\n"
-    await place.type("wait job/now --for=condition=complete --timeout=60s")
+    await place.type("wait job/now --for=condition=complete --timeout=120s")
     assert await place.type("logs job/now") == await place.type("logs cronjob/backup") == "saved\n"
     assert (await place.type("get job now --no-headers")).split()[:3] == ["now", "Complete", "1/1"]
     await place.until(CRON_JOB, "backup", lambda found: found.status.HasField("lastSuccessfulTime"))

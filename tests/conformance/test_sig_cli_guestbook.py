@@ -7,14 +7,15 @@ from pathlib import Path
 import pytest
 
 from tests.conformance.networking import needs_pod_network
-from tests.conformance.place import SECONDS, Place
+from tests.conformance.place import Place
+from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
 
 
 def page(address: str, form: bytes | None = None) -> bytes:
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with direct.open(f"http://{address}:8080/", form, SECONDS) as answer:
+    with direct.open(f"http://{address}:8080/", form, DEADLINE_SECONDS) as answer:
         return answer.read()
 
 

@@ -11,7 +11,6 @@ import pytest
 from orchestra.hosts.local.cluster import free_port
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE
 from tests.conformance.place import (
-    SECONDS,
     SLEEP,
     Manifest,
     Place,
@@ -24,6 +23,7 @@ from tests.conformance.place import (
     server,
     shell,
 )
+from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -204,7 +204,7 @@ async def test_host_port_no_conflict(place: Place) -> None:
     """HostPort: no conflict with different hostIP or protocol"""
     port, address = free_port(), place.cluster.address("n1")
     declared = [{"name": "http", "containerPort": 8080, "hostPort": port}]
-    ready = {"readinessProbe": {"tcpSocket": {"port": "http"}, "periodSeconds": 1}}
+    ready = {"readinessProbe": {"tcpSocket": {"port": "http"}, "periodSeconds": 1, "timeoutSeconds": 60}}
     datagrams = container(sys.executable, "-ISEc", UDP_SERVER)
     pods = [
         pod("local", {**server(**ready), "ports": [{**declared[0], "hostIP": "127.0.0.1"}]}, nodeName="n1"),
@@ -225,7 +225,7 @@ async def test_host_port_no_conflict(place: Place) -> None:
         writer.close()
     await place.log_until("udp", "serving")
     with socket.socket(type=socket.SOCK_DGRAM) as asking:
-        asking.settimeout(SECONDS)
+        asking.settimeout(DEADLINE_SECONDS)
         asking.sendto(b"?", (address, port))
         answer = await asyncio.to_thread(asking.recv, 64)
         assert answer.decode() == (await place.get(POD, "udp")).status.podIP

@@ -1,10 +1,10 @@
 """sig-network: DNS, asked from real pods with dig and with glibc's resolver."""
 
-import asyncio
 import shlex
 import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 import pytest_asyncio
@@ -13,7 +13,8 @@ from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import POD, SERVICE
 from scripts.benchmarks.dns import run_unbound
 from tests.conformance.networking import needs_pod_network, service
-from tests.conformance.place import SECONDS, Manifest, Place, is_ready, pod, shell
+from tests.conformance.place import Manifest, Place, is_ready, pod, shell
+from tests.waiting import until
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
 
@@ -58,14 +59,12 @@ def full(place: Place, name: str) -> str:
 
 async def prints(place: Place, script: str, *lines: str) -> None:
     """Polls, because nothing tells when a change has reached a node."""
-    end = asyncio.get_running_loop().time() + SECONDS
-    while True:
+
+    async def run() -> Any:
         async with place.client.exec(place.namespace, "client", ["sh", "-c", script]) as command:
-            result = await command.communicate()
-        if set(result.stdout.decode().splitlines()) == set(lines):
-            return
-        assert asyncio.get_running_loop().time() < end, (script, lines, result)
-        await asyncio.sleep(0.05)
+            return await command.communicate()
+
+    await until(run, lambda result: set(result.stdout.decode().splitlines()) == set(lines))
 
 
 async def digs(place: Place, question: str, *records: str) -> None:

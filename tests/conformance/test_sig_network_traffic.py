@@ -298,7 +298,7 @@ async def test_a_pod_has_its_own_devices_sysctls_and_low_ports(place):
 
 @pytest.mark.beyond
 async def test_two_containers_that_declare_one_port_both_listen(place):
-    ready = {"readinessProbe": {"httpGet": {"port": "http"}, "periodSeconds": 1}}
+    ready = {"readinessProbe": {"httpGet": {"port": "http"}, "periodSeconds": 1, "timeoutSeconds": 60}}
     await started(place, pod("p", server("one", **ready), server("two", **ready)))
     statuses = (await place.get(POD, "p")).status.containerStatuses
     assert [each.ports[0].hostPort for each in statuses] == [80, 20000]

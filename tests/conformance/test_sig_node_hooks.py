@@ -20,7 +20,7 @@ from tests.conformance.place import (
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-READY = {"httpGet": {"port": "http"}, "periodSeconds": 1}
+READY = {"httpGet": {"port": "http"}, "periodSeconds": 1, "timeoutSeconds": 60}
 # However long a hook takes with little of the processor, it is not cut off.
 GRACE_SECONDS = 300
 # Ends well when it is told to.

@@ -83,7 +83,7 @@ async def test_nginx_with_a_probe_a_volume_logs_and_its_stop_signal(place):
         "nginx:1.29",
         spec=spec,
         ports=[{"containerPort": 80}],
-        readinessProbe={"httpGet": {"port": 80}, "periodSeconds": 1},
+        readinessProbe={"httpGet": {"port": 80}, "periodSeconds": 1, "timeoutSeconds": 60},
         volumeMounts=[{"name": "v", "mountPath": "/usr/share/nginx/html/more"}],
     )
     await place.create(config_map("page", "mounted"), manifest)
@@ -107,7 +107,7 @@ async def test_nginx_with_a_probe_a_volume_logs_and_its_stop_signal(place):
 
 @pytest.mark.beyond
 async def test_redis_as_its_user_with_a_read_only_root(place):
-    ready = {"exec": {"command": ["redis-cli", "ping"]}, "periodSeconds": 1, "timeoutSeconds": 20}
+    ready = {"exec": {"command": ["redis-cli", "ping"]}, "periodSeconds": 1, "timeoutSeconds": 60}
     await place.create(of("redis:7", readinessProbe=ready, securityContext={"readOnlyRootFilesystem": True}))
     await place.until(POD, "p", is_ready)
     said = await place.type(

@@ -9,7 +9,8 @@ import asyncio
 import pytest
 
 from orchestra.objects.kinds import POD
-from tests.conformance.place import SECONDS, SLEEP, Place, container, is_over, is_running, pod
+from tests.conformance.place import SLEEP, Place, container, is_over, is_running, pod
+from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -32,5 +33,5 @@ async def test_logs_over_websockets(place: Place) -> None:
     script = "import sys; sys.stdout.buffer.write(bytes(range(256)) * 40)"
     await place.create(pod("p", container("python3", "-c", script), restartPolicy="Never"))
     await place.until(POD, "p", is_over)
-    async with asyncio.timeout(SECONDS):
+    async with asyncio.timeout(DEADLINE_SECONDS):
         assert b"".join([piece async for piece in place.client.logs(place.namespace, "p")]) == EVERY_BYTE

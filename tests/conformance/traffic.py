@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import dataclass
 
-SECONDS = 10.0
+from tests.waiting import DEADLINE_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,7 +16,7 @@ class Answer:
 
 async def get(host: str, port: int, path: str = "/") -> Answer:
     """GET on a connection of its own. Raises: OSError, TimeoutError."""
-    async with asyncio.timeout(SECONDS):
+    async with asyncio.timeout(DEADLINE_SECONDS):
         reader, writer = await asyncio.open_connection(host, port)
         try:
             writer.write(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())

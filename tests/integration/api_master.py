@@ -17,6 +17,10 @@ from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.waiting import DEADLINE_SECONDS
+
+# Both ends of a session may be in the test's own process, which a busy machine stalls for seconds.
+PATIENT_KEEPALIVE = SESSION_KEEPALIVE._replace(timeout_ms=DEADLINE_SECONDS * 1000)
 
 
 @dataclass(slots=True)
@@ -41,7 +45,7 @@ class Master:
 async def serving(
     store: MemoryStore | None = None,
     port: int = 0,
-    keepalive: Keepalive = SESSION_KEEPALIVE,
+    keepalive: Keepalive = PATIENT_KEEPALIVE,
     lease_ms: int = LEASE_MS,
     clock: Clock | None = None,
 ) -> AsyncIterator[Master]:
@@ -56,7 +60,7 @@ async def serving(
     port = await server.start(f"127.0.0.1:{port}")
     tasks = [asyncio.create_task(informers.run()), asyncio.create_task(recorder.run())]
     try:
-        async with Client(f"127.0.0.1:{port}") as client:
+        async with Client(f"127.0.0.1:{port}", deadline_seconds=DEADLINE_SECONDS) as client:
             yield Master(store, objects, informers, liveness, recorder, server, port, client)
     finally:
         await server.stop(0)

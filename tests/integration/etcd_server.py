@@ -1,14 +1,11 @@
 """Runs a real etcd, which ends with the tests."""
 
 import subprocess
-import time
-import urllib.error
 import urllib.request
 from pathlib import Path
 
 from orchestra.hosts.local.addresses import free_ports
-
-START_SECONDS = 60.0
+from tests.waiting import until_blocking
 
 
 class EtcdServer:
@@ -65,19 +62,18 @@ class EtcdServer:
 
     def wait_ready(self) -> None:
         """Waits until it serves."""
-        assert self.process is not None
-        deadline = time.monotonic() + START_SECONDS
-        while time.monotonic() < deadline:
-            try:
-                with urllib.request.urlopen(f"{self._health_url}/health", timeout=1) as answer:
-                    if b'"true"' in answer.read():
-                        return
-            except (urllib.error.URLError, OSError):
-                pass
-            if self.process.poll() is not None:
-                break
-            time.sleep(0.02)
-        raise AssertionError(f"etcd does not serve: {(self.directory / 'log').read_text()[-2000:]}")
+
+        def health() -> bytes:
+            assert self.process is not None
+            assert self.process.poll() is None, (
+                f"etcd has ended: {(self.directory / 'log').read_text()[-2000:]}"
+            )
+            with urllib.request.urlopen(f"{self._health_url}/health", timeout=10) as answer:
+                return answer.read()
+
+        until_blocking(
+            health, lambda said: b'"true"' in said, what=f"the etcd of {self.directory}", retry_on=OSError
+        )
 
     def start(self) -> None:
         """Starts it and waits until it serves."""

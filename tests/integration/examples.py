@@ -7,7 +7,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.manifests import load_documents
 
 EXAMPLES = Path(__file__).resolve().parent.parent.parent / "examples"
-PROBE_SECONDS = 30
+PROBE_SECONDS = 60
 
 
 async def apply(client: Client, name: str) -> list[ApiObject]:

@@ -4,22 +4,16 @@ import asyncio
 import contextlib
 import os
 from collections import Counter
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from orchestra_agent.runtime.contract import ContainerSpec, Exit, RuntimeLost, SandboxSpec, VolumeMount
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import process_tags
+from tests.waiting import until
 
 PATH = {"PATH": os.environ["PATH"]}
 SLEEP = ["sleep", "1000"]
-
-
-async def until(holds: Callable[[], bool]) -> None:
-    """Polls, for a change in another process that sends no event."""
-    while not holds():  # noqa: ASYNC110 - no event can come from there
-        await asyncio.sleep(0.01)
 
 
 def groups_named(way: str) -> list[Path]:
@@ -118,8 +112,7 @@ class Machine:
         return "\n".join(line[40:] for line in lines)
 
     async def until_said(self, pod: str, text: str, container: str = "main") -> str:
-        await until(lambda: text in self.said(pod, container))
-        return self.said(pod, container)
+        return await until(lambda: self.said(pod, container), lambda said: text in said)
 
     def processes(self) -> list[int]:
         """The living processes of all containers."""
@@ -129,19 +122,17 @@ class Machine:
         """Waits for the preforked process and returns its pid; 0 where there is none."""
         if self.runtime.isolation != "namespaces" or self.runtime.cgroups.version == 2:
             return 0
-        spawner, found = self.runtime.spawner_pid, list[int]()
-
-        def is_there() -> bool:
-            found[:] = [pid for pid in helpers(spawner) if comm(pid) == "orchestra-spawn"]
-            return len(found) == 1 and is_second(found[0])
-
-        await until(is_there)
+        spawner = self.runtime.spawner_pid
+        found = await until(
+            lambda: [pid for pid in helpers(spawner) if comm(pid) == "orchestra-spawn"],
+            lambda pids: len(pids) == 1 and is_second(pids[0]),
+        )
         # The spawner answers after it has closed what it needed for the fork.
         await self.runtime.stats()
         return found[0]
 
     async def exit(self) -> Exit:
-        return await self._exits.get()
+        return await until(self._exits.get, what="the exit of a container")
 
     async def close(self) -> None:
         self._task.cancel()

@@ -1,17 +1,19 @@
 """A cluster with a network namespace for each machine, to change their addresses and cut their power."""
 
 import contextlib
+import functools
 import json
 import os
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from scripts.chaos_scenarios.network import Network
+from tests.integration.clusters import PATIENT_COMMAND
+from tests.waiting import DEADLINE_SECONDS, until_blocking
 
 ORCHESTRA = "import sys; from orchestra.cli.entry import main; sys.exit(main())"
 _ASK = """
@@ -27,7 +29,7 @@ import select, sys, urllib.request
 answered, failures = 0, []
 while not select.select([sys.stdin], [], [], 0.05)[0]:
     try:
-        urllib.request.urlopen(sys.argv[1], timeout=30).read()
+        urllib.request.urlopen(sys.argv[1], timeout=60).read()
         answered += 1
     except Exception as error: failures.append(repr(error))
 print(answered, *failures, sep="\\n")
@@ -76,7 +78,7 @@ class NetnsCluster:
         process = self._running.pop(machine)
         process.send_signal(number)
         try:
-            process.wait(60)
+            process.wait(DEADLINE_SECONDS)
         finally:
             process.kill()
             process.wait()
@@ -92,7 +94,7 @@ class NetnsCluster:
                 os.kill(int(pid), signal.SIGKILL)
         process = self._running.pop(machine, None)
         if process is not None:
-            process.wait(60)
+            process.wait(DEADLINE_SECONDS)
 
     def log_of(self, machine: str) -> str:
         """The log of a machine's master or agent."""
@@ -100,7 +102,9 @@ class NetnsCluster:
 
     def orchestra(self, machine: str, *words: str) -> str:
         """Runs `orchestra` on a machine and returns its output."""
-        return self.run(machine, sys.executable, "-c", ORCHESTRA, *words)
+        # The flag would keep `get` from its quick way of reading, which starts in a fraction of the time.
+        patience = () if "get" in words else (PATIENT_COMMAND,)
+        return self.run(machine, sys.executable, "-c", ORCHESTRA, *patience, *words)
 
     def get(self, machine: str, *words: str) -> Any:
         """Runs `orchestra get` and returns the JSON."""
@@ -127,16 +131,5 @@ class Asking:
         return int(answered), failures
 
 
-def until(holds: Callable[[], bool], seconds: float = 60.0) -> None:
-    """Polls, for a change in other processes. Raises: TimeoutError."""
-    end = time.monotonic() + seconds
-    while True:
-        try:
-            if holds():
-                return
-        except (subprocess.CalledProcessError, LookupError):
-            # No master answers yet, or the object does not exist.
-            pass
-        if time.monotonic() > end:
-            raise TimeoutError
-        time.sleep(0.2)
+# A wait among these machines goes on while no master answers a command, or while an object lacks a field.
+until = functools.partial(until_blocking, retry_on=(subprocess.CalledProcessError, LookupError))

@@ -11,16 +11,19 @@ from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.services import stub
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
+from tests.integration.api_master import PATIENT_KEEPALIVE
+from tests.waiting import DEADLINE_SECONDS, Wait
 from tests.wire_format import occurring_twice
 
-SECONDS = 60
 SESSION = "/orchestra.agent.v1.Agents/Session"
 
 
 class ScriptedAgent:
     """One session. Everything received is kept in order in `received`."""
 
-    def __init__(self, address: str, name: str, instance: str, keepalive: Keepalive | None = None) -> None:
+    def __init__(
+        self, address: str, name: str, instance: str, keepalive: Keepalive = PATIENT_KEEPALIVE
+    ) -> None:
         self.name = name
         self.instance = instance
         self.channel = open_channel(address, session=True, keepalive=keepalive)
@@ -55,7 +58,7 @@ class ScriptedAgent:
 
     async def read(self) -> agent.MasterMessage | None:
         """Reads and applies the next message; None when the master has ended the session."""
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             data = await self.call.read()
         if not isinstance(data, bytes):
             return None
@@ -94,8 +97,9 @@ class ScriptedAgent:
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Reads until the condition holds."""
-        while not condition():
-            assert await self.read() is not None, "the session has ended"
+        async with Wait(lambda _: condition(), f"a message to {self.name}") as wait:
+            while not wait.is_over(self.received[-3:]):
+                assert await self.read() is not None, "the session has ended"
 
     async def connect(self, **fields: Any) -> None:
         """Registers, reads the initial snapshot and acknowledges it."""

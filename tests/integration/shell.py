@@ -1,6 +1,5 @@
 """Runs command lines against a real API server with a store in memory."""
 
-import asyncio
 import io
 import shlex
 import stat
@@ -9,25 +8,7 @@ from pathlib import Path
 
 from orchestra.cli.main import run
 from tests.integration.api_master import Master
-
-
-class Screen(io.StringIO):
-    """An output stream that tests can wait for."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._written = asyncio.Event()
-
-    def write(self, text: str) -> int:
-        self._written.set()
-        return super().write(text)
-
-    async def until(self, text: str) -> None:
-        """Waits until the text was written."""
-        async with asyncio.timeout(10):
-            while text not in self.getvalue():
-                self._written.clear()
-                await self._written.wait()
+from tests.integration.clusters import PATIENT_COMMAND
 
 
 @dataclass(slots=True)
@@ -39,7 +20,7 @@ class Shell:
 
     async def __call__(self, line: str) -> tuple[int, str, str]:
         out, err = io.StringIO(), io.StringIO()
-        words = [*shlex.split(line), "--server", self.master.address]
+        words = [PATIENT_COMMAND, *shlex.split(line), "--server", self.master.address]
         if "--" in words:
             at = words.index("--")
             words = [*words[:at], *words[-2:], *words[at:-2]]

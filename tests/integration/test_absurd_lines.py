@@ -16,6 +16,7 @@ from orchestra.cli import master_flags as master
 from orchestra.cli.command import Command
 from orchestra.cli.flags import GLOBALS, Flag
 from tests.integration.api_master import serving
+from tests.waiting import DEADLINE_SECONDS
 
 SEED = 1
 VALUES_EACH = 3
@@ -135,7 +136,7 @@ async def test_no_command_line_crashes(verb: str, tmp_path: Path, monkeypatch: p
             at = words.index("--") if "--" in words else len(words)
             err = io.StringIO()
             line = [*words[:at], "--server", server.address, *words[at:]]
-            async with asyncio.timeout(20):
+            async with asyncio.timeout(DEADLINE_SECONDS):
                 return await main.run(line, out=io.StringIO(), err=err), err.getvalue()
 
         for made in ("create -f m.yaml", "create deploy d --replicas=0 -- sleep 1", "run p -- sleep 1"):

@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from orchestra.base.errors import NotFound
 from orchestra.hosts.local.cluster import free_port
 from orchestra.pb import core, discovery, meta
 from orchestra_agent.agent import Agent
@@ -22,9 +21,8 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.simulated import run_simulated
 from tests.integration.api_master import Master, serving
 from tests.integration.machine import comm
+from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read
 
-# Programs of pods that request nothing get a hundredth of a core where others want it.
-SECONDS = 60
 SERVER = ["python3", "-u", "-m", "http.server", "--bind", "0.0.0.0", "$(PORT)"]
 ISOLATIONS = ["host", "namespaces"] if os.geteuid() == 0 else ["host"]
 
@@ -45,7 +43,7 @@ def settings(master: Master, directory: Path, **words: Any) -> AgentSettings:
         stop_pods_on_exit=True,
         exit_grace_seconds=0.2,
         backoff_initial_ms=50,
-        linger_seconds=30,
+        linger_seconds=DEADLINE_SECONDS,
     )
     return replace(made, **words)
 
@@ -81,13 +79,6 @@ async def killed(given: AgentSettings, body: Callable[[Agent], Any]) -> None:
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def until(holds: Callable[[], bool]) -> None:
-    """For what happens without an event that a test could hear."""
-    async with asyncio.timeout(SECONDS):
-        while not holds():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
-
-
 def pod(name: str, command: list[str], policy: str = "Always", **fields: Any) -> core.Pod:
     made = core.Pod()
     made.metadata.name, made.metadata.namespace = name, "default"
@@ -100,37 +91,26 @@ def pod(name: str, command: list[str], policy: str = "Always", **fields: Any) ->
 
 async def seen(master: Master, name: str, holds: Callable[[core.Pod], bool]) -> core.Pod:
     """The pod, as soon as it is so."""
-    last: Any = None
-    try:
-        async with asyncio.timeout(SECONDS), master.client.watch("pods", "default") as watch:
-            async for event in watch:
-                if event.type != "DELETED" and event.obj.metadata.name == name:
-                    last = event.obj
-                    if holds(last):
-                        return last
-    except TimeoutError:
-        raise AssertionError(f"not seen; the last was {last}") from None
-    raise AssertionError
+    async with master.client.watch("pods", "default", fields=f"metadata.name={name}") as watch:
+        event = await until_read(
+            watch, lambda event: event.type != "DELETED" and holds(event.obj), what=f"pod {name}"
+        )
+    return event.obj
 
 
 async def deleted(master: Master, name: str) -> None:
     """Deletes the pod and returns when there is no such pod any more."""
     await master.client.delete("pods", "default", name)
-    async with asyncio.timeout(SECONDS):
-        with contextlib.suppress(NotFound):
-            while await master.client.get("pods", "default", name):  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+    await until(
+        lambda: master.client.list("pods", "default", fields=f"metadata.name={name}"),
+        lambda found: not found.items,
+    )
 
 
 async def said(master: Master, name: str, text: bytes) -> bytes:
     """All that a pod has said, once the text is in it."""
-    before = b""
-    async with asyncio.timeout(SECONDS), master.client.logs("default", name, follow=True) as pieces:
-        async for piece in pieces:
-            before += piece
-            if text in before:
-                return before
-    raise AssertionError(before)
+    async with master.client.logs("default", name, follow=True) as pieces:
+        return await until_heard(pieces, text)
 
 
 def main_of(found: core.Pod) -> core.ContainerStatus:
@@ -154,6 +134,7 @@ async def test_a_server_becomes_ready_answers_on_its_node_port_and_leaves_nothin
         wanted = pod("web", SERVER)
         container = wanted.spec.containers[0]
         container.ports.add(name="http", containerPort=80)
+        container.readinessProbe.timeoutSeconds = DEADLINE_SECONDS
         container.readinessProbe.handler.httpGet.path = "/"
         container.readinessProbe.handler.httpGet.port.CopyFrom(meta.IntOrString(type=1, strVal="http"))
         await master.client.create(wanted)
@@ -188,16 +169,14 @@ def agent_port(agent: Agent) -> int:
 
 async def get(port: int) -> str:
     """The first line of the answer, once somebody listens."""
-    async with asyncio.timeout(SECONDS):
-        while True:
-            with contextlib.suppress(OSError):
-                reader, writer = await asyncio.open_connection("127.0.0.1", port)
-                writer.write(b"GET / HTTP/1.0\r\n\r\n")
-                line = await reader.readline()
-                writer.close()
-                if line:
-                    return line.decode()
-            await asyncio.sleep(0.01)
+
+    async def first_line() -> str:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        with contextlib.closing(writer):
+            writer.write(b"GET / HTTP/1.0\r\n\r\n")
+            return (await reader.readline()).decode()
+
+    return await until(first_line, retry_on=OSError)
 
 
 async def test_ends_restarts_and_failures_are_told_as_kubernetes_words_them(
@@ -260,7 +239,7 @@ async def test_an_agent_killed_and_started_again_takes_its_pods_over(master: Mas
     await killed(given, first)
     # It ends while nobody is there to hear of it.
     go.touch()
-    await until(lambda: comm(pid) != "sh")
+    await until(lambda: comm(pid), lambda found: found != "sh")
     async with running(given):
         ended = await seen(master, "ends", lambda p: p.status.phase == "Failed")
         assert main_of(ended).state.terminated.exitCode == 9
@@ -323,9 +302,9 @@ async def test_pods_that_were_deleted_meanwhile_are_stopped_on_return(master: Ma
     async with running(given) as agent:
         assert is_running(await seen(master, "new", lambda p: p.status.phase not in ("", "Pending")))
         # The last of the old one may still be on its way out.
-        await until(lambda: agent.pods() == ["default/new"])
+        await until(agent.pods, lambda found: found == ["default/new"])
         await master.client.delete("pods", "default", "new", grace_seconds=0)
-        await until(lambda: not agent.pods())
+        await until(agent.pods, lambda found: not found)
         assert clear_leftovers(given.data_dir) == 0
 
 
@@ -352,7 +331,7 @@ async def test_pods_go_on_and_are_restarted_while_no_master_answers(tmp_path: Pa
             begun = await seen(first, "loop", lambda p: main_of(p).restartCount >= 1)
             await first.server.stop(0)
             count = len(list(marks.iterdir()))
-            await until(lambda: len(list(marks.iterdir())) >= count + 2)
+            await until(lambda: list(marks.iterdir()), lambda found: len(found) >= count + 2)
             async with serving(first.store, port=first.port) as second:
                 await seen(
                     second, "loop", lambda p: main_of(p).restartCount >= main_of(begun).restartCount + 2
@@ -363,7 +342,7 @@ async def test_pods_go_on_and_are_restarted_while_no_master_answers(tmp_path: Pa
 async def test_model_agents_run_and_finish_pods(master: Master) -> None:
     ready = asyncio.Event()
     task = asyncio.create_task(run_simulated(master.address, 5, prefix="n", ready=ready))
-    async with asyncio.timeout(SECONDS):
+    async with asyncio.timeout(DEADLINE_SECONDS):
         await ready.wait()
     wanted = pod("model", ["anything"])
     wanted.spec.containers[0].readinessProbe.handler.tcpSocket.port.CopyFrom(meta.IntOrString(intVal=80))

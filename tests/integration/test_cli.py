@@ -13,8 +13,8 @@ import yaml
 from orchestra.cli.main import run
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, NODE, POD, REPLICA_SET
 from orchestra.pb import apps, core
-from tests.integration.machine import until
-from tests.integration.shell import Screen, Shell
+from tests.integration.shell import Shell
+from tests.waiting import until
 
 WEB = """
 apiVersion: apps/v1
@@ -267,7 +267,7 @@ async def test_rollout_status_follows(shell: Shell) -> None:
         "Waiting for deployment spec update to be observed...\n",
         "error: timed out waiting for the condition\n",
     )
-    line = asyncio.create_task(shell.good("rollout status deploy/web --timeout=20s"))
+    line = asyncio.create_task(shell.good("rollout status deploy/web --timeout=2m"))
     for counts in ((1, 3, 0), (3, 4, 2), (3, 3, 2), (3, 3, 3)):
         found = await client.get(DEPLOYMENT, "default", "web")
         new = apps.Deployment()
@@ -295,17 +295,16 @@ async def test_rollout_status_follows(shell: Shell) -> None:
 
 async def test_watch_prints_each_change(shell: Shell) -> None:
     await shell.good("run a -- sleep 1")
-    out = Screen()
+    out = io.StringIO()
     words = ["get", "pods", "-w", "--output-watch-events", "-s", shell.master.address]
     line = asyncio.create_task(run(words, out=out, err=io.StringIO()))
-    until = out.until
-    await until("ADDED   a ")
+    await until(out.getvalue, lambda shown: "ADDED   a " in shown)
     await shell.good("run b -- sleep 1")
-    await until("ADDED   b ")
+    await until(out.getvalue, lambda shown: "ADDED   b " in shown)
     await shell.good("label pod b c=d")
-    await until("MODIFIED   b ")
+    await until(out.getvalue, lambda shown: "MODIFIED   b " in shown)
     await shell("delete pod b --force --grace-period=0")
-    await until("DELETED")
+    await until(out.getvalue, lambda shown: "DELETED" in shown)
     line.cancel()
     with pytest.raises(asyncio.CancelledError):
         await line

@@ -5,42 +5,24 @@ import os
 import shutil
 import signal
 import sys
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
-from orchestra.cli.readiness import follow, wait_for_node_ports, wait_for_nodes, wait_for_object
+from orchestra.cli.readiness import wait_for_node_ports, wait_for_nodes, wait_for_object
 from orchestra.client import Client
+from orchestra.control.agents.vouching import TLS_SECONDS, VOUCH_SECONDS_MAX
 from orchestra.hosts.local.cluster import LocalCluster, LocalProcess, descendants, free_port
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE, ApiObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 from scripts.load import Load, ask
 from scripts.tour import until_old_pods_are_gone
+from tests.integration.clusters import PATIENT, cluster_of, quiet, until_objects
 from tests.integration.examples import EXAMPLES, apply
 from tests.integration.machine import comm
-
-WAIT_SECONDS = 90.0
-
-
-def quiet(line: str) -> None:
-    """Nobody is watching."""
-
-
-# An agent that a busy machine keeps from answering for seconds has lost its session, but not its pods.
-PATIENT = "--node-eviction-grace=1h"
-
-
-@asynccontextmanager
-async def cluster_of(
-    agents: int, *master_flags: str, keep: bool = True
-) -> AsyncIterator[tuple[LocalCluster, Client]]:
-    cluster = LocalCluster(agents, port=free_port(), keep=keep, master_flags=master_flags, report=quiet)
-    async with cluster, Client(cluster.server) as client:
-        await wait_for_nodes(client, cluster, quiet)
-        yield cluster, client
+from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read
 
 
 def alive(pods: Mapping[str, ApiObject], app: str) -> list[ApiObject]:
@@ -59,20 +41,20 @@ async def ready(client: Client, app: str, count: int) -> list[ApiObject]:
         found[:] = alive(pods, app)
         return len(found) == count and all(is_ready(pod) for pod in found)
 
-    await follow(client, POD, "default", enough, WAIT_SECONDS)
+    await until_objects(client, POD, "default", enough)
     return found
 
 
 async def log_says(client: Client, pod: str, container: str, wanted: str) -> str:
     """Follows a log until it has said something, to the end of the line."""
-    said = b""
-    async with asyncio.timeout(WAIT_SECONDS):
-        async for data in client.logs("default", pod, container=container, follow=True):
-            said += data
-            whole = said[: said.rfind(b"\n") + 1]
-            if wanted.encode() in whole:
-                return whole.decode()
-    raise AssertionError(f"the log ended without {wanted!r}: {said.decode()}")
+    said = bytearray()
+
+    def has_said(piece: bytes) -> bool:
+        said.extend(piece)
+        return wanted.encode() in said.rpartition(b"\n")[0]
+
+    await until_read(client.logs("default", pod, container=container, follow=True), has_said)
+    return said.rpartition(b"\n")[0].decode()
 
 
 async def test_the_web_application_rolls_forth_and_back_without_a_failed_request() -> None:
@@ -118,8 +100,7 @@ def spawner_of(agent: LocalProcess) -> int:
 
 
 async def test_an_agent_that_is_killed_and_comes_back_costs_no_pod() -> None:
-    # A quarter of the grace is how long the spawner has to speak up, on a machine that may be busy.
-    async with cluster_of(3, "--node-eviction-grace=4s", keep=False) as (cluster, client):
+    async with cluster_of(3, keep=False) as (cluster, client):
         await apply(client, "replicaset.yaml")
         before = {pod.metadata.uid: pod for pod in await ready(client, "sleepers", 3)}
         out_of_rotation: list[str] = []
@@ -138,9 +119,10 @@ async def test_an_agent_that_is_killed_and_comes_back_costs_no_pod() -> None:
                 c.reason == "AgentRestarting" for node in nodes.values() for c in node.status.conditions
             )
 
-        await follow(client, NODE, "", awaited, WAIT_SECONDS)
-        # Longer than a lost node's pods would be left alone.
-        await asyncio.sleep(5.0)
+        await until_objects(client, NODE, "", awaited)
+        # A node whose spawner had not spoken up would be lost by now.
+        await asyncio.sleep(VOUCH_SECONDS_MAX + TLS_SECONDS)
+        assert awaited({victim: await client.get(NODE, "", victim)})
         await cluster.restart(cluster.agents[victim])
         await wait_for_nodes(client, cluster, quiet)
         after = {pod.metadata.uid: pod for pod in await ready(client, "sleepers", 3)}
@@ -184,8 +166,10 @@ async def test_a_machine_that_is_shut_down_gives_its_pods_away_without_a_failed_
                 found = alive(pods, "web")
                 return len(pods) == 3 and all(is_ready(p) and p.spec.nodeName != victim for p in found)
 
-            await follow(client, POD, "default", elsewhere, WAIT_SECONDS)
-            await asyncio.sleep(0.5)
+            await until_objects(client, POD, "default", elsewhere)
+            # Requests go on for a while after the last pod has gone.
+            answered = sum(load.tally.answers.values())
+            await until(lambda: sum(load.tally.answers.values()) > answered + 100 or load.tally.failures)
         assert load.tally.failures == []
         reasons = {event.reason for event in (await client.list("events", "default")).items}
         assert "TaintManagerEviction" in reasons
@@ -193,7 +177,7 @@ async def test_a_machine_that_is_shut_down_gives_its_pods_away_without_a_failed_
 
 
 async def test_a_lost_agents_pods_are_replaced_and_it_gives_up_the_old_ones_when_it_returns() -> None:
-    async with cluster_of(3, keep=False) as (cluster, client):
+    async with cluster_of(3, master_flags=(), keep=False) as (cluster, client):
         await apply(client, "replicaset.yaml")
         before = await ready(client, "sleepers", 3)
         victim = before[0].spec.nodeName
@@ -207,7 +191,7 @@ async def test_a_lost_agents_pods_are_replaced_and_it_gives_up_the_old_ones_when
             found = alive(pods, "sleepers")
             return len(found) == 3 and all(is_ready(p) and p.metadata.uid not in lost for p in found)
 
-        await follow(client, POD, "default", replaced, WAIT_SECONDS)
+        await until_objects(client, POD, "default", replaced)
         node = await client.get(NODE, "", victim)
         assert not is_ready(node)
         os.kill(spawner, signal.SIGCONT)
@@ -220,7 +204,7 @@ async def test_a_lost_agents_pods_are_replaced_and_it_gives_up_the_old_ones_when
 
 async def test_pods_of_a_killed_spawner_begin_anew_on_their_node() -> None:
     # However slow the machine is: its agent needs longer for another spawner.
-    async with cluster_of(2, "--node-eviction-grace", "1ms") as (cluster, client):
+    async with cluster_of(2, master_flags=["--node-eviction-grace=1ms"]) as (cluster, client):
         await apply(client, "replicaset.yaml")
         before = await ready(client, "sleepers", 3)
         victim = before[0].spec.nodeName
@@ -234,7 +218,7 @@ async def test_pods_of_a_killed_spawner_begin_anew_on_their_node() -> None:
             }
             return restarted == here and all(map(is_ready, found))
 
-        await follow(client, POD, "default", anew, WAIT_SECONDS)
+        await until_objects(client, POD, "default", anew)
 
 
 async def test_a_killed_master_comes_back_with_everything_and_no_pod_restarts() -> None:
@@ -249,7 +233,7 @@ async def test_a_killed_master_comes_back_with_everything_and_no_pod_restarts() 
             for _ in range(2):
                 master.started.clear()
                 cluster.kill(master)
-                async with asyncio.timeout(WAIT_SECONDS):
+                async with asyncio.timeout(DEADLINE_SECONDS):
                     await master.started.wait()
                 await wait_for_nodes(client, cluster, quiet)
         after = {pod.metadata.uid: pod.status.containerStatuses[0] for pod in await ready(client, "web", 3)}
@@ -258,11 +242,11 @@ async def test_a_killed_master_comes_back_with_everything_and_no_pod_restarts() 
             assert (status.restartCount, status.containerID) == (0, before[uid].containerID)
         assert load.tally.failures == []
         await client.delete(DEPLOYMENT, "default", "web")
-        await follow(client, POD, "default", lambda pods: not pods, WAIT_SECONDS)
+        await until_objects(client, POD, "default", lambda pods: not pods)
 
 
 async def test_two_containers_share_a_volume_and_a_host_name() -> None:
-    async with cluster_of(1, PATIENT) as (_, client):
+    async with cluster_of(1) as (_, client):
         await apply(client, "pair.yaml")
         await ready(client, "pair", 1)
         said = await log_says(client, "pair", "reader", "read on")
@@ -272,7 +256,7 @@ async def test_two_containers_share_a_volume_and_a_host_name() -> None:
 
 
 async def test_keepers_keep_their_numbers() -> None:
-    async with cluster_of(2, PATIENT) as (_, client):
+    async with cluster_of(2) as (_, client):
         await apply(client, "replicationcontroller.yaml")
         await apply(client, "replicaset.yaml")
         tickers = await ready(client, "ticker", 2)
@@ -289,7 +273,7 @@ async def test_keepers_keep_their_numbers() -> None:
             back = [p for p in alive(pods, "sleepers") if p.metadata.labels["tier"] == "back" and is_ready(p)]
             return pod is not None and not pod.metadata.ownerReferences and len(back) == 3
 
-        await follow(client, POD, "default", let_go, WAIT_SECONDS)
+        await until_objects(client, POD, "default", let_go)
         # Labelled back in: adopted, and one too many goes.
         await client.patch(POD, "default", free, {"metadata": {"labels": {"tier": "middle"}}})
         await ready(client, "sleepers", 3)
@@ -304,7 +288,7 @@ async def test_a_container_that_dies_is_restarted_and_one_that_may_not_is_not() 
         made.spec.containers.add(name="c", command=["/bin/sh", "-c", script])
         return made
 
-    async with cluster_of(1, PATIENT) as (_, client):
+    async with cluster_of(1) as (_, client):
         await client.create(pod("always", "exit 3", "Always"))
         await client.create(pod("never", "exit 3", "Never"))
         await client.create(pod("well", "exit 0", "OnFailure"))
@@ -321,7 +305,7 @@ async def test_a_container_that_dies_is_restarted_and_one_that_may_not_is_not() 
                 and states["always"].containerStatuses[0].lastState.terminated.exitCode == 3
             )
 
-        await follow(client, POD, "default", as_wanted, WAIT_SECONDS)
+        await until_objects(client, POD, "default", as_wanted)
         never = await client.get(POD, "default", "never")
         assert never.status.containerStatuses[0].state.terminated.exitCode == 3
         assert never.status.containerStatuses[0].restartCount == 0
@@ -332,6 +316,7 @@ async def test_up_runs_the_example_and_leaves_nothing(tmp_path: Path) -> None:
     process = await asyncio.create_subprocess_exec(
         str(Path(sys.executable).parent / "orchestra"),
         "up",
+        PATIENT,
         "--port",
         str(free_port()),
         "-f",
@@ -344,11 +329,7 @@ async def test_up_runs_the_example_and_leaves_nothing(tmp_path: Path) -> None:
     assert process.stdout is not None
     said = ""
     try:
-        async with asyncio.timeout(WAIT_SECONDS):
-            while "until Ctrl-C" not in said:
-                line = (await process.stdout.readline()).decode()
-                assert line, f"it ended: {said}"
-                said += line
+        said = (await until_heard(process.stdout, b"until Ctrl-C")).decode()
         address = next(
             word for line in said.splitlines() if " answers at " in line for word in line.split()[3:]
         )
@@ -357,7 +338,7 @@ async def test_up_runs_the_example_and_leaves_nothing(tmp_path: Path) -> None:
         assert len(list(tmp_path.iterdir())) == 1
     finally:
         process.send_signal(signal.SIGINT)
-        rest = (await asyncio.wait_for(process.communicate(), WAIT_SECONDS))[0].decode()
+        rest = (await asyncio.wait_for(process.communicate(), DEADLINE_SECONDS))[0].decode()
     assert process.returncode == 0, rest
     assert "Traceback" not in said + rest
     assert list(tmp_path.iterdir()) == []
@@ -384,7 +365,7 @@ async def test_up_gives_up_on_a_master_that_cannot_run_and_shares_no_directory(t
             str(Path(sys.executable).parent / "orchestra"), "up", "--agents=0", f"--data-dir={tmp_path / 'kept'}",
             stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT,
         )  # fmt: skip
-        async with asyncio.timeout(WAIT_SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             said, _ = await process.communicate()
         return process.returncode, said.decode()
 

@@ -12,21 +12,22 @@ from orchestra.base.errors import OrchestraError
 from orchestra.master import machine_networks
 from orchestra.objects.network.ranges import joined, ranges_of
 from orchestra_agent.kernel import netns
-from tests.integration.access.secure_master import eventually, secure_master
+from tests.integration.access.secure_master import secure_master
+from tests.waiting import until
 
 
 async def until_api_endpoints(client, addresses):
     """Waits until the slices of the Service kubernetes list just these."""
 
-    async def are_listed():
+    async def listed():
         slices = await client.list(
             "endpointslices", "default", labels="kubernetes.io/service-name=kubernetes"
         )
-        return set(addresses) == {
+        return {
             f"{each.addresses[0]}:{part.ports[0].port}" for part in slices.items for each in part.endpoints
         }
 
-    await eventually(are_listed)
+    await until(listed, lambda found: found == set(addresses))
 
 
 async def test_the_ranges_are_kept_until_the_owner_changes_them(tmp_path):
@@ -49,10 +50,7 @@ async def test_the_ranges_are_kept_until_the_owner_changes_them(tmp_path):
         assert line in await master.good("cluster-info")
         await master.owner.patch("servicecidrs", "", "kubernetes", {"spec": {"cidrs": ["198.19.1.0/24"]}})
 
-        async def has_moved():
-            return "198.19.1.1 " in await master.good("get services")
-
-        await eventually(has_moved)
+        await until(lambda: master.good("get services"), lambda shown: "198.19.1.1 " in shown)
         context = ssl.create_default_context(cadata=(await master.owner.authorities()).decode())
         context.set_alpn_protocols(["h2"])
         for name in (

@@ -12,22 +12,16 @@ import pytest
 import pytest_asyncio
 
 from orchestra.cli.main import run as orchestra
-from orchestra.cli.readiness import wait_for_nodes
-from orchestra.client import Client
-from orchestra.hosts.local.cluster import LocalCluster, free_port
-from tests.integration.test_cluster import PATIENT
-from tests.integration.test_pod_streams import SECONDS, run
+from tests.integration.clusters import cluster_of
+from tests.integration.test_pod_streams import run
+from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def server() -> AsyncIterator[str]:
-    async with (
-        LocalCluster(1, port=free_port(), master_flags=[PATIENT], report=lambda line: None) as cluster,
-        Client(cluster.server) as client,
-    ):
-        await wait_for_nodes(client, cluster, lambda line: None)
+    async with cluster_of(1) as (cluster, client):
         volumes = {"volumeMounts": [{"name": "v", "mountPath": "/srv/in"}]}
         await run(
             client, "box", ["sleep", "infinity"], pod={"volumes": [{"name": "v", "emptyDir": {}}]}, **volumes
@@ -37,7 +31,7 @@ async def server() -> AsyncIterator[str]:
 
 async def cp(server: str, *words: str) -> tuple[int, str]:
     out, err = io.StringIO(), io.StringIO()
-    async with asyncio.timeout(SECONDS):
+    async with asyncio.timeout(DEADLINE_SECONDS):
         code = await orchestra(["cp", "--server", server, *words], out=out, err=err)
     return code, err.getvalue()
 
@@ -111,7 +105,7 @@ async def test_errors_of_copies(server: str, tmp_path: Path) -> None:
 async def test_existing_links_and_pipes_are_written_to(server: str, tmp_path: Path) -> None:
     async def inside(script: str) -> str:
         out = io.StringIO()
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             assert (
                 await orchestra(["exec", "--server", server, "box", "--", "sh", "-c", script], out=out) == 0
             )
@@ -154,7 +148,7 @@ async def test_blocked_copy_can_be_interrupted(server: str, tmp_path: Path) -> N
     loop.add_reader(reader, written.set)
     line = ["cp", "--server", server, "box:/srv/in/large", str(tmp_path / "pipe")]
     process = await asyncio.create_subprocess_exec(sys.executable, "-m", "orchestra.cli.main", *line)
-    async with asyncio.timeout(SECONDS):
+    async with asyncio.timeout(DEADLINE_SECONDS):
         await written.wait()
         loop.remove_reader(reader)
         process.send_signal(signal.SIGINT)

@@ -10,7 +10,8 @@ from orchestra.pb import core
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.volumes.removal import remove_tree
 from tests.integration.api_master import Master, serving
-from tests.integration.test_agent import main_of, pod, running, seen, settings, until
+from tests.integration.test_agent import main_of, pod, running, seen, settings
+from tests.waiting import until
 
 
 @pytest.fixture

@@ -7,7 +7,6 @@ import pytest
 from orchestra.base.errors import Forbidden
 from orchestra.cli.draining import DrainOptions, drain
 from orchestra.cli.errors import Reported
-from orchestra.cli.waiting import until
 from orchestra.control.controllers.plans.pods import is_deleting, pod_from_template
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.fencing import fence
@@ -18,6 +17,7 @@ from tests.integration.shell import Shell
 from tests.unit.control.controllers.cluster import replica_set, set_ready
 from tests.unit.store import samples
 from tests.unit.store.objects.test_evicting import add_pods
+from tests.waiting import until
 
 
 async def test_a_drain_says_what_holds_it_up(shell: Shell) -> None:
@@ -53,7 +53,7 @@ async def test_no_grace_period_gets_past_fencing(shell: Shell) -> None:
     await client.create(fenced)
     async with asyncio.timeout(60), asyncio.TaskGroup() as group:
         group.create_task(shell.good("drain n1 --force --grace-period=0"))
-        found = await until(client, POD, "default", "db", lambda p: p is None or is_deleting(p))
+        found = await until(lambda: client.get(POD, "default", "db"), is_deleting)
         assert found.metadata.deletionGracePeriodSeconds == 1
         await client.delete(POD, "default", "db", grace_seconds=0)
 

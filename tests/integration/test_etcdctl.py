@@ -6,7 +6,6 @@ Both servers get the same commands in the same order, so that revisions are equa
 import json
 import os
 import subprocess
-import time
 from collections.abc import Iterator
 from hashlib import sha256
 from pathlib import Path
@@ -18,6 +17,7 @@ from orchestra.store.persistence.errors import Damaged
 from orchestra.store.replication.backup import check_backup, restore_backup
 from orchestra.store.replication.bootstrap import single_member
 from tests.integration.real_etcd import COMMAND_SECONDS, Pair, serving_pair
+from tests.waiting import until_blocking
 
 
 @pytest.fixture(scope="module")
@@ -190,12 +190,7 @@ def test_a_lease_ends_by_itself(pair: Pair) -> None:
     pair.same("lease", "grant", "8")
     pair.remember_lease()
     pair.same("put", "/ends", "1", "--lease", "{lease}")
-    deadline = time.monotonic() + COMMAND_SECONDS
-    while time.monotonic() < deadline:
-        theirs, ours = pair.run("get", "/ends")
-        if not theirs.stdout and not ours.stdout:
-            break
-        time.sleep(0.1)
+    until_blocking(lambda: [each.stdout for each in pair.run("get", "/ends")], lambda shown: not any(shown))
     pair.same("get", "/ends", "-w", "json")
     pair.same("lease", "timetolive", "{lease}")
 

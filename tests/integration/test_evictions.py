@@ -1,13 +1,14 @@
 """Pods that are ended because the node runs out of something, or because they took more disk than they may."""
 
-import asyncio
 import sys
 from pathlib import Path
 
 from orchestra.pb import core
 from orchestra_agent.node.pressure import Signal
+from tests.conformance.place import condition, is_true
 from tests.integration.api_master import serving
-from tests.integration.test_agent import SECONDS, pod, running, seen, settings
+from tests.integration.test_agent import pod, running, seen, settings
+from tests.waiting import until
 
 # Takes some memory, so that it is above a request of nothing.
 EAT = "import time; b = bytearray(30 << 20); print('full', flush=True); time.sleep(1000)"
@@ -36,14 +37,11 @@ async def test_under_memory_pressure_the_pod_above_its_requests_goes(tmp_path: P
             assert said.startswith("The node was low on resource: memory. Threshold quantity: ")
             assert "Container main was using " in said
             assert gone.status.containerStatuses[0].state.terminated.exitCode == 137
-            async with asyncio.timeout(SECONDS), master.client.watch("nodes") as watch:
-                async for event in watch:
-                    if event.obj is None:
-                        continue
-                    conditions = {c.type: c.status for c in event.obj.status.conditions}
-                    if conditions.get("MemoryPressure") == "True":
-                        assert conditions["DiskPressure"] == "False"
-                        break
+            nodes = await until(
+                lambda: master.client.list("nodes"),
+                lambda found: any(is_true(node, "MemoryPressure") for node in found.items),
+            )
+            assert condition(nodes.items[0], "DiskPressure").status == "False"
 
 
 async def test_a_volume_above_its_size_limit_ends_its_pod(tmp_path: Path) -> None:

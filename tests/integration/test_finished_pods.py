@@ -1,22 +1,20 @@
 """Pods that an agent has packed keep their logs, never run again, and leave no files when deleted."""
 
-import asyncio
-
 from orchestra.cli.readiness import wait_for_nodes
-from orchestra.client import Client
-from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.objects import jobs
 from orchestra.objects.kinds import JOB, POD
 from orchestra_agent.pods.registry import ENDED_WORKERS_MAX
-from tests.conformance.place import SECONDS, Place, is_true
+from tests.conformance.place import Place, is_true
 from tests.conformance.test_sig_apps_jobs import indexed
+from tests.integration.clusters import cluster_of
+from tests.waiting import DEADLINE_SECONDS, until
 
 
 async def run(place: Place, name: str, count: int) -> None:
     await place.create(
         indexed("cat /proc/sys/kernel/random/uuid", count, parallelism=4) | {"metadata": {"name": name}}
     )
-    await place.until(JOB, name, lambda job: is_true(job, "Complete"), seconds=3 * SECONDS)
+    await place.until(JOB, name, lambda job: is_true(job, "Complete"), seconds=3 * DEADLINE_SECONDS)
 
 
 async def logs(place: Place) -> set[str]:
@@ -25,10 +23,7 @@ async def logs(place: Place) -> set[str]:
 
 async def test_many_finished_pods_outlast_restarts_and_are_deleted() -> None:
     count = ENDED_WORKERS_MAX + 6
-    flags = ("--node-eviction-grace", "1h")
-    cluster = LocalCluster(1, port=free_port(), master_flags=flags, keep=False, report=print)
-    async with cluster, Client(cluster.server) as client:
-        await wait_for_nodes(client, cluster, print)
+    async with cluster_of(1, keep=False) as (cluster, client):
         place = Place(client, cluster, "default")
         await run(place, "many", count)
         said = await logs(place)
@@ -43,6 +38,4 @@ async def test_many_finished_pods_outlast_restarts_and_are_deleted() -> None:
         folders = cluster.data_dir / "n1" / "pods"
         assert len(list(folders.iterdir())) >= count
         await client.delete_collection(JOB, "default")
-        async with asyncio.timeout(SECONDS):
-            while any(folders.iterdir()):  # noqa: ASYNC110 - no event tells of a node's files
-                await asyncio.sleep(0.05)
+        await until(lambda: list(folders.iterdir()), lambda left: not left)

@@ -17,10 +17,10 @@ from tests.integration.api_master import Master, serving
 from tests.integration.interop import METHODS
 from tests.integration.judges import program
 from tests.unit.aio.certificates import Authority
+from tests.waiting import DEADLINE_SECONDS
 
 ROOT = Path(__file__).parents[2]
 NODE_CLIENT = ROOT / "tests" / "judges" / "node" / "client.js"
-SECONDS = 60
 
 
 @pytest.fixture(params=[GRPCIO, HTTP2])
@@ -32,7 +32,7 @@ async def master(request: Any, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
 
 async def run(*command: str, code: int = 0, stdin: bytes = b"", **environment: str) -> str:
     """What a command prints."""
-    async with asyncio.timeout(SECONDS):
+    async with asyncio.timeout(DEADLINE_SECONDS):
         process = await asyncio.create_subprocess_exec(
             *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env={**os.environ, **environment}
         )

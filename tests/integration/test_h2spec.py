@@ -17,10 +17,10 @@ from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.http2.server import Http2Server
 from tests.integration.judges import program
 from tests.unit.aio.certificates import Authority
+from tests.waiting import DEADLINE_SECONDS
 
 # Header blocks of several times this length are to exceed the largest frame that the server takes.
 HEADER_BYTES = 61_000
-SECONDS = 60
 CLIENT_CASES = 57
 
 
@@ -33,7 +33,7 @@ async def test_h2spec_passes_whole(tmp_path: Path, with_tls: bool) -> None:
     if with_tls:
         options += ["--tls", "--insecure"]
     try:
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             process = await asyncio.create_subprocess_exec(
                 program("h2spec"), *options, stdout=PIPE, stderr=STDOUT
             )
@@ -69,7 +69,7 @@ async def test_h2specd_passes_whole(first_port: int, monkeypatch: pytest.MonkeyP
     assert process.stdout is not None
     results = []
     try:
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             assert b"BROWSER mode" in await process.stdout.readline()
             for port in ports:
                 async with Http2Channel(f"127.0.0.1:{port}") as channel:

@@ -22,9 +22,9 @@ from tests.integration.interop import (
     pb,
 )
 from tests.integration.judges import program
+from tests.waiting import DEADLINE_SECONDS
 
 GRPC_GO = "grpc-go"
-SECONDS = 60
 # Of a call whose messages are compressed, in one direction: tens of thousands of zeros.
 COMPRESSED_BYTES_MAX = 10_000
 
@@ -64,7 +64,7 @@ async def way(request: Any, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tu
     async with serving(server, monkeypatch) as address, Cuttable(address) as between:
         monkeypatch.setenv(ENGINE, caller)
         limits = {"keepalive": CLIENT_KEEPALIVE, "request_bytes_max": REQUEST_BYTES_MAX}
-        async with new_channel(between.address, **limits) as channel, asyncio.timeout(SECONDS):
+        async with new_channel(between.address, **limits) as channel, asyncio.timeout(DEADLINE_SECONDS):
             yield channel, between
 
 
@@ -94,7 +94,7 @@ async def test_compressed_messages(way: tuple[Channel, Cuttable]) -> None:
 
 async def test_all_cases_from_grpc_go(monkeypatch: pytest.MonkeyPatch) -> None:
     names = [*CASES, "unimplemented_service", "client_compressed_unary", "client_compressed_streaming"]
-    async with serving(HTTP2, monkeypatch) as address, asyncio.timeout(SECONDS):
+    async with serving(HTTP2, monkeypatch) as address, asyncio.timeout(DEADLINE_SECONDS):
         process = await asyncio.create_subprocess_exec(
             program("interop"), "call", address, *names, stdout=PIPE, stderr=PIPE
         )

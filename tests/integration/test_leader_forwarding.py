@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -29,8 +29,8 @@ from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra_agent.link.session import MasterSession
 from orchestra_agent.simulated import SimulatedAgent
-
-SECONDS = 30
+from tests.integration.clusters import patient_client
+from tests.waiting import DEADLINE_SECONDS, until
 
 
 @dataclass(slots=True)
@@ -113,15 +113,7 @@ async def masters(count: int = 3) -> AsyncIterator[list[Master]]:
 
 
 async def connected(master: Master, node: str = "n1", yes: bool = True) -> None:
-    changed = asyncio.Event()
-    unsubscribe = master.liveness.subscribe(lambda _: changed.set())
-    try:
-        async with asyncio.timeout(SECONDS):
-            while (state := master.liveness.state(node)) is None or state.connected is not yes:
-                changed.clear()
-                await changed.wait()
-    finally:
-        unsubscribe()
+    await until(lambda: master.liveness.state(node), lambda state: state and state.connected is yes)
 
 
 @contextlib.asynccontextmanager
@@ -153,14 +145,14 @@ async def test_an_agent_is_referred_to_the_leader_and_learns_all_addresses() -> 
 @pytest.fixture
 def held_for_long(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the end of the election ends an agent's waiting, not a timeout."""
-    monkeypatch.setattr("orchestra.api.grpc.agent_service.HOLD_SECONDS", 10 * SECONDS)
-    monkeypatch.setattr("orchestra_agent.link.session._WELCOME_TIMEOUT_S", 10 * SECONDS)
+    monkeypatch.setattr("orchestra.api.grpc.agent_service.HOLD_SECONDS", 10 * DEADLINE_SECONDS)
+    monkeypatch.setattr("orchestra_agent.link.session._WELCOME_TIMEOUT_S", 10 * DEADLINE_SECONDS)
 
 
 @pytest.mark.usefixtures("held_for_long")
 async def test_an_agent_waits_during_an_election_and_is_accepted_after_it() -> None:
     async with masters() as (one, two, three), agent_of(two.address):
-        await until(lambda: two.server._agents._waiting == 1)
+        await until(lambda: two.server._agents._waiting, lambda found: found == 1)
         two.lead([one, two, three])
         await connected(two)
 
@@ -287,18 +279,12 @@ async def test_a_forwarded_stream_keeps_its_errors_deadline_and_end() -> None:
         assert [(await call.read()).data for _ in range(2)] == [b"one\n", b"two\n"]
         assert 900 < (logs.seconds_left[0] or 0) <= 1000
         call.cancel()
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             await logs.left.wait()
-        async with Client(one.address) as client:
+        async with patient_client(one.address) as client:
             with pytest.raises(NotFound) as caught:
                 await anext(client.logs("default", "none"))
             assert (caught.value.kind, caught.value.name) == ("pods", "none")
-
-
-async def until(holds: Callable[[], bool]) -> None:
-    async with asyncio.timeout(SECONDS):
-        while not holds():  # noqa: ASYNC110 - what is counted here has no event
-            await asyncio.sleep(0)
 
 
 async def test_a_channel_to_a_former_leader_closes_with_its_last_call() -> None:
@@ -313,11 +299,11 @@ async def test_a_channel_to_a_former_leader_closes_with_its_last_call() -> None:
         call = stub(channel, LOGS).Read(api.LogRequest(pod="web"))
         await call.read()
         two.lead(every)
-        async with Client(one.address) as client:
+        async with patient_client(one.address) as client:
             assert (await client.status()).master == "m2"
         assert len(forwarding._calls) == 1
         call.cancel()
-        await until(lambda: not forwarding._calls)
+        await until(lambda: forwarding._calls, lambda found: not found)
 
 
 async def test_a_node_registers_with_the_leader() -> None:

@@ -20,7 +20,8 @@ from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import process_tags
 from orchestra_agent.runtime.spawner.cgroups import Cgroups, node_group
 from orchestra_agent.runtime.spawner.forker import Forker
-from tests.integration.machine import PATH, SLEEP, Machine, groups_named, until
+from tests.integration.machine import PATH, SLEEP, Machine, groups_named
+from tests.waiting import until
 
 ROOT = Path(__file__).parents[2]
 MIB = 1 << 20
@@ -98,8 +99,7 @@ async def test_the_cpu_limit_holds(machine: Machine) -> None:
         return (await machine.runtime.stats("p"))["p/main/1"].cpu_millis_total
 
     began, before = time.monotonic(), await used_millis()
-    while (used := await used_millis() - before) < 100:  # noqa: ASYNC110 - nobody tells
-        await asyncio.sleep(0.05)
+    used = await until(used_millis, lambda total: total - before >= 100) - before
     # Relative to the time that passed. The quota of one period may be used at once.
     assert used < 200 * (time.monotonic() - began) + 50, "more than a fifth of a core"
 
@@ -172,7 +172,7 @@ async def check_cgroup_v2(tmp_path: Path) -> None:
     assert (await asyncio.to_thread(os.waitpid, pid, 0))[1] == 0
     (file,) = groups.join_files("pod/main.1")
     process = await asyncio.create_subprocess_exec("sh", "-c", f"echo 0 > {file}; exec sleep 1000")
-    await until(lambda: groups.processes("pod") == [process.pid])
+    await until(lambda: groups.processes("pod"), lambda found: found == [process.pid])
     assert groups.usage("pod/main.1")[0] >= 0
     assert groups.kill("pod/main.1")
     assert await process.wait() == -signal.SIGKILL

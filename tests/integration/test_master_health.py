@@ -3,9 +3,9 @@
 import os
 import signal
 
-from orchestra.client import Client
 from orchestra.hosts.local.cluster import LocalCluster
-from tests.integration.access.secure_master import eventually
+from tests.integration.clusters import patient_client
+from tests.waiting import until
 
 
 async def test_a_master_that_is_heard_again_has_no_problem():
@@ -15,15 +15,15 @@ async def test_a_master_that_is_heard_again_has_no_problem():
             """m3 as the leader lists it, if that holds."""
             found = []
             for name in running:
-                async with Client(cluster.servers[name], retry_seconds=60, deadline_seconds=60) as client:
+                async with patient_client(cluster.servers[name]) as client:
                     found += (each for each in (await client.members()).members if each.HasField("active"))
             return [each for each in found if each.name == "m3" and holds(each)]
 
         pid = cluster.masters["m3"].pid
-        await eventually(lambda: seen(lambda each: each.started))
+        await until(lambda: seen(lambda each: each.started))
         os.kill(pid, signal.SIGSTOP)
         try:
-            await eventually(lambda: seen(lambda each: each.reason, ("m1", "m2")))
+            await until(lambda: seen(lambda each: each.reason, ("m1", "m2")))
         finally:
             os.kill(pid, signal.SIGCONT)
-        assert not (await eventually(lambda: seen(lambda each: each.active)))[0].reason
+        assert not (await until(lambda: seen(lambda each: each.active)))[0].reason

@@ -19,8 +19,7 @@ from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
 from orchestra.store.objects import ObjectStore
 from tests.integration.cuttable import Cuttable
 from tests.integration.etcd_server import EtcdServer
-
-WAIT_SECONDS = 60
+from tests.waiting import DEADLINE_SECONDS, until, until_read
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +34,7 @@ def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdServer]:
 
 @pytest.fixture
 async def store(etcd: EtcdServer) -> AsyncIterator[EtcdStore]:
-    async with await EtcdStore.open([etcd.address]) as opened:
+    async with await EtcdStore.open([etcd.address], timeout_seconds=DEADLINE_SECONDS) as opened:
         await opened.txn(Txn(success=(DeleteRange(b"\0", b"\0"),)))
         yield opened
 
@@ -81,9 +80,7 @@ async def test_events_are_recorded_under_a_lease(objects: ObjectStore, store: Et
     running = asyncio.create_task(recorder.run())
     with objects.watch(EVENT) as watch:
         recorder.record(await objects.create(pod("a")), "Normal", "Tested", "it was")
-        async with asyncio.timeout(WAIT_SECONDS):
-            while not (batch := await anext(watch)).events:
-                pass
+        batch = await until_read(watch, lambda batch: batch.events)
     assert batch.events[0].obj.reason == "Tested"
     kept = (await store.range(Range(b"/registry/events/", b"/registry/events0"))).kvs
     assert [kv.lease != 0 for kv in kept] == [True]
@@ -104,7 +101,7 @@ async def test_informers_outlive_a_killed_etcd(
 
     running = asyncio.create_task(informers.run())
     try:
-        async with asyncio.timeout(WAIT_SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             await informers.wait_synced()
         informer.subscribe(told)
         for name in ("a", "b"):
@@ -130,39 +127,34 @@ async def test_informers_outlive_a_killed_etcd(
 
 
 async def has_seen(informer: Informer, objects: ObjectStore) -> None:
-    await informer.wait_revision((await objects.list(POD)).revision, WAIT_SECONDS)
+    await informer.wait_revision((await objects.list(POD)).revision, DEADLINE_SECONDS)
 
 
 async def labelled(objects: ObjectStore, value: str) -> ApiObject:
     """Sets a label, as often as it takes until etcd answers."""
-    async with asyncio.timeout(WAIT_SECONDS):
-        while True:
-            try:
-                return await objects.mutate(POD, "default", "a", lambda obj: label(obj, value))
-            except ApiError:
-                await asyncio.sleep(0.05)
+    return await until(
+        lambda: objects.mutate(POD, "default", "a", lambda obj: label(obj, value)), retry_on=ApiError
+    )
 
 
 async def test_one_leads_and_resigning_hands_over_at_once(
     etcd: EtcdServer, store: EtcdStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(election, "RESIGN_SECONDS", WAIT_SECONDS)
+    monkeypatch.setattr(election, "RESIGN_SECONDS", DEADLINE_SECONDS)
     async with (
-        await EtcdStore.open([etcd.address]) as other,
+        await EtcdStore.open([etcd.address], timeout_seconds=DEADLINE_SECONDS) as other,
         # Nobody would wait until this lease has run out.
-        EtcdElection(store, "m1", "m1:7070", ttl_seconds=10 * WAIT_SECONDS) as one,
+        EtcdElection(store, "m1", "m1:7070", ttl_seconds=10 * DEADLINE_SECONDS) as one,
     ):
         first = await one.won()
         assert one.leader == Leader("m1", "m1:7070")
-        async with EtcdElection(other, "m2", "m2:7070") as two:
-            async with asyncio.timeout(WAIT_SECONDS):
-                while two.leader is None:
-                    await two.changed()
+        async with EtcdElection(other, "m2", "m2:7070", ttl_seconds=10 * DEADLINE_SECONDS) as two:
+            await until(lambda: two.leader)
             assert two.leader == Leader("m1", "m1:7070")
             done = await store.txn(Txn(first.guards, (Put(b"k", b"first"),)))
             assert done.succeeded
             await one.close()
-            async with asyncio.timeout(WAIT_SECONDS):
+            async with asyncio.timeout(DEADLINE_SECONDS):
                 await first.over()
                 second = await two.won()
             assert two.leader == Leader("m2", "m2:7070")
@@ -172,7 +164,7 @@ async def test_one_leads_and_resigning_hands_over_at_once(
             held = (await store.range(Range(LEADER_KEY))).kvs[0]
             said = json.loads(held.value)
             assert (said["name"], said["address"]) == ("m2", "m2:7070")
-    async with await EtcdStore.open([etcd.address]) as afterwards:
+    async with await EtcdStore.open([etcd.address], timeout_seconds=DEADLINE_SECONDS) as afterwards:
         assert (await afterwards.range(Range(LEADER_KEY))).count == 0
 
 
@@ -182,41 +174,37 @@ async def test_a_leader_that_is_cut_off_stops_before_another_one_leads(
     loop = asyncio.get_running_loop()
     async with (
         Cuttable(etcd.address) as way,
-        await EtcdStore.open([way.address]) as cut_off,
+        await EtcdStore.open([way.address], timeout_seconds=DEADLINE_SECONDS) as cut_off,
         EtcdElection(cut_off, "m1", "m1:7070", ttl_seconds=4) as one,
     ):
         first = await one.won()
         async with EtcdElection(store, "m2", "m2:7070", ttl_seconds=4) as two:
             won_ns = one._renewed_ns
-            async with asyncio.timeout(WAIT_SECONDS):
-                while one._renewed_ns == won_ns or two.leader is None:  # noqa: ASYNC110 - a renewal has no event
-                    await asyncio.sleep(0.01)
+            await until(lambda: one._renewed_ns != won_ns and two.leader)
             assert not first.is_over
             way.cut()
             ended: list[float] = []
             first_over = asyncio.ensure_future(first.over())
             first_over.add_done_callback(lambda _: ended.append(loop.time()))
-            async with asyncio.timeout(WAIT_SECONDS):
+            async with asyncio.timeout(DEADLINE_SECONDS):
                 await two.won()
             won = loop.time()
             assert ended
             assert ended[0] < won
             assert one.leader != Leader("m1", "m1:7070")
             way.mend()
-            async with asyncio.timeout(WAIT_SECONDS):
-                while one.leader != Leader("m2", "m2:7070"):
-                    await one.changed()
+            await until(lambda: one.leader, lambda found: found == Leader("m2", "m2:7070"))
 
 
 async def test_a_term_that_was_given_up_is_not_resumed(etcd: EtcdServer) -> None:
     async with (
         Cuttable(etcd.address) as way,
-        await EtcdStore.open([way.address]) as store,
+        await EtcdStore.open([way.address], timeout_seconds=DEADLINE_SECONDS) as store,
         EtcdElection(store, "m1", "m1:7070", ttl_seconds=2) as one,
     ):
         first = await one.won()
         way.cut()
-        async with asyncio.timeout(WAIT_SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             await first.over()
             way.mend()
             second = await one.won()
@@ -226,12 +214,12 @@ async def test_a_term_that_was_given_up_is_not_resumed(etcd: EtcdServer) -> None
 
 
 async def test_a_deleted_key_ends_the_term(store: EtcdStore, objects: ObjectStore) -> None:
-    async with EtcdElection(store, "m1", "m1:7070") as one:
+    async with EtcdElection(store, "m1", "m1:7070", ttl_seconds=DEADLINE_SECONDS // 4) as one:
         first = await one.won()
         guarded = ObjectStore(store, clock=SystemClock(), guards=tuple(first.guards))
         await guarded.create(pod("a"))
         await store.txn(Txn(success=(DeleteRange(LEADER_KEY),)))
-        async with asyncio.timeout(WAIT_SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             await first.over()
             second = await one.won()
         assert list(second.guards) != list(first.guards)

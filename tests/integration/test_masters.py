@@ -6,13 +6,12 @@ import os
 import re
 import shutil
 import signal
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from orchestra.base.errors import ApiError
 from orchestra.cli.main import run
-from orchestra.cli.readiness import follow, wait_for_node_ports, wait_for_nodes, wait_for_object
+from orchestra.cli.readiness import wait_for_node_ports, wait_for_nodes, wait_for_object
 from orchestra.client import Client
 from orchestra.hosts.local.cluster import LocalCluster, LocalProcess, free_port
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, NODE, POD, SERVICE, ApiObject
@@ -21,33 +20,17 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 from scripts.load import Load, ask
 from scripts.tour import until_old_pods_are_gone
+from tests.integration.clusters import PATIENT_COMMAND, cluster_of, patient_client, quiet, until_objects
 from tests.integration.etcd_server import EtcdServer
 from tests.integration.examples import apply
 from tests.integration.test_cluster_ranges import until_api_endpoints
-
-WAIT_SECONDS = 90.0
-
-
-def quiet(line: str) -> None:
-    """Nobody is watching."""
-
-
-@asynccontextmanager
-async def cluster_of(
-    masters: int, agents: int, *, data_dir: Path | None = None, keep: bool = True, store: str = ""
-) -> AsyncIterator[tuple[LocalCluster, Client]]:
-    cluster = LocalCluster(
-        agents, masters=masters, port=0, data_dir=data_dir, keep=keep, store=store, report=quiet
-    )
-    async with cluster, Client(cluster.server) as client:
-        await wait_for_nodes(client, cluster, quiet)
-        yield cluster, client
+from tests.waiting import DEADLINE_SECONDS, until, until_read
 
 
 async def typed(server: str, *words: str, code: int = 0) -> str:
     """Types a command; what it says."""
     out, err = io.StringIO(), io.StringIO()
-    ended = await run([*words, "--server", server], out=out, err=err)
+    ended = await run([*words, "--server", server, PATIENT_COMMAND], out=out, err=err)
     said = out.getvalue() + err.getvalue()
     assert ended == code, said
     assert "Traceback" not in said
@@ -70,7 +53,7 @@ async def ready(client: Client, app: str, count: int) -> dict[str, tuple[str, st
                 found[pod.metadata.name] = (pod.metadata.uid, status.containerID, status.restartCount)
         return len(alive) == count and all(is_ready(pod) for pod in alive)
 
-    await follow(client, POD, "default", enough, WAIT_SECONDS)
+    await until_objects(client, POD, "default", enough)
     return found
 
 
@@ -87,7 +70,6 @@ class Writer:
     def __init__(self, client: Client) -> None:
         # The resourceVersion of each, by name.
         self.acknowledged: dict[str, str] = {}
-        self._written = asyncio.Event()
         self._client = client
 
     async def __aenter__(self) -> "Writer":
@@ -100,10 +82,8 @@ class Writer:
 
     async def goes_on(self) -> None:
         """Waits for a write that has begun after this was asked: the second that is acknowledged."""
-        async with asyncio.timeout(WAIT_SECONDS):
-            for _ in range(2):
-                self._written.clear()
-                await self._written.wait()
+        before = len(self.acknowledged)
+        await until(lambda: len(self.acknowledged), lambda count: count >= before + 2)
 
     async def _write(self) -> None:
         number = 0
@@ -115,7 +95,6 @@ class Writer:
                 # Whether it is kept is not known; the next one has a name of its own.
                 continue
             self.acknowledged[made.metadata.name] = made.metadata.resourceVersion
-            self._written.set()
             await asyncio.sleep(0.002)
 
 
@@ -125,9 +104,7 @@ async def members(client: Client) -> dict[str, api.ClusterMember]:
 
 async def until_members(client: Client, holds: Callable[[dict[str, api.ClusterMember]], bool]) -> None:
     """Waits until the members are as wanted, as whoever is asked knows them."""
-    async with asyncio.timeout(WAIT_SECONDS):
-        while not holds(await members(client)):  # noqa: ASYNC110 - the API tells no changes of them
-            await asyncio.sleep(0.02)
+    await until(lambda: members(client), holds)
 
 
 async def has_vote(client: Client, name: str) -> None:
@@ -146,13 +123,13 @@ async def lose(cluster: LocalCluster, master: LocalProcess) -> None:
 async def ended(process: LocalProcess) -> str:
     """Waits until a process has failed; returns the end of its log."""
     assert process.process is not None
-    async with asyncio.timeout(WAIT_SECONDS):
+    async with asyncio.timeout(DEADLINE_SECONDS):
         assert await process.process.wait() == 1
     return process.log_tail()
 
 
 async def test_the_leader_dies_amid_writes_and_a_rollout_and_everything_goes_on() -> None:
-    async with cluster_of(3, 2) as (cluster, client):
+    async with cluster_of(2, masters=3) as (cluster, client):
         await apply(client, "replicaset.yaml")
         for obj in await apply(client, "web.yaml"):
             await wait_for_object(client, obj, quiet)
@@ -189,27 +166,27 @@ async def test_the_leader_dies_amid_writes_and_a_rollout_and_everything_goes_on(
 
 async def _every_master_serves(cluster: LocalCluster) -> None:
     """Reads, writes, watches and logs, by any of them."""
-    async with asyncio.timeout(WAIT_SECONDS):
+    async with asyncio.timeout(DEADLINE_SECONDS):
         for name, server in cluster.servers.items():
-            async with Client(server, retry_seconds=WAIT_SECONDS, deadline_seconds=WAIT_SECONDS) as one:
+            async with patient_client(server) as one:
                 await one.create(service(f"by-{name}"))
-                async for event in one.watch(SERVICE, "default"):
-                    if event.obj is not None and event.obj.metadata.name == f"by-{name}":
-                        break
+                await until_read(
+                    one.watch(SERVICE, "default"),
+                    lambda event, name=name: event.obj.metadata.name == f"by-{name}",
+                )
                 pods = (await one.list(POD, "default", labels="app=web")).items
                 # One that stops may be gone before its log is read.
                 pod = next(p for p in pods if is_ready(p) and not p.metadata.HasField("deletionTimestamp"))
                 assert [part async for part in one.logs("default", pod.metadata.name)]
                 assert set(await members(one)) == {"m1", "m2", "m3"}
-                while (await one.status()).agents_connected < 2:  # noqa: ASYNC110 - nor of this
-                    await asyncio.sleep(0.02)
+                await until(one.status, lambda status: status.agents_connected >= 2)
     said = await typed(cluster.server, "cluster-info")
     assert said.count(" is running at ") == 3
     assert said.count(" and leads\n") == 1
 
 
 async def test_masters_come_and_go_and_one_comes_back_without_its_disk() -> None:
-    async with cluster_of(3, 0, keep=False) as (cluster, client):
+    async with cluster_of(0, masters=3, keep=False) as (cluster, client):
         await client.create(service("before"))
         await cluster.join_master("m4")
         await has_vote(client, "m4")
@@ -234,7 +211,7 @@ async def test_masters_come_and_go_and_one_comes_back_without_its_disk() -> None
 
         assert leader.name not in await members(client)
         await until_api_endpoints(client, [each.api_address for each in (await members(client)).values()])
-        async with Client(cluster.servers[lost.name]) as one:
+        async with patient_client(cluster.servers[lost.name]) as one:
             assert (await one.get(SERVICE, "default", "before")).metadata.name == "before"
         said = await typed(cluster.server, "member", "move-leader", lost.name)
         assert f"({lost.name})\n" in said
@@ -260,7 +237,7 @@ async def move(cluster: LocalCluster, names: Collection[str], *, told: Collectio
 
 
 async def test_masters_whose_addresses_change_keep_their_data_and_their_place() -> None:
-    async with cluster_of(3, 0, keep=False) as (cluster, client):
+    async with cluster_of(0, masters=3, keep=False) as (cluster, client):
         await client.create(service("before"))
         leader = (await cluster.leader()).name
         one, other = (name for name in cluster.masters if name != leader)
@@ -268,7 +245,7 @@ async def test_masters_whose_addresses_change_keep_their_data_and_their_place() 
         # One of them: it finds the others where they were, and they hear from it where it is.
         await move(cluster, [one], told=[one])
         await until_members(client, lambda all_: all_[one].peer_addresses[0].startswith("127.78."))
-        async with Client(cluster.servers[leader]) as at_leader:
+        async with patient_client(cluster.servers[leader]) as at_leader:
             await until_members(at_leader, lambda all_: all_[one].active)
         said = await typed(cluster.server, "member", "list")
         assert said.count("127.78.") == 1
@@ -285,16 +262,16 @@ async def test_masters_whose_addresses_change_keep_their_data_and_their_place() 
 
 
 async def test_what_is_wrong_with_a_master_is_named_and_told() -> None:
-    async with cluster_of(3, 0, keep=False) as (cluster, _):
+    async with cluster_of(0, masters=3, keep=False) as (cluster, _):
         leader = await cluster.leader()
         gone = next(master for master in cluster.masters.values() if master is not leader)
         assert gone.pid
-        async with Client(cluster.servers[leader.name]) as at_leader:
+        async with patient_client(cluster.servers[leader.name]) as at_leader:
             # One that has never run is not called unreachable.
             await has_vote(at_leader, gone.name)
         # Stopped, not ended: it is not started again by itself.
         os.kill(gone.pid, signal.SIGSTOP)
-        async with Client(cluster.servers[leader.name]) as at_leader:
+        async with patient_client(cluster.servers[leader.name]) as at_leader:
             await until_members(at_leader, lambda all_: all_[gone.name].reason == "Unreachable")
             assert "it does not answer" in (await members(at_leader))[gone.name].problem
             await told(at_leader, gone.name, "Unreachable")
@@ -306,11 +283,10 @@ async def test_what_is_wrong_with_a_master_is_named_and_told() -> None:
 
 async def told(client: Client, master: str, reason: str) -> None:
     """Waits for an event about a master."""
-    async with asyncio.timeout(WAIT_SECONDS):
-        async for event in client.watch(EVENT, "default"):
-            said = event.obj
-            if said is not None and (said.involvedObject.name, said.reason) == (master, reason):
-                return
+    await until_read(
+        client.watch(EVENT, "default"),
+        lambda event: (event.obj.involvedObject.name, event.obj.reason) == (master, reason),
+    )
 
 
 async def test_everything_is_lost_and_restored_from_a_snapshot(tmp_path: Path) -> None:
@@ -320,7 +296,7 @@ async def test_everything_is_lost_and_restored_from_a_snapshot(tmp_path: Path) -
         found = [obj for kind in (SERVICE, DEPLOYMENT) for obj in (await client.list(kind)).items]
         return {obj.metadata.name: (obj.metadata.uid, obj.metadata.resourceVersion) for obj in found}
 
-    async with cluster_of(3, 0, data_dir=folder) as (cluster, client):
+    async with cluster_of(0, masters=3, data_dir=folder) as (cluster, client):
         for number in range(20):
             await client.create(service(f"s-{number}"))
         before = await picture(client)
@@ -341,7 +317,7 @@ async def test_everything_is_lost_and_restored_from_a_snapshot(tmp_path: Path) -
         words = (file, f"--data-dir={folder / name}", f"--name={name}", f"--initial-cluster={peers}")
         said = await typed("127.0.0.1:1", "snapshot", "restore", *words)
         assert f"({name}) of the new cluster " in said
-    async with cluster_of(3, 0, data_dir=folder) as (cluster, client):
+    async with cluster_of(0, masters=3, data_dir=folder) as (cluster, client):
         assert await picture(client) == before
         made = await client.create(service("new"))
         assert int(made.metadata.resourceVersion) > max(int(version) for _, version in before.values())
@@ -349,7 +325,7 @@ async def test_everything_is_lost_and_restored_from_a_snapshot(tmp_path: Path) -
 
 async def test_a_majority_is_lost_for_good_and_saved_from_the_survivor(tmp_path: Path) -> None:
     file, folder = str(tmp_path / "survivor.snapshot"), tmp_path / "cluster"
-    async with cluster_of(3, 0, data_dir=folder, keep=False) as (cluster, client):
+    async with cluster_of(0, masters=3, data_dir=folder, keep=False) as (cluster, client):
         peers = ",".join(
             f"{name}={member.peer_addresses[0]}" for name, member in (await members(client)).items()
         )
@@ -378,7 +354,7 @@ async def test_a_majority_is_lost_for_good_and_saved_from_the_survivor(tmp_path:
     for name in ("m1", "m2", "m3"):
         options = (f"--data-dir={folder / name}", f"--name={name}", f"--initial-cluster={peers}")
         await typed("127.0.0.1:1", "snapshot", "restore", file, *options)
-    async with cluster_of(3, 0, data_dir=folder) as (cluster, client):
+    async with cluster_of(0, masters=3, data_dir=folder) as (cluster, client):
         kept = {obj.metadata.name: obj.metadata.resourceVersion for obj in (await client.list(SERVICE)).items}
         assert writer.acknowledged.items() <= kept.items()
         await client.create(service("new"))
@@ -388,25 +364,25 @@ async def test_masters_on_an_etcd_cluster(tmp_path: Path) -> None:
     etcd = EtcdServer(tmp_path / "etcd")
     try:
         etcd.start()
-        async with cluster_of(2, 1, store=f"etcd://{etcd.address}") as (cluster, client):
+        async with cluster_of(1, masters=2, store=f"etcd://{etcd.address}") as (cluster, client):
             for obj in await apply(client, "web.yaml"):
                 await wait_for_object(client, obj, quiet)
             leader = await cluster.leader()
             other = next(name for name in cluster.masters if name != leader.name)
-            async with Client(cluster.servers[other]) as one:
+            async with patient_client(cluster.servers[other]) as one:
                 assert len((await one.list(POD, "default", labels="app=web")).items) == 3
                 assert (await one.status()).leader == leader.name
             said = await typed(cluster.server, "member", "list", code=1)
             assert "etcdctl" in said
             await until_api_endpoints(client, cluster.servers.values())
             await typed(cluster.server, "delete", "deployment", "web")
-            await follow(client, POD, "default", lambda pods: not pods, WAIT_SECONDS)
+            await until_objects(client, POD, "default", lambda pods: not pods)
     finally:
         etcd.kill()
 
 
 async def test_a_lone_master_grows_to_three(tmp_path: Path) -> None:
-    async with cluster_of(1, 0, data_dir=tmp_path / "alone") as (cluster, client):
+    async with cluster_of(0, masters=1, data_dir=tmp_path / "alone") as (cluster, client):
         await client.create(service("before"))
         said = await typed(cluster.server, "member", "add", "m2", "--peer-addresses=10.0.0.1:1", code=1)
         assert "restart it with --peer-listen HOST:PORT" in said
@@ -416,14 +392,12 @@ async def test_a_lone_master_grows_to_three(tmp_path: Path) -> None:
         0, port=0, data_dir=tmp_path / "alone", keep=False, master_flags=flags, report=quiet
     ) as cluster:
         flags.clear()
-        async with Client(cluster.server) as client:
+        async with patient_client(cluster.server) as client:
             await wait_for_nodes(client, cluster, quiet)
             for name in ("m2", "m3"):
                 await cluster.join_master(name)
                 await has_vote(client, name)
             cluster.kill(cluster.masters["m1"])
-        async with Client(
-            ",".join(cluster.servers.values()), retry_seconds=WAIT_SECONDS, deadline_seconds=WAIT_SECONDS
-        ) as client:
+        async with patient_client(",".join(cluster.servers.values())) as client:
             assert (await client.get(SERVICE, "default", "before")).metadata.name == "before"
             await until_members(client, lambda all_: sum(each.leader for each in all_.values()) == 1)

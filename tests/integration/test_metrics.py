@@ -10,7 +10,8 @@ from orchestra.aio.prometheus import Metrics, serve_metrics
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.local.cluster import free_port
 from tests.integration.api_master import serving
-from tests.integration.test_agent import SECONDS, pod, running, seen, settings
+from tests.integration.test_agent import pod, running, seen, settings
+from tests.waiting import until
 
 # name{labels} value, in Prometheus' text format.
 SAMPLE = re.compile(r'([a-zA-Z_:][a-zA-Z0-9_:]*)(\{([a-z_]+="(\\.|[^"\\])*",?)*\})? (\S+)')
@@ -49,9 +50,7 @@ async def test_an_agents_metrics(tmp_path: Path) -> None:
             assert found["process_resident_memory_bytes"] > 1 << 20
             cpu = f"container_cpu_usage_seconds_total{labels}"
             before = found[cpu]
-            async with asyncio.timeout(SECONDS):
-                while samples((await ask(port))[1])[cpu] <= before:  # noqa: ASYNC110
-                    await asyncio.sleep(0.01)
+            await until(lambda: ask(port), lambda answer: samples(answer[1])[cpu] > before)
 
 
 async def test_a_masters_metrics() -> None:

@@ -11,7 +11,6 @@ import pytest_asyncio
 
 from orchestra.base.errors import Forbidden
 from orchestra.cli.readiness import wait_for_nodes, wait_for_object
-from orchestra.cli.waiting import until
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.images.distribution.client import Registry
 from orchestra.images.distribution.endpoints import Login, master_endpoint
@@ -23,7 +22,9 @@ from tests.conformance.test_sig_node_images import waiting
 from tests.faulty_registry import FaultyRegistry, gzipped, refusal
 from tests.images import busybox, layer
 from tests.integration.access.secure_master import Callers
+from tests.integration.clusters import PATIENT
 from tests.integration.scripted_agent import agent_of
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
@@ -37,7 +38,7 @@ async def site(tmp_path_factory):
         mirrors = tmp_path_factory.mktemp("mirrors") / "registries.yaml"
         endpoint = {"endpoint": [f"http://{hub.address}"]}
         mirrors.write_text(json.dumps({"mirrors": {"docker.io": endpoint, hub.address: endpoint}}))
-        flags = {"agent_flags": [f"--registries={mirrors}"], "master_flags": ["--node-eviction-grace=1h"]}
+        flags = {"agent_flags": [f"--registries={mirrors}"], "master_flags": [PATIENT]}
         cluster = await stack.enter_async_context(LocalCluster(2, masters=2, port=0, keep=False, **flags))
         leader = (await cluster.leader()).name
         site = Callers(next(each for name, each in cluster.servers.items() if name != leader), stack)
@@ -65,7 +66,7 @@ async def pull(site, words):
 
 
 async def reported(site, node, name, wanted=True):
-    await until(site.owner, NODE, "", node, lambda n: any(name in e.names for e in n.status.images) == wanted)
+    await site.place.until(NODE, node, lambda n: any(name in e.names for e in n.status.images) == wanted)
 
 
 def reader(name, image, **spec):
@@ -147,13 +148,13 @@ async def test_progress_and_causes(site, monkeypatch):
 
     monkeypatch.setattr(site.hub, "break_after", 15_000)
     monkeypatch.setattr(site.hub, "guard", trickle)
-    image, lines = f"{site.hub.address}/slow:1", asyncio.Queue()
+    image, lines = f"{site.hub.address}/slow:1", []
     slow = await site.place.create(reader("slow", image, nodeName="n1"))
     await site.place.create(reader("wrong", "Wrong"))
     tasks = [
-        asyncio.create_task(wait_for_object(site.owner, slow, lines.put_nowait)),
+        asyncio.create_task(wait_for_object(site.owner, slow, lines.append)),
         asyncio.create_task(
-            site.owner.pull_image("n2", image, progress=lambda *n: lines.put_nowait(f"n2 {0 < n[0] < n[1]}"))
+            site.owner.pull_image("n2", image, progress=lambda *n: lines.append(f"n2 {0 < n[0] < n[1]}"))
         ),
     ]
     awaited = {
@@ -161,9 +162,9 @@ async def test_progress_and_causes(site, monkeypatch):
         "pod/wrong: InvalidImageName: ",
         "n2 True",
     }
-    while awaited:
-        line = await lines.get()
-        awaited = {each for each in awaited if not line.startswith(each)}
+    await until(
+        lambda: lines, lambda shown: all(any(line.startswith(each) for line in shown) for each in awaited)
+    )
     assert f'pulling image "{image}": 0.' in await site.good("describe pod slow")
     site.hub.go_on.set()
     await asyncio.gather(*tasks)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.runtime.spawner.node_port_sockets import HOLD_S
+from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import Asking, NetnsCluster, until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
@@ -22,7 +23,7 @@ spec:
   - name: web
     command: [sh, -c, 'exec python3 -m http.server --bind $HOST $PORT']
     ports: [{name: http, containerPort: 80}]
-    readinessProbe: {httpGet: {path: /, port: http}, periodSeconds: 1}
+    readinessProbe: {httpGet: {path: /, port: http}, periodSeconds: 1, timeoutSeconds: 60}
 ---
 apiVersion: v1
 kind: Pod
@@ -33,7 +34,7 @@ spec:
   - name: web
     command: [sh, -c, 'exec python3 -m http.server --bind 0.0.0.0 $PORT']
     ports: [{name: http, containerPort: 80}]
-    readinessProbe: {httpGet: {path: /, port: http}, periodSeconds: 1}
+    readinessProbe: {httpGet: {path: /, port: http}, periodSeconds: 1, timeoutSeconds: 60}
 ---
 apiVersion: v1
 kind: Service
@@ -63,14 +64,14 @@ def start_agent(cluster: NetnsCluster, *flags: str) -> None:
 def start_master(cluster: NetnsCluster) -> str:
     """Returns the flag with which an agent joins."""
     server = os.environ["ORCHESTRA_SERVER"]
-    cluster.start("m", "master", "--listen", server, "--data-dir", str(cluster.directory / "master"))
-    until(lambda: "serving" in cluster.log_of("m"))
+    cluster.start("m", "master", "--listen", server, "--data-dir", str(cluster.directory / "master"), PATIENT)
+    until(lambda: cluster.log_of("m"), lambda found: "serving" in found)
     return "--join=" + cluster.orchestra("m", "token", "create").strip()
 
 
 def start(cluster: NetnsCluster, *flags: str) -> None:
     start_agent(cluster, start_master(cluster), *flags)
-    until(lambda: bool(cluster.get("m", "node", "pi")))
+    until(lambda: cluster.get("m", "node", "pi"))
     cluster.orchestra("m", "apply", "-f", str(cluster.directory / "web.yaml"))
 
 
@@ -86,10 +87,16 @@ either_network = pytest.mark.parametrize("network", ["--network=auto", HOST])
 def test_a_node_follows_its_machines_address(cluster: NetnsCluster, network: str) -> None:
     start(cluster, "--stop-pods", network)
     old, new = cluster.network.address("a"), cluster.network.address("a") + "1"
-    until(lambda: cluster.ask("m", f"http://{old}:30913/", f"http://{old}:30914/") == ["200", "200"])
+    until(
+        lambda: cluster.ask("m", f"http://{old}:30913/", f"http://{old}:30914/"),
+        lambda found: found == ["200", "200"],
+    )
     cluster.run("a", "ip", "address", "del", f"{old}/24", "dev", "eth0")
     cluster.run("a", "ip", "address", "add", f"{new}/24", "dev", "eth0")
-    until(lambda: cluster.ask("m", f"http://{new}:30913/", f"http://{new}:30914/") == ["200", "200"])
+    until(
+        lambda: cluster.ask("m", f"http://{new}:30913/", f"http://{new}:30914/"),
+        lambda found: found == ["200", "200"],
+    )
     addresses = {one["type"]: one["address"] for one in cluster.get("m", "node", "pi")["status"]["addresses"]}
     assert addresses["InternalIP"] == new
     assert cluster.get("m", "pod", "web")["status"]["podIP"].startswith(new if network == HOST else "10.244.")
@@ -101,11 +108,14 @@ def test_a_node_that_starts_without_an_address_waits_for_it(cluster: NetnsCluste
     address = cluster.network.address("a")
     cluster.run("a", "ip", "address", "flush", "dev", "eth0")
     start_agent(cluster, start_master(cluster), "--stop-pods")
-    until(lambda: "does not have the node's address yet" in cluster.log_of("a"))
+    until(lambda: cluster.log_of("a"), lambda found: "does not have the node's address yet" in found)
     cluster.run("a", "ip", "address", "add", f"{address}/24", "dev", "eth0")
-    until(lambda: bool(cluster.get("m", "node", "pi")))
+    until(lambda: cluster.get("m", "node", "pi"))
     # The node may register before the agent has noticed the address.
-    until(lambda: cluster.get("m", "node", "pi")["status"]["addresses"][0]["address"] == address)
+    until(
+        lambda: cluster.get("m", "node", "pi")["status"]["addresses"][0]["address"],
+        lambda found: found == address,
+    )
 
 
 @either_network
@@ -113,7 +123,7 @@ def test_node_ports_work_over_an_agent_restart_without_a_master(cluster: NetnsCl
     """Clients that connect between two agents are served by the kernel, or wait for the second one's proxy."""
     start(cluster, network)
     url = f"http://{cluster.network.address('a')}:30913/"
-    until(lambda: cluster.ask("m", url) == ["200"])
+    until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
     cluster.stop("m")
     # A killed agent breaks its proxy's open connections; the one client has at most one.
     for number, lost in ((signal.SIGTERM, 0), (signal.SIGKILL, 1)):
@@ -122,7 +132,7 @@ def test_node_ports_work_over_an_agent_restart_without_a_master(cluster: NetnsCl
         starts = cluster.log_of("a").count("agent started")
         start_agent(cluster, network)
         until(lambda starts=starts: cluster.log_of("a").count("agent started") > starts)
-        until(lambda: cluster.ask("m", url) == ["200"])
+        until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
         answered, failures = asking.end()
         assert answered
         assert len(failures) <= lost * (network == HOST), failures
@@ -133,20 +143,20 @@ def test_node_ports_work_over_an_agent_restart_without_a_master(cluster: NetnsCl
 def test_node_ports_refuse_clients_after_20_s_without_an_agent(cluster: NetnsCluster) -> None:
     start(cluster, HOST)
     url = f"http://{cluster.network.address('a')}:30913/"
-    until(lambda: cluster.ask("m", url) == ["200"])
-    cluster.stop("a", signal.SIGKILL)
+    until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
     began = time.monotonic()
-    until(lambda: "refused" in cluster.ask("m", url)[0])
-    assert time.monotonic() - began < 2 * HOLD_S
+    cluster.stop("a", signal.SIGKILL)
+    until(lambda: cluster.ask("m", url)[0], lambda found: "refused" in found)
+    assert time.monotonic() - began >= HOLD_S
     start_agent(cluster, HOST, "--stop-pods")
-    until(lambda: cluster.ask("m", url) == ["200"])
+    until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
 
 
 @either_network
 def test_node_ports_work_after_a_reboot_without_masters(cluster: NetnsCluster, network: str) -> None:
     start(cluster, network)
     url = f"http://{cluster.network.address('a')}:30913/"
-    until(lambda: cluster.ask("m", url) == ["200"])
+    until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
     kept = cluster.directory / "pi/kept/routes"
     until(kept.exists)
     # The ready endpoint is stored when the agent ends at the latest.
@@ -154,7 +164,7 @@ def test_node_ports_work_after_a_reboot_without_masters(cluster: NetnsCluster, n
     cluster.stop("m")
     cluster.cut_power("a")
     start_agent(cluster, network, "--stop-pods")
-    until(lambda: cluster.ask("m", url) == ["200"])
+    until(lambda: cluster.ask("m", url), lambda found: found == ["200"])
 
 
 def test_an_ipv6_only_cluster(cluster: NetnsCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -166,7 +176,10 @@ def test_an_ipv6_only_cluster(cluster: NetnsCluster, monkeypatch: pytest.MonkeyP
     # Python's server takes the family from the address.
     (cluster.directory / "web.yaml").write_text(web.replace("--bind 0.0.0.0", "--bind ::"))
     start(cluster, HOST, "--stop-pods")
-    until(lambda: cluster.ask("m", "http://[fd00::2]:30913/", "http://[fd00::2]:30914/") == ["200", "200"])
+    until(
+        lambda: cluster.ask("m", "http://[fd00::2]:30913/", "http://[fd00::2]:30914/"),
+        lambda found: found == ["200", "200"],
+    )
     assert cluster.get("m", "pod", "web")["status"]["podIP"] == "fd00::2"
     (found,) = cluster.get("m", "endpointslices", "-l", "kubernetes.io/service-name=web")["items"]
     assert found["addressType"] == "IPv6"
@@ -186,5 +199,5 @@ def test_pods_wait_until_the_machine_has_the_nodes_address(cluster: NetnsCluster
     until(lambda: lacks("True"))
     assert "Running" not in cluster.orchestra("m", "get", "pods")
     cluster.run("a", "ip", "address", "add", f"{address}/24", "dev", "eth0")
-    until(lambda: cluster.ask("m", f"http://{address}:30913/") == ["200"])
+    until(lambda: cluster.ask("m", f"http://{address}:30913/"), lambda found: found == ["200"])
     assert lacks("False")

@@ -12,6 +12,7 @@ from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
 from orchestra.store.replication.member import Member
 from tests.unit.store.samples import pod, service
+from tests.waiting import DEADLINE_SECONDS
 
 
 async def test_objects_outlive_the_process_that_wrote_them(tmp_path: Path) -> None:
@@ -34,7 +35,7 @@ async def test_objects_outlive_the_process_that_wrote_them(tmp_path: Path) -> No
         informer = Informer(objects, POD)
         task = asyncio.create_task(informer.run())
         try:
-            async with asyncio.timeout(10):
+            async with asyncio.timeout(DEADLINE_SECONDS):
                 await informer.synced.wait()
                 made = await objects.create(pod("late"))
                 await informer.wait_revision(int(made.metadata.resourceVersion))

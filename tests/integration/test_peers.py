@@ -8,7 +8,7 @@ import logging
 import random
 import signal
 import sys
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator
 
 import pytest
 
@@ -21,8 +21,8 @@ from orchestra.store.replication.hello import ask_hello
 from orchestra.store.replication.messages import PeerMessage, Propose
 from orchestra.store.replication.peer_link import QUEUED_BYTES_MAX, QUEUED_MAX
 from orchestra.store.replication.peers import PeerLinks
+from tests.waiting import DEADLINE_SECONDS, until
 
-SECONDS = 30
 LOCAL = "127.0.0.1:0"
 
 
@@ -34,7 +34,6 @@ class End:
         self.received: list[PeerMessage] = []
         self.lost: list[int] = []
         self.restored: list[int] = []
-        self.turned = asyncio.Event()
         self.links = PeerLinks(
             lambda: pb.HelloResponse(cluster=cluster, member=member), rng=random.Random(member)
         )
@@ -44,23 +43,9 @@ class End:
         # Not a port that an outgoing connection may have when this one is to be opened again.
         self.address = address or f"127.0.0.1:{free_port()}"
         await self.links.listen(self.address)
-        self.links.start(
-            lambda messages: self._tell(self.received, messages),
-            lambda peer: self._tell(self.lost, [peer]),
-            lambda peer: self._tell(self.restored, [peer]),
-        )
+        self.links.start(self.received.extend, self.lost.append, self.restored.append)
         self.links.identify(self.cluster, self.member, [self.address])
         return self
-
-    def _tell(self, what: list, said: Sequence) -> None:  # type: ignore[type-arg]
-        what.extend(said)
-        self.turned.set()
-
-    async def until(self, holds: Callable[[], bool]) -> None:
-        async with asyncio.timeout(SECONDS):
-            while not holds():
-                self.turned.clear()
-                await self.turned.wait()
 
     def say(self, to: int, *rounds: int) -> None:
         self.links.send([Heartbeat(self.member, to, 1, 0, round=number) for number in rounds])
@@ -93,7 +78,7 @@ async def ends(*members: End) -> AsyncIterator[list[End]]:
         for each in members:
             each.links.connect({other.member: [other.address] for other in members if other is not each})
         for each in members:
-            await each.until(lambda each=each: len(each.links.connected()) == len(members) - 1)  # type: ignore[misc]
+            await until(lambda each=each: len(each.links.connected()) == len(members) - 1)  # type: ignore[misc]
         yield list(members)
     finally:
         for each in members:
@@ -105,7 +90,7 @@ async def test_messages_arrive_in_order_from_whoever_sent_them() -> None:
         assert sorted(one.restored) == [2, 3]
         one.say(3, *range(200))
         two.say(3, *range(1000, 1200))
-        await three.until(lambda: len(three.received) == 400)
+        await until(lambda: three.received, lambda found: len(found) == 400)
         assert [m.round for m in three.received if m.frm == 1] == list(range(200))  # type: ignore[union-attr]
         assert [m.round for m in three.received if m.frm == 2] == list(range(1000, 1200))  # type: ignore[union-attr]
         assert {m.to for m in three.received} == {3}
@@ -117,30 +102,30 @@ async def test_a_large_message_arrives_whole() -> None:
     async with ends(End(1), End(2)) as (one, two):
         large = Propose(1, 2, 1, 0, [1], [bytes(6 * 1024 * 1024)], 0)
         one.links.send([large])
-        await two.until(lambda: bool(two.received))
+        await until(lambda: two.received)
         assert two.received == [large]
 
 
 async def test_the_end_of_a_peer_is_told_and_its_return_too() -> None:
     async with ends(End(1), End(2)) as (one, two):
         await two.links.close()
-        await one.until(lambda: 2 in one.lost and not one.links.connected())
+        await until(lambda: 2 in one.lost and not one.links.connected())
         one.say(2, 1)
         again = await End(2).open(two.address)
         again.links.connect({1: [one.address]})
         try:
-            await one.until(lambda: one.restored == [2, 2])
+            await until(lambda: one.restored, lambda found: found == [2, 2])
             one.say(2, 7)
-            await again.until(lambda: 7 in again.rounds())
+            await until(again.rounds, lambda found: 7 in found)
         finally:
             await again.links.close()
 
 
 async def test_a_peer_that_is_killed_is_missed_without_a_ping(monkeypatch: pytest.MonkeyPatch) -> None:
     # Keep-alive would tell too, three seconds later; here it waits for an answer longer than the test does.
-    never = Keepalive(interval_ms=1000, timeout_ms=10 * SECONDS * 1000, without_calls=True)
+    never = Keepalive(interval_ms=1000, timeout_ms=10 * DEADLINE_SECONDS * 1000, without_calls=True)
     for module in ("peer_link", "peers_server"):
-        monkeypatch.setattr(f"orchestra.cluster.{module}.PEER_KEEPALIVE", never)
+        monkeypatch.setattr(f"orchestra.store.replication.{module}.PEER_KEEPALIVE", never)
     one = await End(1).open()
     body = (
         "import asyncio, sys\n"
@@ -161,11 +146,11 @@ async def test_a_peer_that_is_killed_is_missed_without_a_ping(monkeypatch: pytes
         assert process.stdout is not None
         port = int(await process.stdout.readline())
         one.links.connect({2: [f"127.0.0.1:{port}"]})
-        await one.until(lambda: one.links.connected() == {2})
+        await until(one.links.connected, lambda found: found == {2})
         assert not one.lost
         process.send_signal(signal.SIGKILL)
         # The way there, and the way back.
-        await one.until(lambda: one.lost == [2, 2])
+        await until(lambda: one.lost, lambda found: found == [2, 2])
     finally:
         with contextlib.suppress(ProcessLookupError):
             process.kill()
@@ -179,13 +164,13 @@ async def test_a_caller_that_is_no_peer_yet_can_be_answered() -> None:
     leader, laggard = await End(1).open(), await End(2).open()
     try:
         leader.links.connect({2: [laggard.address]})
-        await leader.until(lambda: leader.restored == [2])
-        await laggard.until(lambda: laggard.restored == [1])
+        await until(lambda: leader.restored, lambda found: found == [2])
+        await until(lambda: laggard.restored, lambda found: found == [1])
         laggard.say(1, 7)
-        await leader.until(lambda: leader.rounds() == [7])
+        await until(leader.rounds, lambda found: found == [7])
         # The answering ends with the asking.
         leader.links.connect({})
-        await laggard.until(lambda: laggard.lost == [1])
+        await until(lambda: laggard.lost, lambda found: found == [1])
         assert laggard.links.connected() == frozenset()
     finally:
         await leader.links.close()
@@ -197,9 +182,9 @@ async def test_an_address_that_changes_is_followed() -> None:
         moved = await End(2).open()
         try:
             one.links.connect({2: [moved.address]})
-            await one.until(lambda: one.restored == [2, 2])
+            await until(lambda: one.restored, lambda found: found == [2, 2])
             one.say(2, 3)
-            await moved.until(lambda: bool(moved.received))
+            await until(lambda: moved.received)
             assert moved.rounds() == [3]
             assert not two.received
         finally:
@@ -210,21 +195,21 @@ async def test_a_member_that_comes_back_elsewhere_is_found_by_those_it_calls() -
     one, two = await End(1).open(), await End(2).open()
     one.links.connect({2: [two.address]})
     two.links.connect({1: [one.address]})
-    await one.until(lambda: one.restored == [2])
+    await until(lambda: one.restored, lambda found: found == [2])
     await two.links.close()
-    await one.until(lambda: 2 in one.lost)
+    await until(lambda: one.lost, lambda found: 2 in found)
     again = await End(2).open()
     assert again.address != two.address
     again.links.connect({1: [one.address]})
-    await one.until(lambda: one.restored == [2, 2])
+    await until(lambda: one.restored, lambda found: found == [2, 2])
     one.say(2, 7)
-    await again.until(lambda: again.rounds() == [7])
+    await until(again.rounds, lambda found: found == [7])
     # The membership says the same by now, and later that it has moved again.
     one.links.connect({2: [again.address]})
     assert one.links.connected() == {2}
     third = await End(3).open()
     one.links.connect({2: [third.address]})
-    await one.until(lambda: not one.links.connected())
+    await until(one.links.connected, lambda found: not found)
     for end in (one, again, third):
         await end.links.close()
 
@@ -236,15 +221,15 @@ async def test_a_copy_of_a_member_that_runs_is_refused() -> None:
     try:
         one.links.connect({2: [two.address]})
         two.links.connect({1: [one.address]})
-        await one.until(lambda: one.restored == [2])
-        await two.until(lambda: two.restored == [1])
+        await until(lambda: one.restored, lambda found: found == [2])
+        await until(lambda: two.restored, lambda found: found == [1])
         copy.links.connect({1: [one.address]})
-        async with asyncio.timeout(SECONDS):
-            while not any("copies of one data directory" in why for why in said.words):  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+        await until(
+            lambda: said.words, lambda words: any("copies of one data directory" in why for why in words)
+        )
         assert copy.restored == []
         one.say(2, 1)
-        await two.until(lambda: two.rounds() == [1])
+        await until(two.rounds, lambda found: found == [1])
         assert copy.received == []
     finally:
         logging.getLogger("orchestra.peers").removeHandler(said)
@@ -258,9 +243,9 @@ async def test_members_that_have_all_moved_find_each_other_by_a_new_list() -> No
     one.links.identify("c1", 1, [one.address], {2: [two.address]})
     one.links.connect({2: [gone[0]]})
     two.links.connect({1: [gone[1]]})
-    await one.until(lambda: one.restored == [2])
+    await until(lambda: one.restored, lambda found: found == [2])
     # Which is told by the call where the first one is.
-    await two.until(lambda: two.restored == [1])
+    await until(lambda: two.restored, lambda found: found == [1])
     for end in (one, two):
         await end.links.close()
 
@@ -270,14 +255,14 @@ async def test_of_several_addresses_one_that_answers_is_found() -> None:
         one.links.connect({})
         assert not one.links.connected()
         one.links.connect({2: ["127.0.0.1:1", two.address]})
-        await one.until(lambda: one.links.connected() == {2})
+        await until(one.links.connected, lambda found: found == {2})
 
 
 async def test_a_peer_no_longer_named_is_left_without_a_word() -> None:
     async with ends(End(1), End(2)) as (one, two):
         one.links.connect({})
         one.say(2, 1)
-        await two.until(lambda: 1 in two.lost)
+        await until(lambda: two.lost, lambda found: 1 in found)
         assert not one.lost
         assert not two.received
 
@@ -293,7 +278,7 @@ async def test_strangers_are_refused(cluster: str, dialled_as: int, why: str) ->
     stranger = await End(1, cluster).open()
     try:
         stranger.links.connect({dialled_as: [two.address]})
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             await said.both.wait()
         assert all(why in each for each in said.words)
         assert not stranger.restored
@@ -335,12 +320,12 @@ async def test_hello_is_answered_before_there_is_an_identity() -> None:
     links = PeerLinks(lambda: pb.HelloResponse(cluster="c1", member=2, leader=3))
     address = f"127.0.0.1:{await links.listen(LOCAL)}"
     try:
-        answers = await ask_hello([address, "127.0.0.1:1"], member=1, timeout_seconds=SECONDS)
+        answers = await ask_hello([address, "127.0.0.1:1"], member=1, timeout_seconds=DEADLINE_SECONDS)
         found, away = answers[address], answers["127.0.0.1:1"]
         assert isinstance(found, pb.HelloResponse)
         assert (found.cluster, found.member, found.leader) == ("c1", 2, 3)
         assert isinstance(away, Unavailable)
-        (other,) = (await ask_hello([address], cluster="c2", timeout_seconds=SECONDS)).values()
+        (other,) = (await ask_hello([address], cluster="c2", timeout_seconds=DEADLINE_SECONDS)).values()
         assert isinstance(other, PreconditionFailed)
     finally:
         await links.close()

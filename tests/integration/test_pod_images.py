@@ -6,13 +6,11 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from orchestra.cli.readiness import wait_for_nodes
-from orchestra.client import Client
-from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import EVENT, POD
 from tests.conformance.networking import becomes
 from tests.conformance.place import Place, container, is_over, pod
 from tests.images import busybox, registry
+from tests.integration.clusters import cluster_of
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="not every kernel lets users make namespaces")
 
@@ -24,9 +22,7 @@ async def node(folder, *flags, private=False):
     with registry(folder, private=private) as images:
         images.push("library/busybox:1", [busybox()], {})
         flags = [f"--registries={images.mirrors}", *flags]
-        cluster = LocalCluster(1, port=0, master_flags=["--node-eviction-grace=1h"], agent_flags=flags)
-        async with cluster, Client(cluster.server) as client:
-            await wait_for_nodes(client, cluster, print)
+        async with cluster_of(1, agent_flags=flags) as (cluster, client):
             yield Place(client, cluster, "default"), images
 
 

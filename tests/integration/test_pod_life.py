@@ -15,7 +15,8 @@ from orchestra_agent.pods import runs
 from orchestra_agent.pods.launch import container_spec
 from orchestra_agent.runtime.contract import ContainerSpec
 from tests.integration.api_master import Master, serving
-from tests.integration.test_agent import SECONDS, is_running, main_of, pod, running, said, seen, settings
+from tests.integration.test_agent import is_running, main_of, pod, running, said, seen, settings
+from tests.waiting import DEADLINE_SECONDS, until_read
 
 
 @pytest.fixture
@@ -59,12 +60,15 @@ async def test_a_hook_that_takes_all_the_grace_leaves_time_for_the_signal(
 ) -> None:
     async with running(settings(master, tmp_path)):
         wanted = pod("slow", ["sh", "-c", "trap 'echo asked; exit 0' TERM; echo up; sleep 1000 & wait"])
-        wanted.spec.containers[0].lifecycle.preStop.sleep.seconds = 60
+        wanted.spec.containers[0].lifecycle.preStop.sleep.seconds = 10 * DEADLINE_SECONDS
         # Two seconds are what it has for its answer: not of a hundredth of a core.
         wanted.spec.containers[0].resources.requests["cpu"].string = "500m"
         await master.client.create(wanted)
         await seen(master, "slow", is_running)
-        async with asyncio.timeout(SECONDS), master.client.logs("default", "slow", follow=True) as pieces:
+        async with (
+            asyncio.timeout(DEADLINE_SECONDS),
+            master.client.logs("default", "slow", follow=True) as pieces,
+        ):
             assert await anext(pieces) == b"up\n"
             await master.client.delete("pods", "default", "slow", grace_seconds=1)
             assert b"".join([piece async for piece in pieces]) == b"asked\n"
@@ -77,13 +81,11 @@ async def test_a_probe_that_cannot_be_run_says_which_program_is_missing(
         wanted = pod("asked", ["sleep", "1000"])
         wanted.spec.containers[0].readinessProbe.handler.exec.command.append("no-such-program")
         wanted.spec.containers[0].readinessProbe.periodSeconds = 1
-        async with asyncio.timeout(SECONDS):
-            await master.client.create(wanted)
-            async for event in master.client.watch("events", "default"):
-                if event.obj.reason == "Unhealthy":
-                    said = event.obj.message
-                    break
-        assert said.endswith('exec: "no-such-program": executable file not found in $PATH')
+        wanted.spec.containers[0].readinessProbe.timeoutSeconds = DEADLINE_SECONDS
+        await master.client.create(wanted)
+        async with master.client.watch("events", "default") as watch:
+            event = await until_read(watch, lambda event: event.obj.reason == "Unhealthy")
+        assert event.obj.message.endswith('exec: "no-such-program": executable file not found in $PATH')
 
 
 async def test_what_a_python_program_prints_is_in_its_log_at_once(master: Master, tmp_path: Path) -> None:

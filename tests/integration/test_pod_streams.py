@@ -12,16 +12,16 @@ import pytest_asyncio
 
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.cli import main
-from orchestra.cli.readiness import wait_for_nodes
 from orchestra.client import Client, Exchange
 from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.kinds import POD
-from tests.integration.machine import processes_with, until
+from tests.integration.clusters import cluster_of, patient_client
+from tests.integration.machine import processes_with
+from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-SECONDS = 60
 # Found only on the command lines of these tests' processes.
 MARK = f"{os.getpid():07}"
 ECHO = """
@@ -43,20 +43,14 @@ server.serve_forever()
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def cluster() -> AsyncIterator[LocalCluster]:
-    # A killed agent is restarted at once: its pods wait 15 s for it.
-    flags = ("--node-eviction-grace", "60s")
-    async with LocalCluster(
-        1, masters=3, port=free_port(), master_flags=flags, keep=False, report=lambda line: None
-    ) as cluster:
-        async with Client(cluster.server) as client:
-            await wait_for_nodes(client, cluster, lambda line: None)
-            await run(client, "sleeper", ["sleep", "infinity"])
+    async with cluster_of(1, masters=3, keep=False) as (cluster, client):
+        await run(client, "sleeper", ["sleep", "infinity"])
         yield cluster
 
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def client(cluster: LocalCluster) -> AsyncIterator[Client]:
-    async with Client(cluster.server) as client:
+    async with patient_client(cluster.server) as client:
         yield client
 
 
@@ -84,33 +78,31 @@ async def run(
     made.metadata.namespace = "default"
     await client.create(made)
     async with client.watch(POD, "default", fields=f"metadata.name={name}") as watch:
-        async for event in watch:
-            if event.obj.status.phase not in ("", "Pending"):
-                return
+        await until_read(watch, lambda event: event.obj.status.phase not in ("", "Pending"))
 
 
 async def run_echo(client: Client) -> None:
     """Creates a pod that answers on port 80 with the input reversed; returns once it listens."""
     await run(client, "echo", ["python3", "-c", ECHO], ports=[{"containerPort": 80}])
-    async for data in client.logs("default", "echo", follow=True):
-        if b"ready" in data:
-            return
+    await until_heard(client.logs("default", "echo", follow=True), b"ready")
 
 
 async def over(client: Client, name: str) -> None:
     """Returns when the pod has Succeeded or Failed."""
     async with client.watch(POD, "default", fields=f"metadata.name={name}") as watch:
-        async for event in watch:
-            if event.obj.status.phase in ("Succeeded", "Failed"):
-                return
+        await until_read(watch, lambda event: event.obj.status.phase in ("Succeeded", "Failed"))
 
 
 async def said(exchange: Exchange, wanted: bytes) -> bytes:
     """Output up to and including some words."""
-    heard = b""
-    while wanted not in heard:
-        heard += (await anext(exchange)).data
-    return heard
+    heard = bytearray()
+
+    def has_come(piece: Any) -> bool:
+        heard.extend(piece.data)
+        return wanted in heard
+
+    await until_read(exchange, has_come)
+    return bytes(heard)
 
 
 def resident(pid: int) -> int:
@@ -120,7 +112,7 @@ def resident(pid: int) -> int:
 
 async def ended(marker: str) -> None:
     """Returns when no such process is left. Polls, because they are no children of this process."""
-    await until(lambda: not processes_with(marker))
+    await until(lambda: processes_with(marker), lambda found: not found)
 
 
 async def test_debug_sees_the_nodes_files_and_processes(cluster: LocalCluster, tmp_path: Path) -> None:
@@ -135,7 +127,7 @@ async def test_debug_sees_the_nodes_files_and_processes(cluster: LocalCluster, t
 async def test_a_command_runs_through_every_master(cluster: LocalCluster) -> None:
     # The first of the last is nobody's: the next one is asked.
     for address in (*cluster.server.split(","), f"127.0.0.1:{free_port()},{cluster.server}"):
-        async with Client(address) as client, asyncio.timeout(SECONDS):
+        async with patient_client(address) as client, asyncio.timeout(DEADLINE_SECONDS):
             words = ["sh", "-c", "cat; echo wrong >&2; exit 3"]
             async with client.exec("default", "sleeper", words, stdin=True) as command:
                 result = await command.communicate(b"\0\xff" * 500_000)
@@ -178,7 +170,7 @@ async def test_callers_that_disconnect_leave_no_processes(cluster: LocalCluster,
 
     await asyncio.gather(*(leave(number) for number in range(10)))
     await ended(f"8{MARK}")
-    await until(lambda: len(list(files.iterdir())) <= before)
+    await until(lambda: list(files.iterdir()), lambda found: len(found) <= before)
 
 
 async def test_a_terminal_has_a_size_and_signals(client: Client) -> None:
@@ -294,21 +286,20 @@ async def test_a_stream_through_a_follower_fails_when_the_leader_is_killed(
 ) -> None:
     status = await client.status()
     follower = next(address for address in cluster.server.split(",") if address != status.leader_address)
-    async with Client(follower) as through:
+    async with patient_client(follower) as through:
         async with through.exec("default", "sleeper", ["sh", "-c", f"echo there; sleep 7{MARK}"]) as command:
             await said(command, b"there\n")
             cluster.kill(cluster.masters[status.leader])
             with pytest.raises(Unavailable):
                 await anext(command)
         await ended(f"7{MARK}")
-        while True:
-            # A call that was forwarded to the dead leader may have run, so the client does not repeat it.
-            try:
-                async with through.exec("default", "sleeper", ["echo", "again"]) as command:
-                    assert (await command.communicate()).stdout == b"again\n"
-                break
-            except Unavailable:
-                await asyncio.sleep(0.05)
+
+        async def again() -> bytes:
+            async with through.exec("default", "sleeper", ["echo", "again"]) as command:
+                return (await command.communicate()).stdout
+
+        # A call that was forwarded to the dead leader may have run, so the client does not repeat it.
+        assert await until(again, lambda _: True, retry_on=Unavailable) == b"again\n"
     await cluster.restart(cluster.masters[status.leader])
 
 
@@ -325,20 +316,18 @@ async def test_when_an_agent_is_killed_streams_fail_and_followed_logs_resume(
             await anext(command)
     await ended(f"6{MARK}")
     await cluster.restart(cluster.agents["n1"])
-    while heard.count(b"\n") < 150:
-        heard += await anext(log)
+    heard += await until_heard(log, b"\n%d\n" % (heard.count(b"\n") + 150))
     numbers = heard.splitlines()[:-1]
     assert numbers == [str(n + 1).encode() for n in range(len(numbers))], "nothing twice, nothing missing"
 
 
 async def test_any_master_answers_usage(cluster: LocalCluster) -> None:
-    async with asyncio.timeout(SECONDS):
-        for address in cluster.server.split(","):
-            # One of the agents has just been restarted.
-            async with Client(address, retry_seconds=SECONDS, deadline_seconds=SECONDS) as client:
-                # A node that is too busy to answer in time is listed in silent_nodes.
-                while (answer := await client.pod_usage("default", "sleeper", timeout=SECONDS)).silent_nodes:
-                    pass
-                assert [(pod.name, len(pod.containers)) for pod in answer.pods] == [("sleeper", 1)]
-                assert answer.pods[0].usage.processes >= 1
-                assert len(await client.node_usage()) == 1
+    for address in cluster.server.split(","):
+        async with patient_client(address) as client:
+            # The agent has just been restarted. A node that is too busy to answer in time is in silent_nodes.
+            answer = await until(
+                lambda: client.pod_usage("default", "sleeper"), lambda found: not found.silent_nodes
+            )
+            assert [(pod.name, len(pod.containers)) for pod in answer.pods] == [("sleeper", 1)]
+            assert answer.pods[0].usage.processes >= 1
+            assert len(await client.node_usage()) == 1

@@ -12,7 +12,8 @@ from orchestra_agent.runtime import launcher
 from orchestra_agent.runtime.contract import RuntimeFailure, VolumeMount
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
-from tests.integration.machine import SLEEP, Machine, comm, helpers, until
+from tests.integration.machine import SLEEP, Machine, comm, helpers
+from tests.waiting import until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can use preforked processes")
 
@@ -89,7 +90,7 @@ async def test_a_reexec_leaves_no_preforked_process_or_shared_mount(machine: Mac
     mine = [line for line in table if f"{machine.directory}/spawner" in line]
     assert mine
     assert not [line for line in mine if " shared:" in line]
-    await until(lambda: not comm(preforked))
+    await until(lambda: comm(preforked), lambda found: not found)
     # The spawner keeps its code, and starts containers.
     await machine.start("p", ["true"], "next")
     assert await machine.preforked() != preforked or not preforked
@@ -126,7 +127,7 @@ async def test_the_preforked_process_ends_when_starts_stop(
     await machine.start("p", SLEEP)
     # The container's pause process stays; with cgroup v2 also the spare one.
     left = 2 if runtime.cgroups.version == 2 else 1
-    await until(lambda: len(helpers(runtime.spawner_pid)) == left)
+    await until(lambda: helpers(runtime.spawner_pid), lambda found: len(found) == left)
     await machine.runtime.kill("p/main/1")
     assert (await machine.exit()).signal == signal.SIGKILL
     await machine.close()

@@ -10,27 +10,20 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from orchestra.cli.readiness import wait_for_nodes
-from orchestra.client import Client
-from orchestra.hosts.local.cluster import LocalCluster, free_port
+from orchestra.hosts.local.cluster import free_port
 from orchestra.objects.kinds import CONFIG_MAP, POD
 from orchestra_agent.volumes.disk_use import disk_use
 from scripts.load import ask
 from tests.conformance.place import Manifest, Place, container, is_over, is_ready, pod, restarts, shell
-from tests.integration.machine import processes_with, until
-from tests.integration.test_cluster import PATIENT
-
-
-def quiet(line: str) -> None:
-    """Nobody is watching."""
+from tests.integration.clusters import cluster_of
+from tests.integration.machine import processes_with
+from tests.waiting import until
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def place() -> AsyncIterator[Place]:
     """One node for all of them, as on a Raspberry Pi."""
-    cluster = LocalCluster(1, port=free_port(), master_flags=[PATIENT], keep=False, report=quiet)
-    async with cluster, Client(cluster.server) as client:
-        await wait_for_nodes(client, cluster, quiet)
+    async with cluster_of(1, keep=False) as (cluster, client):
         yield Place(client, cluster, "default")
 
 
@@ -51,7 +44,7 @@ async def test_redis_keeps_its_volume_when_it_is_killed_and_a_client_pod_reads_i
         "redis-server", "--port", "$(PORT)", "--bind", "$(HOST)", "--dir", "/data", "--appendonly", "yes", "--protected-mode", "no",
         "--appendfsync", "always", "--enable-debug-command", "yes", name="redis", ports=[{"name": "redis", "containerPort": 6379}],
         volumeMounts=[{"name": "data", "mountPath": "/data"}],
-        readinessProbe={"tcpSocket": {"port": "redis"}, "periodSeconds": 1},
+        readinessProbe={"tcpSocket": {"port": "redis"}, "periodSeconds": 1, "timeoutSeconds": 60},
     )  # fmt: skip
     volume: Manifest = {"name": "data", "hostPath": {"path": str(tmp_path / "data"), "type": "Directory"}}
     await place.create(pod("redis", server, volumes=[volume]))
@@ -81,7 +74,7 @@ async def test_nginx_serves_what_a_config_map_says_and_follows_it(place: Place) 
     }  # fmt: skip
     nginx = container(
         "nginx", "-c", "/site/nginx.conf", name="nginx", volumeMounts=[{"name": "site", "mountPath": "/site"}],
-        readinessProbe={"httpGet": {"port": port, "path": "/index.html"}, "periodSeconds": 1},
+        readinessProbe={"httpGet": {"port": port, "path": "/index.html"}, "periodSeconds": 1, "timeoutSeconds": 60},
     )  # fmt: skip
     await place.create_all(
         config, pod("nginx", nginx, volumes=[{"name": "site", "configMap": {"name": "site"}}])
@@ -93,9 +86,7 @@ async def test_nginx_serves_what_a_config_map_says_and_follows_it(place: Place) 
 
     assert await served() == "first"
     await place.patch(CONFIG_MAP, "site", {"data": {"index.html": "second"}})
-    async with asyncio.timeout(30):
-        while await served() != "second":  # noqa: ASYNC110 - the file's reader tells nobody
-            await asyncio.sleep(0.05)
+    await until(served, lambda page: page == "second")
 
 
 async def test_a_program_that_runs_away_from_its_parents_is_ended_wholly(
@@ -118,7 +109,7 @@ time.sleep(1000)
     await place.create(pod("daemon", container(sys.executable, "-c", daemon, mark)))
     await place.log_until("daemon", "up\nup\nup")
     # Those that only forked may not have ended yet.
-    await until(lambda: len(processes_with(mark)) == 3)
+    await until(lambda: processes_with(mark), lambda found: len(found) == 3)
     await place.delete(POD, "daemon")
     await gone(place, "daemon")
     assert processes_with(mark) == []

@@ -16,9 +16,10 @@ from orchestra.hosts.local.addresses import free_ports
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, meta
 from orchestra_agent.main import stop_leftovers
-from tests.integration.access.secure_master import Callers, eventually
+from tests.integration.access.secure_master import Callers
 from tests.integration.api_master import serving
-from tests.integration.test_agent import is_running, main_of, pod, said, seen, until
+from tests.integration.test_agent import is_running, main_of, pod, said, seen
+from tests.waiting import until
 
 ORCHESTRA = (sys.executable, "-m", "orchestra.cli.main")
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="it mounts")
@@ -31,7 +32,10 @@ class Daemon:
         self.file.write_text(json.dumps(self.values))
 
     async def logged(self, text, after=0):
-        await until(lambda: text in self.log.read_text()[after:] or self.process.returncode is not None)
+        await until(
+            lambda: self.log.read_text()[after:],
+            lambda said: text in said or self.process.returncode is not None,
+        )
         assert text in self.log.read_text()[after:]
         return self.log.read_text()[after:]
 
@@ -66,10 +70,7 @@ def node_values(master, runtime):
 
 
 async def node_is(master, holds):
-    async def found():
-        return any(map(holds, (await master.client.list("nodes")).items))
-
-    await eventually(found)
+    await until(lambda: master.client.list("nodes"), lambda found: any(map(holds, found.items)))
 
 
 def config_map(name):
@@ -85,7 +86,7 @@ async def check_audit(daemon, master, path):
     full.with_suffix(".1").touch()
     await daemon.reload({"audit-log-path": str(full), "audit-log-maxsize": 1, "audit-log-maxbackup": 1})
     await master.owner.create(config_map("one"))
-    await until(lambda: full.with_suffix(".1").stat().st_size > 0)
+    await until(lambda: full.with_suffix(".1").stat().st_size, lambda found: found > 0)
     assert not full.with_suffix(".2").exists()
 
 
@@ -94,11 +95,7 @@ async def check_limits(daemon, master):
     calls = master.stub(api, "Objects", credentials)
     ann = master.client(credentials)
 
-    async def has_rights():
-        with contextlib.suppress(ApiError):
-            return await ann.create(config_map("two"))
-
-    await eventually(has_rights)
+    await until(lambda: ann.create(config_map("two")), retry_on=ApiError)
     await daemon.reload({"caller-objects": 1, "caller-streams": 0})
     with pytest.raises(ApiError, match="--caller-objects"):
         await ann.create(config_map("three"))
@@ -183,10 +180,10 @@ async def test_an_agent_hides_its_configuration_and_takes_registries_and_shutdow
             pulls.spec.containers[0].image = f"{master.address}/absent"
             await master.client.create(pulls)
 
-            async def names_the_file():
-                return "other.yaml" in str((await master.client.list("events", "default")).items)
-
-            await eventually(names_the_file)
+            await until(
+                lambda: master.client.list("events", "default"),
+                lambda found: "other.yaml" in str(found.items),
+            )
             daemon.process.terminate()
             assert await asyncio.wait_for(daemon.process.wait(), 60) == 0
             assert "its pods keep running" not in daemon.log.read_text()

@@ -14,17 +14,8 @@ from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner import cgroups, process_tags
 from tests.integration.api_master import Master, serving
 from tests.integration.machine import open_files
-from tests.integration.test_agent import (
-    ISOLATIONS,
-    deleted,
-    is_running,
-    pod,
-    running,
-    said,
-    seen,
-    settings,
-    until,
-)
+from tests.integration.test_agent import ISOLATIONS, deleted, is_running, pod, running, said, seen, settings
+from tests.waiting import until
 
 PIDFD = "anon_inode:[pidfd]"
 
@@ -122,7 +113,7 @@ async def test_reset_removes_everything_unless_an_agent_runs(tmp_path: Path, iso
             await until(lambda: any((given.data_dir / "kept").glob("pod-*")))
             pidfds = open_files(spawner)[PIDFD]
         # One more, for the process that tells the master of the agent's end.
-        await until(lambda: open_files(spawner)[PIDFD] > pidfds)
+        await until(lambda: open_files(spawner)[PIDFD], lambda found: found > pidfds)
         before = Traces(given.data_dir, spawner)
         assert len(before.processes) >= 2
         tag = SpawnerFiles(given.data_dir).node_tag()

@@ -1,7 +1,4 @@
-"""The runtime with real processes, with and without namespaces.
-
-Every wait is for something that happens; the bound on each is the test's own timeout.
-"""
+"""The runtime with real processes, with and without namespaces."""
 
 import asyncio
 import contextlib
@@ -9,7 +6,6 @@ import os
 import resource
 import signal
 import sys
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -28,7 +24,8 @@ from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import process_tags
 from orchestra_agent.runtime.spawner.forker import Forker
-from tests.integration.machine import PATH, SLEEP, Machine, exists, open_files, until
+from tests.integration.machine import PATH, SLEEP, Machine, exists, open_files
+from tests.waiting import until
 
 IS_ROOT = os.geteuid() == 0
 # Namespaces need privilege: without it there is nothing to test, and CI has it.
@@ -75,12 +72,7 @@ async def test_a_failed_start_has_its_errno(machine: Machine, argv: list[str], e
         await machine.start("p", argv)
     assert (failure.value.errno, failure.value.stage) == (errno, "exec")
     # The name can be used again.
-    while True:
-        try:
-            await machine.start("p", ["true"])
-            break
-        except RuntimeFailure:
-            await asyncio.sleep(0.01)
+    await until(lambda: machine.start("p", ["true"]), retry_on=RuntimeFailure)
     assert (await machine.exit()).code == 0
 
 
@@ -236,8 +228,7 @@ async def test_commands_run_in_the_container_and_are_killed_at_the_timeout(machi
     late = await machine.runtime.exec_sync("p/main/1", ["sh", "-c", "sleep 1000 & sleep 1000"], 0.1)
     assert late.timed_out
     # Killed processes take a moment to end. The container runs on, and nothing of the command is left.
-    while (usage := await machine.runtime.stats("p"))["p/main/1"].processes != 1:  # noqa: ASYNC110 - nobody tells
-        await asyncio.sleep(0.01)
+    usage = await until(lambda: machine.runtime.stats("p"), lambda found: found["p/main/1"].processes == 1)
     assert usage["p/main/1"].memory_bytes > 0
     with pytest.raises(RuntimeFailure):
         await machine.runtime.exec_sync("p/main/1", ["no-such-program"], 1)
@@ -287,13 +278,11 @@ async def test_a_restarted_agent_recovers_running_containers_and_exits(tmp_path:
     # Without an agent, one of them prints something and ends.
     await asyncio.to_thread(go.write_text, "last words\n")
     log_file = tmp_path / "q" / "log"
-    await until(lambda: "last words" in log_file.read_text())
+    await until(log_file.read_text, lambda found: "last words" in found)
 
     second = await LocalRuntime.open(tmp_path, "auto")
     try:
-        found = await second.recover()
-        while not found.exits:
-            found = await second.recover()
+        found = await until(second.recover, lambda found: found.exits)
         assert found.checkpoints == {
             "p": "state of p", "q": "newer state of q", "r": "nothing of it runs",
         }  # fmt: skip
@@ -320,7 +309,7 @@ async def test_processes_of_a_killed_spawner_are_killed_at_the_next_start(tmp_pa
     argv = [sys.executable, "-c", _DAEMON.format(after="time.sleep(1000)")]
     log = tmp_path / "p" / "log"
     launch = await first.start(ContainerSpec("p/c/1", "p", argv, PATH, "/", str(log)))
-    await until(lambda: "daemon" in log.read_text())
+    await until(log.read_text, lambda found: "daemon" in found)
     daemon = int(log.read_text().split()[-1])
     spawner = int(Path(f"/proc/{launch.pid}/stat").read_text().rpartition(")")[2].split()[1])
     os.kill(spawner, signal.SIGKILL)
@@ -406,9 +395,9 @@ async def test_shutdown_does_not_wait_for_the_death_notice(tmp_path: Path) -> No
         await called.wait()
     again = await LocalRuntime.connect(tmp_path)
     assert again is not None
-    began = time.monotonic()
-    await again.close(stop=True)
-    assert time.monotonic() - began < 4
+    # A spawner that waited for the master's answer would keep this call for two minutes.
+    async with asyncio.timeout(60):
+        await again.close(stop=True)
     async with asyncio.timeout(60):
         await over.wait()
     server.close()
@@ -528,11 +517,13 @@ async def taken(fd: int) -> bytes:
 
 async def heard(fd: int, words: bytes) -> None:
     """Waits for these words in a command's stream."""
-    said = b""
-    while words not in said:
-        with contextlib.suppress(BlockingIOError):
-            said += os.read(fd, 1000)
-        await asyncio.sleep(0.01)
+    said = bytearray()
+
+    def read() -> bytearray:
+        said.extend(os.read(fd, 1000))
+        return said
+
+    await until(read, lambda said: words in said, retry_on=BlockingIOError)
 
 
 async def test_a_command_has_its_own_streams(machine: Machine) -> None:

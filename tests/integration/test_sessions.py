@@ -19,7 +19,8 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, discovery, meta
 from orchestra.pb import streams_v1_pb2 as streams
 from tests.integration.api_master import Master, serving
-from tests.integration.scripted_agent import SECONDS, ScriptedAgent, agent_of, pod_on, report_of
+from tests.integration.scripted_agent import ScriptedAgent, agent_of, pod_on, report_of
+from tests.waiting import DEADLINE_SECONDS, until, until_read
 
 
 @pytest.fixture
@@ -31,38 +32,24 @@ async def master() -> AsyncIterator[Master]:
 async def seen(master: Master, kind: str, name: str, condition: Callable[[Any], bool]) -> Any:
     """The object, once the condition holds."""
     namespace = "" if kind == "nodes" else "default"
-    async with asyncio.timeout(SECONDS), master.client.watch(kind, namespace) as watch:
-        async for event in watch:
-            if event.type != "DELETED" and event.obj.metadata.name == name and condition(event.obj):
-                return event.obj
-    raise AssertionError
+    async with master.client.watch(kind, namespace, fields=f"metadata.name={name}") as watch:
+        event = await until_read(
+            watch, lambda event: event.type != "DELETED" and condition(event.obj), what=name
+        )
+    return event.obj
 
 
 async def gone(master: Master, name: str) -> None:
     """Returns when the pod is gone."""
-    async with asyncio.timeout(SECONDS), master.client.watch("pods", "default", bookmarks=True) as watch:
-        held = False
-        async for event in watch:
-            held = (
-                (held or event.type == "ADDED") and event.type != "DELETED"
-                if event.obj is not None and event.obj.metadata.name == name
-                else held
-            )
-            if event.revision and not held:
-                return
+    await until(
+        lambda: master.client.list("pods", "default", fields=f"metadata.name={name}"),
+        lambda found: not found.items,
+    )
 
 
 async def liveness_of(master: Master, node: str, connected: bool) -> None:
     """Returns when the node counts as connected, or as disconnected."""
-    changed = asyncio.Event()
-    unsubscribe = master.liveness.subscribe(lambda _: changed.set())
-    try:
-        async with asyncio.timeout(SECONDS):
-            while (state := master.liveness.state(node)) is None or state.connected is not connected:
-                changed.clear()
-                await changed.wait()
-    finally:
-        unsubscribe()
+    await until(lambda: master.liveness.state(node), lambda state: state and state.connected is connected)
 
 
 async def joined(master: Master, one: ScriptedAgent, **fields: Any) -> None:
@@ -443,7 +430,7 @@ async def test_a_node_gets_no_lease_until_it_counts_as_connected(master: Master)
 async def test_a_restarted_agent_is_accepted_before_its_old_stream_has_ended(
     master: Master, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sessions, "NOTICE_SECONDS", SECONDS)
+    monkeypatch.setattr(sessions, "NOTICE_SECONDS", DEADLINE_SECONDS)
     async with agent_of(master.address, instance="i2") as successor:
         async with agent_of(master.address) as one:
             await joined(master, one)
@@ -554,7 +541,7 @@ async def test_a_goodbye_gives_time_to_restart(master: Master) -> None:
 async def test_reports_sent_just_before_the_end_are_written(
     master: Master, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(hub, "FLUSH_SECONDS", SECONDS)
+    monkeypatch.setattr(hub, "FLUSH_SECONDS", DEADLINE_SECONDS)
     pods = [await master.client.create(pod_on("n1", f"web-{number}")) for number in range(20)]
     async with agent_of(master.address) as one:
         await joined(master, one)
@@ -580,7 +567,7 @@ async def test_events_of_agents_are_recorded(master: Master) -> None:
             event.involvedObject.uid = about.metadata.uid
             events.append(event)
         await one.send(event_report=agent.EventReport(events=events))
-        async with asyncio.timeout(SECONDS), master.client.watch("events", "default") as watch:
+        async with asyncio.timeout(DEADLINE_SECONDS), master.client.watch("events", "default") as watch:
             told = (await anext(watch)).obj
         assert (told.involvedObject.name, told.source.component, told.source.host) == ("web", "agent", "n1")
 
@@ -707,7 +694,7 @@ async def test_a_log_is_relayed_from_the_agent(master: Master) -> None:
         pushing_it = asyncio.create_task(
             pushing(one, api.LogChunk(data=b"one\n"), api.LogChunk(data=b"x" * 1_000_000))
         )
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             pieces = [piece async for piece in master.client.logs("default", "web", tail_lines=5)]
             wanted = await pushing_it
     assert pieces == [b"one\n", b"x" * 1_000_000]
@@ -749,7 +736,7 @@ async def test_an_agent_lost_before_it_dials_ends_the_log(master: Master) -> Non
         reading = asyncio.create_task(anext(master.client.logs("default", "web")))
         await one.until(lambda: one.received[-1].HasField("open_log"))
     with pytest.raises(Unavailable, match="gone"):
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             await reading
 
 
@@ -762,7 +749,7 @@ async def test_a_reader_that_leaves_ends_the_agents_stream(master: Master) -> No
         await one.until(lambda: one.received[-1].HasField("open_log"))
         call = pushed(one)
         await call.write(api.LogChunk(data=b"one\n"))
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             assert await reading == b"one\n"
             stream.close()
             await closed(one, one.received[-1].open_log.id)
@@ -800,7 +787,7 @@ async def test_an_agent_that_dies_while_it_pushes_ends_the_reader(master: Master
         assert await reading == b"one\n"
         call.cancel()
         with pytest.raises(Unavailable, match="was lost while"):
-            async with asyncio.timeout(SECONDS):
+            async with asyncio.timeout(DEADLINE_SECONDS):
                 await anext(stream)
 
 
@@ -813,7 +800,7 @@ async def test_a_master_that_steps_down_ends_its_relays(master: Master) -> None:
         await one.until(lambda: one.received[-1].HasField("open_stream"))
         call = one.stub.PushStream(metadata=((RELAY, one.received[-1].open_stream.id),))
         await call.write(streams.StreamOutput(opened=True))
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             await opening
             await exchange.send(b"said")
             assert (await call.read()).data == b"said"
@@ -826,7 +813,7 @@ async def test_a_master_that_steps_down_ends_its_relays(master: Master) -> None:
 async def test_a_log_that_was_not_requested_is_refused(master: Master) -> None:
     async with agent_of(master.address) as one:
         call = one.stub.PushLog(metadata=((RELAY, "made-up"),))
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             with pytest.raises(CallError, match="no caller waits") as caught:
                 await call.read()
             assert caught.value.code is Code.NOT_FOUND

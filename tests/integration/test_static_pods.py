@@ -10,8 +10,9 @@ from orchestra.hosts.local.cluster import free_port
 from orchestra.pb import core
 from orchestra_agent.pods import static
 from tests.integration.api_master import Master, serving
-from tests.integration.test_agent import SECONDS, is_running, main_of, running, said, seen, settings, until
+from tests.integration.test_agent import is_running, main_of, running, said, seen, settings
 from tests.integration.test_surviving import rebooted
+from tests.waiting import DEADLINE_SECONDS, until
 
 MANIFEST = """
 apiVersion: v1
@@ -39,9 +40,10 @@ def words(marks: Path) -> list[str]:
 
 async def gone(master: Master, uid: str) -> None:
     """Returns when no pod of the API has this uid."""
-    async with asyncio.timeout(SECONDS):
-        while uid in {p.metadata.uid for p in (await master.client.list("pods", "default")).items}:  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
+    await until(
+        lambda: master.client.list("pods", "default"),
+        lambda found: uid not in {p.metadata.uid for p in found.items},
+    )
 
 
 async def test_they_run_without_a_master_and_are_mirrored_by_one(tmp_path: Path) -> None:
@@ -74,20 +76,18 @@ async def test_they_run_without_a_master_and_are_mirrored_by_one(tmp_path: Path)
             )
             write(folder / "other.yaml", MANIFEST.format(name="other", word="other", marks=marks))
             await seen(master, "other-n1", is_running)
-            await until(lambda: words(marks) == ["first", "other"])
+            await until(lambda: words(marks), lambda found: found == ["first", "other"])
             found = await node_event(master)
             assert "bad.yaml:4" in found.message
             assert "containrs" in found.message
 
             # Another text is another pod; without its file it goes.
             write(folder / "web.yaml", MANIFEST.format(name="web", word="second", marks=marks))
-            await until(lambda: words(marks) == ["first", "other", "second"])
+            await until(lambda: words(marks), lambda found: found == ["first", "other", "second"])
             await seen(master, "web-n1", is_running)
             (folder / "other.yaml").unlink()
-            await until(lambda: agent.pods() == ["default/web-n1"])
-            async with asyncio.timeout(SECONDS):
-                while len((await master.client.list("pods", "default")).items) > 1:  # noqa: ASYNC110
-                    await asyncio.sleep(0.02)
+            await until(agent.pods, lambda found: found == ["default/web-n1"])
+            await until(lambda: master.client.list("pods", "default"), lambda found: len(found.items) <= 1)
 
 
 async def test_a_file_that_is_written_while_it_is_read_starts_its_pod_once(
@@ -109,12 +109,12 @@ async def test_a_file_that_is_written_while_it_is_read_starts_its_pod_once(
     async with serving() as master, running(settings(master, tmp_path, manifest_dir=folder)):
         mirror = await seen(master, "web-n1", is_running)
         assert [mirror.metadata.annotations["kubernetes.io/config.hash"]] == asked[1:]
-        await until(lambda: words(marks) == ["once"])
+        await until(lambda: words(marks), lambda found: found == ["once"])
 
 
 async def node_event(master: Master) -> core.Event:
     """What is said of the node's folder."""
-    async with asyncio.timeout(SECONDS), master.client.watch("events", "default") as watch:
+    async with asyncio.timeout(DEADLINE_SECONDS), master.client.watch("events", "default") as watch:
         async for event in watch:
             if event.obj.reason == "FailedStaticPod":
                 assert event.obj.involvedObject.kind == "Node"
@@ -151,11 +151,11 @@ async def test_after_a_restart_of_the_machine_they_go_on_counting(
         given = settings(master, tmp_path, manifest_dir=folder, stop_pods_on_exit=False)
         async with running(given) as agent:
             await seen(master, "web-n1", is_running)
-            await until(lambda: words(marks) == ["up"])
+            await until(lambda: words(marks), lambda found: found == ["up"])
             await agent._store.flush()
         await rebooted(given.data_dir)
         # What is known already is not read again.
         monkeypatch.setattr(static, "read_pods", lambda *_: pytest.fail("read again"))
         async with running(settings(master, tmp_path, manifest_dir=folder)):
             await seen(master, "web-n1", lambda p: is_running(p) and main_of(p).restartCount == 1)
-            await until(lambda: words(marks) == ["up", "up"])
+            await until(lambda: words(marks), lambda found: found == ["up", "up"])

@@ -13,14 +13,8 @@ from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from tests.integration.api_master import Master, serving
 from tests.integration.machine import Machine, comm
-from tests.integration.test_agent import (
-    ISOLATIONS,
-    deleted,
-    pod,
-    running,
-    settings,
-    until,
-)
+from tests.integration.test_agent import ISOLATIONS, deleted, pod, running, settings
+from tests.waiting import until
 
 
 @pytest.fixture(params=[*ISOLATIONS, *(["shared"] if os.geteuid() == 0 else [])])
@@ -43,12 +37,15 @@ _READS = 'import sys; print("up", flush=True); sys.stdin.readline(); print("answ
 async def _end_of_shell(machine: Machine) -> None:
     """Ends the container's main process, and returns when the spawner has reaped it."""
     await machine.runtime.signal("p/main/1", signal.SIGTERM)
-    while True:
+
+    async def refusal() -> str:
         try:
             await machine.runtime.exec_sync("p/main/1", ["true"], 100)
         except RuntimeFailure as error:
-            if "has ended" in str(error) or "no such container" in str(error):
-                return
+            return str(error)
+        return ""
+
+    await until(refusal, lambda why: "has ended" in why or "no such container" in why)
 
 
 def _wrapped(after: str) -> list[str]:
@@ -156,10 +153,10 @@ async def test_a_server_started_by_a_shell_has_its_grace_period(
             main.livenessProbe.initialDelaySeconds, main.livenessProbe.timeoutSeconds = 1, 60
         (said / "f").touch()
         await master.client.create(wanted)
-        await until(lambda: "up" in (said / "f").read_text())
+        await until((said / "f").read_text, lambda found: "up" in found)
         if way == "liveness":
             (said / "sick").touch()
-            await until(lambda: (said / "f").read_text().count("up") == 2)
+            await until((said / "f").read_text, lambda found: found.count("up") == 2)
         await deleted(master, "wrapped")
     once = ["up", *(["hook"] if way == "hook" else []), "answered"]
     assert (said / "f").read_text().split() == (once * 2 if way == "liveness" else once)

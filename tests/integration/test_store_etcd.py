@@ -8,6 +8,7 @@ from orchestra.store.kv.contract import Store
 from orchestra.store.kv.etcd import EtcdStore
 from orchestra.store.mvcc.model import DeleteRange, Txn
 from tests.integration.etcd_server import EtcdServer
+from tests.waiting import DEADLINE_SECONDS
 
 pytest.register_assert_rewrite("tests.contract.store_contract")
 
@@ -16,7 +17,7 @@ from tests.contract.store_contract import StoreContract  # noqa: E402 - its asse
 
 @pytest.fixture
 async def empty(etcd: EtcdServer) -> AsyncIterator[Store]:
-    async with await EtcdStore.open([etcd.address]) as store:
+    async with await EtcdStore.open([etcd.address], timeout_seconds=DEADLINE_SECONDS) as store:
         await store.txn(Txn(success=(DeleteRange(b"\0", b"\0"),)))
         yield store
 

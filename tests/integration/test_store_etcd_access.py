@@ -18,7 +18,7 @@ from orchestra.store.kv.etcd.connection import ATTEMPT_SECONDS
 from orchestra.store.kv.etcd_access import EtcdAccess
 from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.integration.etcd_server import EtcdServer
-from tests.integration.machine import until
+from tests.waiting import DEADLINE_SECONDS, until, until_read
 
 EVERYTHING = Range(b"\0", b"\0")
 ROOT_USER = EtcdAccess(user="root", password="secret")
@@ -112,9 +112,7 @@ async def works(store: EtcdStore) -> None:
     """Reads, writes and watches."""
     with store.watch(b"guest/a") as watch:
         written = await store.txn(Txn(success=(Put(b"guest/a", b"1"),)))
-        batch = await anext(watch)
-        while not batch.events:
-            batch = await anext(watch)
+        batch = await until_read(watch, lambda batch: batch.events)
     assert batch.events[-1].kv.mod_revision == written.revision
     lease = await store.lease_grant(60)
     assert await store.lease_keep_alive(lease) == 60
@@ -128,7 +126,9 @@ def either_engine(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureReques
 
 @pytest.mark.usefixtures("either_engine")
 async def test_tls_with_a_clients_certificate(secured: EtcdServer, certificates: Path) -> None:
-    async with await EtcdStore.open([secured.address], access=access(certificates)) as store:
+    async with await EtcdStore.open(
+        [secured.address], access=access(certificates), timeout_seconds=DEADLINE_SECONDS
+    ) as store:
         await works(store)
 
 
@@ -159,7 +159,9 @@ async def test_a_certificate_for_another_address(tmp_path: Path, certificates: P
 
 
 async def test_a_write_waits_for_a_slow_login(guarded: EtcdServer) -> None:
-    async with await EtcdStore.open([guarded.address], access=ROOT_USER, timeout_seconds=60) as store:
+    async with await EtcdStore.open(
+        [guarded.address], access=ROOT_USER, timeout_seconds=DEADLINE_SECONDS
+    ) as store:
         assert store._connection.login.rejected("etcdserver: invalid auth token")
         guarded.process.send_signal(signal.SIGSTOP)
         try:
@@ -172,7 +174,9 @@ async def test_a_write_waits_for_a_slow_login(guarded: EtcdServer) -> None:
 
 
 async def test_a_user_whose_tokens_expire(guarded: EtcdServer) -> None:
-    async with await EtcdStore.open([guarded.address], access=ROOT_USER, timeout_seconds=60) as store:
+    async with await EtcdStore.open(
+        [guarded.address], access=ROOT_USER, timeout_seconds=DEADLINE_SECONDS
+    ) as store:
         await works(store)
         login = store._connection.login
         # To etcd, an expired token is the same as an unknown one.
@@ -205,7 +209,9 @@ async def test_a_user_without_authentication_is_ignored(tmp_path: Path) -> None:
     server = EtcdServer(tmp_path)
     server.start()
     try:
-        async with await EtcdStore.open([server.address], access=ROOT_USER) as store:
+        async with await EtcdStore.open(
+            [server.address], access=ROOT_USER, timeout_seconds=DEADLINE_SECONDS
+        ) as store:
             await works(store)
             assert (await store.range(EVERYTHING)).count == 1
     finally:

@@ -4,6 +4,7 @@ import asyncio
 import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -17,15 +18,15 @@ from orchestra.store.mvcc.model import DeleteRange, Event, KeyValue, Put, Range,
 from orchestra.store.mvcc.retention import Retention
 from tests.integration.cuttable import Cuttable
 from tests.integration.etcd_server import EtcdServer
+from tests.waiting import DEADLINE_SECONDS, until, until_read
 
-WAIT_SECONDS = 60
 # Elections take half a second. With shorter timeouts, slow disks would cause elections.
 QUICK = ("--heartbeat-interval", "50", "--election-timeout", "500")
 
 
 @pytest.fixture
 async def store(etcd: EtcdServer) -> AsyncIterator[EtcdStore]:
-    async with await EtcdStore.open([etcd.address]) as opened:
+    async with await EtcdStore.open([etcd.address], timeout_seconds=DEADLINE_SECONDS) as opened:
         await opened.txn(Txn(success=(DeleteRange(b"\0", b"\0"),)))
         yield opened
 
@@ -37,15 +38,20 @@ async def put(store: Store, key: bytes, value: bytes = b"") -> int:
 async def take(watch: AsyncIterator[object], count: int) -> list[KeyValue]:
     """The next `count` events' keys."""
     events: list[Event] = []
-    async with asyncio.timeout(WAIT_SECONDS):
-        while len(events) < count:
-            batch = await anext(watch)
-            events += batch.events  # type: ignore[attr-defined]
+
+    def are_enough(batch: Any) -> bool:
+        events.extend(batch.events)
+        return len(events) >= count
+
+    await until_read(watch, are_enough, what=f"{count} events")
     return [event.kv for event in events]
 
 
 async def test_a_watch_resumes_without_a_gap_or_a_repeat(etcd: EtcdServer, store: EtcdStore) -> None:
-    async with Cuttable(etcd.address) as way, await EtcdStore.open([way.address]) as cut_off:
+    async with (
+        Cuttable(etcd.address) as way,
+        await EtcdStore.open([way.address], timeout_seconds=DEADLINE_SECONDS) as cut_off,
+    ):
         with cut_off.watch(b"w/", prefix_end(b"w/")) as watch:
             written = [await put(store, b"w/%d" % n) for n in range(20)]
             seen = await take(watch, 20)
@@ -60,7 +66,10 @@ async def test_a_watch_resumes_without_a_gap_or_a_repeat(etcd: EtcdServer, store
 
 
 async def test_a_watch_cut_off_beyond_the_history_gets_compacted(etcd: EtcdServer, store: EtcdStore) -> None:
-    async with Cuttable(etcd.address) as way, await EtcdStore.open([way.address]) as cut_off:
+    async with (
+        Cuttable(etcd.address) as way,
+        await EtcdStore.open([way.address], timeout_seconds=DEADLINE_SECONDS) as cut_off,
+    ):
         with cut_off.watch(b"w") as watch:
             await put(store, b"w")
             await take(watch, 1)
@@ -102,12 +111,12 @@ async def test_a_slow_reader_reads_older_events_from_etcd(
 async def test_a_watch_from_an_old_revision_catches_up(etcd: EtcdServer, store: EtcdStore) -> None:
     first = await put(store, b"a")
     second = await put(store, b"a")
-    async with await EtcdStore.open([etcd.address]) as later:
+    async with await EtcdStore.open([etcd.address], timeout_seconds=DEADLINE_SECONDS) as later:
         with later.watch(b"a", start_revision=first) as watch:
             third = await put(later, b"a")
             assert [kv.mod_revision for kv in await take(watch, 3)] == [first, second, third]
             watch.request_progress()
-            async with asyncio.timeout(WAIT_SECONDS):
+            async with asyncio.timeout(DEADLINE_SECONDS):
                 assert (await anext(watch)).revision >= third
 
 
@@ -125,11 +134,14 @@ async def test_ranges_larger_than_a_message_are_read_in_pages(store: EtcdStore) 
 
 
 async def test_a_cluster_that_does_not_answer_is_unavailable(etcd: EtcdServer) -> None:
-    async with Cuttable(etcd.address) as way, await EtcdStore.open([way.address]) as cut:
+    async with (
+        Cuttable(etcd.address) as way,
+        await EtcdStore.open([way.address], timeout_seconds=DEADLINE_SECONDS) as cut,
+    ):
         way.cut()
         # Set after opening, which may take longer.
         cut._connection.timeout_seconds = 0.3
-        async with asyncio.timeout(WAIT_SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             with pytest.raises(StoreUnavailable, match=way.address):
                 await cut.range(Range(b"k"))
             with pytest.raises(StoreUnavailable):
@@ -140,7 +152,7 @@ async def test_a_cluster_that_does_not_answer_is_unavailable(etcd: EtcdServer) -
 
 
 async def test_a_closed_store_raises_unavailable(etcd: EtcdServer) -> None:
-    store = await EtcdStore.open([etcd.address])
+    store = await EtcdStore.open([etcd.address], timeout_seconds=DEADLINE_SECONDS)
     with store.watch(b"k") as watch, store.watch(b"k", start_revision=1) as behind:
         waiting = [asyncio.ensure_future(anext(each)) for each in (watch, behind)]
         await asyncio.sleep(0)
@@ -161,7 +173,7 @@ async def test_a_full_etcd_refuses_writes_only(tmp_path: Path) -> None:
     server = EtcdServer(tmp_path, "--quota-backend-bytes", str(4 * 1024 * 1024))
     server.start()
     try:
-        async with await EtcdStore.open([server.address]) as store:
+        async with await EtcdStore.open([server.address], timeout_seconds=DEADLINE_SECONDS) as store:
             with pytest.raises(NoSpace, match="quota"):
                 await fill(store)
             assert (await store.range(Range(b"0"))).count == 1
@@ -171,12 +183,15 @@ async def test_a_full_etcd_refuses_writes_only(tmp_path: Path) -> None:
 
 async def oldest_kept(store: Store, unless: int) -> int:
     """Waits until revision `unless` is compacted; returns the oldest kept revision."""
-    while True:
+
+    async def compacted_at() -> int:
         try:
             await store.range(Range(b"c", revision=unless))
         except Compacted as error:
             return error.compact_revision
-        await asyncio.sleep(0.02)
+        return 0
+
+    return await until(compacted_at)
 
 
 async def test_the_compactor_keeps_the_retained_revisions(etcd: EtcdServer, store: EtcdStore) -> None:
@@ -188,8 +203,7 @@ async def test_the_compactor_keeps_the_retained_revisions(etcd: EtcdServer, stor
     try:
         for _ in range(120):
             await put(store, b"c")
-        async with asyncio.timeout(WAIT_SECONDS):
-            kept = await oldest_kept(store, begin + 1)
+        kept = await oldest_kept(store, begin + 1)
         assert begin + 1 < kept <= store.revision - 50
         assert (await store.range(Range(b"c", revision=store.revision - 50))).count == 1
     finally:
@@ -222,7 +236,7 @@ async def test_a_cluster_of_three_loses_one(tmp_path: Path) -> None:
                 assert victim.process is not None
                 # It hangs instead of closing connections: only deadlines find that.
                 victim.process.send_signal(signal.SIGSTOP)
-                async with asyncio.timeout(WAIT_SECONDS):
+                async with asyncio.timeout(DEADLINE_SECONDS):
                     assert (await store.range(Range(b"k"))).count == 1
                 written += [await acknowledged(store) for _ in range(5)]
                 # More than ten, if one was applied and its response was lost.
@@ -240,9 +254,4 @@ async def test_a_cluster_of_three_loses_one(tmp_path: Path) -> None:
 
 async def acknowledged(store: Store) -> int:
     """Repeats a put until it is acknowledged. An earlier attempt may have been applied."""
-    async with asyncio.timeout(WAIT_SECONDS):
-        while True:
-            try:
-                return await put(store, b"k")
-            except StoreUnavailable:
-                await asyncio.sleep(0.05)
+    return await until(lambda: put(store, b"k"), retry_on=StoreUnavailable)

@@ -17,17 +17,8 @@ from orchestra_agent.main import stop_leftovers
 from tests.integration.api_master import serving
 from tests.integration.cuttable import Cuttable
 from tests.integration.machine import exists
-from tests.integration.test_agent import (
-    is_running,
-    killed,
-    main_of,
-    pod,
-    running,
-    said,
-    seen,
-    settings,
-    until,
-)
+from tests.integration.test_agent import is_running, killed, main_of, pod, running, said, seen, settings
+from tests.waiting import until
 
 
 async def rebooted(data_dir: Path) -> None:
@@ -55,8 +46,8 @@ async def test_a_node_that_was_restarted_starts_its_pods_without_a_master(tmp_pa
                 word.localObjectReference.name, word.key = "key", "word"
                 await master.client.create(wanted)
                 await seen(master, name, is_running)
-            await until(lambda: len(lines(marks)) == 3)
-            await until(lambda: len(list((given.data_dir / "kept").glob("pod-*"))) == 3)
+            await until(lambda: lines(marks), lambda found: len(found) == 3)
+            await until(lambda: list((given.data_dir / "kept").glob("pod-*")), lambda found: len(found) == 3)
             await agent._store.flush()
         await rebooted(given.data_dir)
         await master.client.delete("pods", "default", "goes", grace_seconds=0)
@@ -75,7 +66,9 @@ async def test_a_node_that_was_restarted_starts_its_pods_without_a_master(tmp_pa
             once = await seen(master, "once", lambda p: p.status.phase == "Failed")
             assert main_of(once).state.terminated.message == "The node was restarted"
             # The master's picture decides in the end.
-            await until(lambda: sorted(agent.pods()) == ["default/once", "default/stays"])
+            await until(
+                lambda: sorted(agent.pods()), lambda found: found == ["default/once", "default/stays"]
+            )
     assert lines(marks).count("once sesame") == 1
 
 
@@ -95,11 +88,11 @@ async def test_a_cloned_node_is_refused_and_runs_no_copies(tmp_path: Path) -> No
             async with Cuttable(master.address) as way:
                 way.cut()
                 async with running(replace(clone, masters=[way.address])) as second:
-                    await until(lambda: len(lines(marks)) == 2)
+                    await until(lambda: lines(marks), lambda found: len(found) == 2)
                     way.mend()
                     await until(lambda: second._session.registration.taken)
                     master.liveness.heartbeat("n1", master.objects.clock.monotonic_ns())
-                    await until(lambda: not second.pods())
+                    await until(second.pods, lambda found: not found)
                     assert second._session.registration.displaced
             assert is_running(await master.client.get("pods", "default", "one"))
         # And one that comes while its name is taken begins nothing.
@@ -136,10 +129,9 @@ async def test_a_pod_that_must_not_run_twice_is_gone_when_the_lease_ends(tmp_pat
             await master.client.create(pod("other", ["sleep", "1000"]))
             await seen(master, "other", is_running)
             await seen(master, "one", is_running)
-            await until(lambda: bool(lines(marks)))
+            await until(lambda: lines(marks))
             # While a master is there it lasts for longer than the lease.
-            began = time.time()
-            await until(lambda: time.time() > began + 1.2 * LEASE_MS / 1000)
+            await asyncio.sleep(1.2 * LEASE_MS / 1000)
             assert is_running(await master.client.get("pods", "default", "one"))
             cut = time.time()
             way.cut()
@@ -160,7 +152,7 @@ async def test_also_when_its_agent_is_gone(tmp_path: Path) -> None:
             nonlocal died
             await master.client.create(single("one", marks))
             await seen(master, "one", is_running)
-            await until(lambda: bool(lines(marks)))
+            await until(lambda: lines(marks))
             died = time.time()
 
         await killed(given, first)
@@ -195,7 +187,7 @@ async def test_a_pod_that_is_being_stopped_has_the_rest_of_its_grace(tmp_path: P
         await killed(given, first)
         async with running(given) as agent:
             note_end(agent)
-            await until(lambda: not agent.pods())
+            await until(agent.pods, lambda found: not found)
             assert time.monotonic_ns() >= ends[0]
         assert len(set(ends)) == 1, "its grace began anew"
         assert lines(told) == ["x"]

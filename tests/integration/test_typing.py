@@ -3,6 +3,7 @@
 import asyncio
 import io
 import os
+import select
 import signal
 import sys
 import termios
@@ -13,25 +14,19 @@ import pytest
 import pytest_asyncio
 
 from orchestra.cli import main
-from orchestra.cli.readiness import wait_for_nodes
-from orchestra.client import Client
-from orchestra.hosts.local.cluster import LocalCluster, free_port
-from tests.integration.test_cluster import PATIENT
+from orchestra.hosts.local.cluster import free_port
+from tests.integration.clusters import PATIENT_COMMAND, cluster_of, patient_client
 from tests.integration.test_pod_streams import over, run, run_echo
+from tests.waiting import DEADLINE_SECONDS, until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-SECONDS = 60
 ORCHESTRA = "import sys; from orchestra.cli.entry import main; sys.exit(main())"
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def server() -> AsyncIterator[str]:
-    async with (
-        LocalCluster(1, port=free_port(), master_flags=[PATIENT], report=lambda line: None) as cluster,
-        Client(cluster.server) as client,
-    ):
-        await wait_for_nodes(client, cluster, lambda line: None)
+    async with cluster_of(1) as (cluster, client):
         await run(client, "box", ["sleep", "infinity"])
         await run_echo(client)
         yield cluster.server
@@ -50,8 +45,13 @@ class Terminal:
 
     async def sees(self, wanted: bytes) -> None:
         """Waits until the text is on the screen."""
-        while wanted not in self.seen:
-            self.seen += await asyncio.to_thread(os.read, self._fd, 4096)
+
+        def screen() -> bytes:
+            if select.select([self._fd], [], [], 0)[0]:
+                self.seen += os.read(self._fd, 1 << 16)
+            return self.seen
+
+        await until(screen, lambda seen: wanted in seen)
 
     def is_raw(self) -> bool:
         """Whether the terminal is in raw mode."""
@@ -67,7 +67,8 @@ async def typed(server: str, *words: str) -> AsyncIterator[Terminal]:
         sys.executable, "-c", ORCHESTRA, *words, stdin=line, stdout=line, stderr=line, env=environment
     )
     try:
-        async with asyncio.timeout(SECONDS):
+        # A wait for the screen ends earlier, and says what is on it.
+        async with asyncio.timeout(2 * DEADLINE_SECONDS):
             yield Terminal(process, terminal)
     finally:
         if process.returncode is None:
@@ -80,7 +81,9 @@ async def typed(server: str, *words: str) -> AsyncIterator[Terminal]:
 async def printed(server: str, *words: str) -> list[str]:
     """Runs a command line that succeeds. Returns the lines that it prints."""
     out, err = io.StringIO(), io.StringIO()
-    assert await main.run([*words, "--server", server], out=out, err=err) == 0, err.getvalue()
+    assert await main.run([PATIENT_COMMAND, *words, "--server", server], out=out, err=err) == 0, (
+        err.getvalue()
+    )
     return out.getvalue().splitlines()
 
 
@@ -161,7 +164,7 @@ async def test_port_is_forwarded_until_interrupted(server: str) -> None:
 
 
 async def test_port_is_forwarded_until_the_pod_ends(server: str) -> None:
-    async with Client(server) as client, asyncio.timeout(SECONDS):
+    async with patient_client(server) as client, asyncio.timeout(DEADLINE_SECONDS):
         await run(client, "short", ["sleep", "infinity"], ports=[{"containerPort": 80}])
         async with typed(server, "port-forward", "short", ":80") as terminal:
             await terminal.sees(b" -> 80")
@@ -172,7 +175,7 @@ async def test_port_is_forwarded_until_the_pod_ends(server: str) -> None:
 
 async def test_logs_of_several_containers_and_pods(server: str) -> None:
     script = "echo $NAME one; sleep 0.5; echo $NAME two"
-    async with Client(server) as client, asyncio.timeout(SECONDS):
+    async with patient_client(server) as client, asyncio.timeout(DEADLINE_SECONDS):
         for name in ("left", "right"):
             side = {"name": "side", "command": ["sh", "-c", "echo beside"]}
             env = [{"name": "NAME", "value": name}]
@@ -192,7 +195,7 @@ async def test_logs_of_several_containers_and_pods(server: str) -> None:
 
 async def test_log_of_the_previous_run(server: str) -> None:
     script = "test -e seen && echo again && exec sleep 1000; touch seen; echo first; exit 1"
-    async with Client(server) as client, asyncio.timeout(SECONDS):
+    async with patient_client(server) as client, asyncio.timeout(DEADLINE_SECONDS):
         await run(client, "twice", ["sh", "-c", script], pod={"restartPolicy": "OnFailure"})
         async with client.watch("pods", "default", fields="metadata.name=twice") as watch:
             async for event in watch:

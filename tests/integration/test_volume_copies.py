@@ -8,7 +8,6 @@ import shlex
 import pytest
 
 from orchestra.cli.main import run
-from orchestra.cli.readiness import follow
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
     DEPLOYMENT,
@@ -19,7 +18,9 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.volume_copies import read_copies
 from tests.conformance.place import keeper, message
-from tests.integration.test_cluster import PATIENT, cluster_of, ready
+from tests.integration.clusters import PATIENT_COMMAND, cluster_of, until_objects
+from tests.integration.test_cluster import ready
+from tests.waiting import until
 
 WAIT_SECONDS = 240
 # Each row goes to `a`, then to `z`. A copy that is not of one moment has more rows in `z`, which it reads later.
@@ -65,15 +66,13 @@ class Database:
         return self.cluster.data_dir / node / volumes.home_of(self.volume)
 
     async def writes_on(self, node):
-        path, sizes = self.home(node) / "data/z", set()
-        async with asyncio.timeout(WAIT_SECONDS):
-            while len(sizes) < 2:
-                sizes |= {path.stat().st_size} if path.exists() else set()
-                await asyncio.sleep(0.005)
+        path = self.home(node) / "data/z"
+        before = await until(lambda: path.stat().st_size, retry_on=FileNotFoundError)
+        await until(lambda: path.stat().st_size, lambda found: found != before, retry_on=FileNotFoundError)
 
     async def type(self, line, code=0):
         out = io.StringIO()
-        words = ["volume", *shlex.split(line), "--server", self.cluster.server]
+        words = ["volume", *shlex.split(line), "--server", self.cluster.server, PATIENT_COMMAND]
         assert await asyncio.wait_for(run(words, out=out, err=out), WAIT_SECONDS) == code, out.getvalue()
         return out.getvalue()
 
@@ -82,16 +81,12 @@ class Database:
             (self.volume,) = found.values()
             return bool(holds(read_copies(self.volume)))
 
-        await follow(self.client, PERSISTENT_VOLUME, "", enough, WAIT_SECONDS)
+        await until_objects(self.client, PERSISTENT_VOLUME, "", enough)
         return read_copies(self.volume)
 
     async def event(self, reason):
-        await follow(
-            self.client,
-            EVENT,
-            "default",
-            lambda all_: any(e.reason == reason for e in all_.values()),
-            WAIT_SECONDS,
+        await until_objects(
+            self.client, EVENT, "default", lambda all_: any(e.reason == reason for e in all_.values())
         )
 
 
@@ -100,7 +95,7 @@ def is_of_one_moment(folder):
 
 
 async def test_a_volume_is_snapshotted_moved_and_restored():
-    async with cluster_of(2, PATIENT) as (cluster, client):
+    async with cluster_of(2) as (cluster, client):
         db, blob = Database(cluster, client), os.urandom(20 << 20)
         here, there = await db.start("local")
         (db.home(here) / "data/middle").write_bytes(blob)
@@ -150,12 +145,12 @@ async def test_a_volume_is_snapshotted_moved_and_restored():
         await db.type(f"snapshot data --to {here}")
         await client.delete(DEPLOYMENT, "default", "db")
         await client.delete(PERSISTENT_VOLUME_CLAIM, "default", "data")
-        await follow(client, PERSISTENT_VOLUME, "", lambda found: not found, WAIT_SECONDS)
+        await until_objects(client, PERSISTENT_VOLUME, "", lambda found: not found)
         assert not any(db.home(node).exists() for node in (here, there))
 
 
 async def test_a_move_survives_the_death_of_the_master_and_of_both_agents():
-    async with cluster_of(2, PATIENT, keep=False) as (cluster, client):
+    async with cluster_of(2, keep=False) as (cluster, client):
         db, blob = Database(cluster, client), os.urandom(50 << 20)
         here, there = await db.start("local")
         (db.home(here) / "data/middle").write_bytes(blob)
@@ -163,9 +158,7 @@ async def test_a_move_survives_the_death_of_the_master_and_of_both_agents():
         (linger := db.home(here) / "data/linger").touch()
         await db.type(f"move data --to {there} --wait=false")
         assert "is busy with the move" in await db.type("snapshot data", 1)
-        async with asyncio.timeout(WAIT_SECONDS):
-            while not (db.home(there) / "draft/middle").exists():  # noqa: ASYNC110 - another process writes it
-                await asyncio.sleep(0.005)
+        await until((db.home(there) / "draft/middle").exists)
         for process in (cluster.agents[there], cluster.agents[here], cluster.master):
             await db.until(
                 lambda copies, first=process.name == there: first or copies.task.stage == "stopping"
@@ -180,17 +173,14 @@ async def test_a_move_survives_the_death_of_the_master_and_of_both_agents():
 
 @pytest.mark.parametrize("kind", ["Deployment", "StatefulSet"])
 async def test_the_pod_of_a_dead_machine_goes_on_from_the_replica_and_newer_data_is_kept(kind):
-    async with cluster_of(2, "--node-lease=10s", "--node-eviction-grace=12s", keep=False) as (
-        cluster,
-        client,
-    ):
+    flags = ("--node-lease=10s", "--node-eviction-grace=12s")
+    async with cluster_of(2, master_flags=flags, keep=False) as (cluster, client):
         db = Database(cluster, client)
-        await follow(
+        await until_objects(
             client,
             STORAGE_CLASS,
             "",
             lambda found: any(each.metadata.name == "replicated" for each in found.values()),
-            WAIT_SECONDS,
         )
         often = await client.get(STORAGE_CLASS, "", "replicated")
         often.ClearField("metadata")

@@ -1,32 +1,29 @@
 """A volume's data through a reboot without a master, a reset of its agent, and the loss of the store."""
 
-import asyncio
 import shutil
 from pathlib import Path
 
 from orchestra.cli.readiness import wait_for_nodes
-from orchestra.client import Client
 from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra_agent.reset import reset
 from tests.conformance.claims import claim, user
-from tests.conformance.place import SECONDS, Place
+from tests.conformance.place import Place
+from tests.integration.clusters import PATIENT, patient_client
+from tests.waiting import until
 
 
 async def _has(folder: Path, pattern: str, content: bytes) -> Path:
     def find() -> list[Path]:
         return [path for path in folder.glob(pattern) if not path.suffix and content in path.read_bytes()]
 
-    async with asyncio.timeout(SECONDS):
-        while not (found := find()):  # noqa: ASYNC110 - without a master, only the disk tells
-            await asyncio.sleep(0.1)
-    return found[0]
+    return (await until(find))[0]
 
 
 async def _start_writer(cluster: LocalCluster) -> None:
     writer = user("writer", "echo start >> starts; echo written; exec sleep infinity")
     writer["spec"]["restartPolicy"] = "Always"
-    async with Client(cluster.server) as client:
+    async with patient_client(cluster.server) as client:
         await wait_for_nodes(client, cluster, print)
         place = Place(client, cluster, "default")
         await place.create(claim(), writer)
@@ -36,7 +33,7 @@ async def _start_writer(cluster: LocalCluster) -> None:
 
 async def test_data_outlives_its_agent_and_its_cluster() -> None:
     said: list[str] = []
-    flags = ("--node-eviction-grace", "1h")
+    flags = [PATIENT]
     cluster = LocalCluster(
         1, port=free_port(), master_flags=flags, keep=False, keeps_volumes=True, report=said.append
     )

@@ -22,9 +22,9 @@ from tests.integration.test_agent import (
     said,
     seen,
     settings,
-    until,
 )
 from tests.integration.test_surviving import rebooted
+from tests.waiting import until
 
 __all__ = ["master"]
 
@@ -123,7 +123,7 @@ async def test_volumes_are_provided_after_a_reboot_without_a_master(tmp_path: Pa
             await agent._store.flush()
         await rebooted(given.data_dir)
     async with running(replace(given, stop_pods_on_exit=True)):
-        await until(lambda: marks.read_text() == "onesesame" * 2)
+        await until(marks.read_text, lambda found: found == "onesesame" * 2)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts")
@@ -154,7 +154,7 @@ async def test_a_pod_that_waits_for_its_volumes_can_be_deleted(master: Master, t
     given = settings(master, tmp_path)
     async with running(given) as agent:
         await master.client.create(with_volumes("p", "true"))
-        await until(lambda: bool(agent.pods()))
+        await until(agent.pods)
         await seen(master, "p", lambda p: len(p.status.containerStatuses) > 0)
         await deleted(master, "p")
         # A missing hostPath is waited for.

@@ -17,8 +17,8 @@ from orchestra.store.kv.local import LocalStore
 from orchestra.store.mvcc.commands import Command
 from orchestra.store.mvcc.machine import CommandResult, Machine
 from orchestra.store.objects import ObjectStore
-
-SECONDS = 10
+from tests.integration.clusters import patient_client
+from tests.waiting import DEADLINE_SECONDS
 
 
 class Log:
@@ -91,10 +91,10 @@ def pod(name: str) -> core.Pod:
 
 async def test_a_watch_resumes_at_a_master_that_is_behind() -> None:
     async with (
-        asyncio.timeout(SECONDS),
+        asyncio.timeout(DEADLINE_SECONDS),
         members() as (leader, behind),
-        Client(leader.address) as writer,
-        Client(f"{leader.address},{behind.address}") as client,
+        patient_client(leader.address) as writer,
+        patient_client(f"{leader.address},{behind.address}") as client,
     ):
         watch = client.watch("pods", "default")
         seen = []
@@ -122,7 +122,7 @@ async def test_a_watch_resumes_at_a_master_that_is_behind() -> None:
 
 async def test_reads_are_retried_until_there_is_a_leader() -> None:
     async with (
-        asyncio.timeout(SECONDS),
+        asyncio.timeout(DEADLINE_SECONDS),
         members() as (leader, behind),
         Client(f"{leader.address},{behind.address}", retry_seconds=0.01) as client,
     ):

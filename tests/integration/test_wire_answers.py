@@ -14,9 +14,9 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, core, meta, policy
 from tests.integration.api_master import Master, serving
 from tests.unit.store.samples import sample
+from tests.waiting import DEADLINE_SECONDS
 from tests.wire_format import occurring_twice
 
-SECONDS = 30
 PROTOS = Path(__file__).parents[2] / "protos"
 OBJECTS = api.DESCRIPTOR.services_by_name["Objects"]
 
@@ -78,14 +78,14 @@ async def test_responses_with_objects(master: Master) -> None:
         for name, request in asked.items():
             method = OBJECTS.methods_by_name[name]
             call = channel.unary_unary(path(method), type(request).SerializeToString, None)
-            check(method.output_type, await call(request, timeout=SECONDS))
+            check(method.output_type, await call(request, timeout=DEADLINE_SECONDS))
 
 
 async def test_watch_responses(master: Master) -> None:
     method = OBJECTS.methods_by_name["Watch"]
     async with grpc.aio.insecure_channel(master.address) as channel:
         call = channel.unary_stream(path(method), api.WatchRequest.SerializeToString, None)
-        watch = call(api.WatchRequest(kind=api.POD), timeout=SECONDS)
+        watch = call(api.WatchRequest(kind=api.POD), timeout=DEADLINE_SECONDS)
         types: set[int] = set()
         async for response in watch:
             check(method.output_type, response)

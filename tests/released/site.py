@@ -10,6 +10,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from tests.waiting import DEADLINE_SECONDS, until
+
 ROOT = Path(__file__).resolve().parents[2]
 ORCHESTRA = "import sys; from orchestra.cli.entry import main; sys.exit(main())"
 # Brings loopback up (SIOCSIFFLAGS), and ends with whoever holds its standard input.
@@ -21,8 +23,6 @@ fcntl.ioctl(link, 0x8914, struct.pack("16sH14x", b"lo", 0x1 | 0x40))
 print("up", flush=True)
 sys.stdin.read()
 """
-_STOP_SECONDS = 30.0
-_START_SECONDS = 60.0
 
 
 class Site:
@@ -92,7 +92,7 @@ class Site:
         process = self._running.pop(name)
         if process.returncode is None:
             process.send_signal(signal.SIGTERM)
-        await asyncio.wait_for(process.wait(), _STOP_SECONDS)
+        await asyncio.wait_for(process.wait(), DEADLINE_SECONDS)
 
     async def run(self, *words: str, code: Path = ROOT) -> tuple[int, str, str]:
         """Types a command there: its exit code, its output and its errors."""
@@ -103,11 +103,8 @@ class Site:
 
     async def until_done(self, *words: str, code: Path = ROOT) -> str:
         """What a command prints once it succeeds: what it needs may be starting yet."""
-        async with asyncio.timeout(_START_SECONDS):
-            while True:
-                ended, out, _ = await self.run(*words, code=code)
-                if ended == 0:
-                    return out
+        _, out, _ = await until(lambda: self.run(*words, code=code), lambda ended: ended[0] == 0)
+        return out
 
     async def printed(self, *words: str, code: Path = ROOT) -> str:
         """What a command prints, having succeeded."""

@@ -14,13 +14,13 @@ from orchestra.pb import core, meta
 
 
 def ask(url):
-    with urllib.request.urlopen(url, timeout=30) as answer:
+    with urllib.request.urlopen(url, timeout=60) as answer:
         answer.read()
 
 
 async def main(server, *urls):
     rounds, failures = 0, []
-    async with Client(server, deadline_seconds=60, retry_seconds=30) as client:
+    async with Client(server, deadline_seconds=60, retry_seconds=60) as client:
         while not select.select([sys.stdin], [], [], 0.03)[0]:
             value = b"correct-horse-%d" % rounds
             try:

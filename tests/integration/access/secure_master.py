@@ -22,14 +22,8 @@ from orchestra.master.run import serve
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.security.auth.default_roles import default_bindings, default_roles
 from orchestra.security.pki.keys import new_key, public_key_of
-
-
-async def eventually(holds):
-    """For what another task or process does without telling."""
-    async with asyncio.timeout(60):
-        while not (found := await holds()):  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
-    return found
+from tests.integration.clusters import PATIENT_COMMAND
+from tests.waiting import DEADLINE_SECONDS, until
 
 
 async def typed(line):
@@ -52,10 +46,10 @@ class Callers:
     def __init__(self, address, stack, owner=NO_CREDENTIALS):
         self.address = address
         self.stack = stack
-        self.owner = self.client(owner, retry_seconds=60, deadline_seconds=60)
+        self.owner = self.client(owner, retry_seconds=DEADLINE_SECONDS)
 
     def client(self, credentials, **options):
-        client = Client(self.address, credentials=credentials, **options)
+        client = Client(self.address, credentials=credentials, deadline_seconds=DEADLINE_SECONDS, **options)
         self.stack.push_async_callback(client.close)
         return client
 
@@ -72,7 +66,7 @@ class Callers:
         )
 
     async def run(self, line):
-        return await typed(f"--server {self.address} {line}")
+        return await typed(f"--server {self.address} {PATIENT_COMMAND} {line}")
 
     async def good(self, line):
         code, out, err = await self.run(line)
@@ -97,14 +91,15 @@ class Callers:
 
     async def until_roles(self):
         """The leader makes the default roles after it has started."""
-
-        async def has_all():
-            with contextlib.suppress(Unavailable):
-                return len((await self.owner.list("clusterroles")).items) >= len(default_roles()) and len(
-                    (await self.owner.list("clusterrolebindings")).items
-                ) >= len(default_bindings())
-
-        await eventually(has_all)
+        for kind, count in (
+            ("clusterroles", len(default_roles())),
+            ("clusterrolebindings", len(default_bindings())),
+        ):
+            await until(
+                lambda kind=kind: self.owner.list(kind),
+                lambda found, count=count: len(found.items) >= count,
+                retry_on=Unavailable,
+            )
 
 
 @contextlib.asynccontextmanager

@@ -1,7 +1,6 @@
 """Secrets and keys on disks and in backups, and etcdctl with credentials."""
 
 import asyncio
-import contextlib
 import os
 
 import pytest
@@ -12,7 +11,8 @@ from orchestra.pb import core
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.security.access.sealed_store import key_number
 from orchestra.store.mvcc.model import Range
-from tests.integration.access.secure_master import eventually, files_with, secure_master, typed
+from tests.integration.access.secure_master import files_with, secure_master, typed
+from tests.waiting import until
 
 CREATE = "create secret generic s --from-literal=k=correct-horse"
 
@@ -112,11 +112,11 @@ async def test_closing_a_cluster_takes_its_secrets_out_of_files_and_backups(tmp_
         assert (await master.owner.whoami()).name.startswith("system:local:")
         await master.good(f"snapshot save {tmp_path}/after")
 
-        async def is_clean():
-            with contextlib.suppress(FileNotFoundError):
-                return not files_with(tmp_path / "m1", b"correct-horse")
-
-        await eventually(is_clean)
+        await until(
+            lambda: files_with(tmp_path / "m1", b"correct-horse"),
+            lambda files: not files,
+            retry_on=FileNotFoundError,
+        )
     async with secure_master(tmp_path / "m1") as master:
         assert await value_in(master) == b"correct-horse"
     assert [b"correct-horse" in (tmp_path / name).read_bytes() for name in ("before", "after")] == [

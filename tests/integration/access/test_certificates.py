@@ -18,18 +18,19 @@ from orchestra.objects.strategies.certificate_signing_request import CLIENT_SIGN
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import rbac
 from orchestra.security.pki.keys import load_private
-from tests.integration.access.secure_master import eventually, secure_master
+from tests.integration.access.secure_master import secure_master
 from tests.signing_requests import KEY, signing_request, trust_bundle
+from tests.waiting import until
 
 APPROVED = {"status": {"conditions": [{"type": "Approved", "status": "True"}]}}
 
 
 async def answer(master, name):
-    async def answered():
-        found = await master.owner.get(CSR, "", name)
-        return (found.status.certificate or has_condition(found, "Failed")) and found.status
-
-    return await eventually(answered)
+    answered = await until(
+        lambda: master.owner.get(CSR, "", name),
+        lambda found: found.status.certificate or has_condition(found, "Failed"),
+    )
+    return answered.status
 
 
 async def approved(master, request):
@@ -169,7 +170,7 @@ async def test_an_old_request_is_deleted(master):
     old.metadata.creationTimestamp.seconds -= 86400
     kv = master.stub(etcd, "KV", Credentials(), master.etcd)
     await kv.Put(etcd.PutRequest(key=CSR.key("", "r").encode(), value=old.SerializeToString()))
-    await master.good("wait csr/r --for=delete --timeout=60s")
+    await master.good("wait csr/r --for=delete --timeout=120s")
 
 
 async def test_what_an_open_cluster_approved_is_never_signed(tmp_path):
@@ -202,10 +203,10 @@ async def test_what_is_published_follows_the_authority(master):
 
     assert await key_ids(master, await master.user("nobody")) == 403
     assert await key_ids(master, await master.bearer("wrong")) == 401
-    await eventually(is_published)
+    await until(is_published)
     for finish in (False, True):
         status = await master.owner.rotate_authority(finish=finish)
-        await eventually(is_published)
+        await until(is_published)
         assert await key_ids(master, Credentials()) == {a.id for a in status.authorities if not a.retired}
 
 

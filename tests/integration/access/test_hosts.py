@@ -14,6 +14,7 @@ from orchestra.security.auth.tokens import parse_join_string
 from scripts.chaos_scenarios.network import CENTRE
 from tests.integration.access import load
 from tests.integration.access.secure_master import files_with
+from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import ORCHESTRA, NetnsCluster, until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
@@ -30,7 +31,7 @@ spec:
   - name: web
     command: [sh, -c, 'echo visible-text > index.html; exec python3 -m http.server --bind 0.0.0.0 $PORT']
     ports: [{name: http, containerPort: 80}]
-    readinessProbe: {tcpSocket: {port: http}, periodSeconds: 1, timeoutSeconds: 10}
+    readinessProbe: {tcpSocket: {port: http}, periodSeconds: 1, timeoutSeconds: 60}
     volumeMounts: [{name: s, mountPath: /secret}]
 ---
 apiVersion: v1
@@ -47,8 +48,6 @@ with open(sys.argv[1], "wb", buffering=0) as file:
     print("begun", flush=True)
     while True: file.write(link.recv(1 << 17))
 """
-# A busy test machine must not look like a lost node.
-GRACE = "--node-eviction-grace=30s"
 
 
 @pytest.fixture
@@ -68,7 +67,7 @@ def first_master(hosts, name, *flags):
         "--listen=0.0.0.0:7070",
         f"--advertise={at}:7070",
         "--peer-listen=0.0.0.0:7071",
-        GRACE,
+        PATIENT,
         *flags,
     )
     logged(hosts, name, "serving")
@@ -76,7 +75,7 @@ def first_master(hosts, name, *flags):
 
 
 def logged(hosts, machine, text, times=1):
-    until(lambda: hosts.log_of(machine).count(text) >= times)
+    until(lambda: hosts.log_of(machine), lambda found: found.count(text) >= times)
 
 
 def agent(name, *flags):
@@ -120,7 +119,7 @@ def test_each_refusal_has_its_sentence_on_both_sides(hosts):
     hosts.start("n1", *agent("n1", "--join", once, "--stop-pods"))
     logged(hosts, "n1", "registered")
     foreign = token(hosts, at="m2")
-    until(lambda: "expired" in hosts.orchestra("m1", "token", "list"))
+    until(lambda: hosts.orchestra("m1", "token", "list"), lambda found: "expired" in found)
     for words, sentence in (
         (
             agent("n2", "--token", foreign, "--master", server),
@@ -167,7 +166,7 @@ def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_c
     logged(hosts, "n1", "registered")
     for_masters = token(hosts, "--role=master")
     for name in ("m2", "m3"):
-        hosts.start(name, "master", "--name", name, "--data-dir", name, "--join", for_masters, GRACE)
+        hosts.start(name, "master", "--name", name, "--data-dir", name, "--join", for_masters, PATIENT)
     for name in ("m2", "m3"):
         logged(hosts, name, "promoted")
     for_agents, clock = token(hosts), tmp_path / "clock"
@@ -224,11 +223,11 @@ def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_c
         old = hosts.network.address("m3")
         hosts.run("m3", "ip", "address", "del", f"{old}/24", "dev", "eth0")
         hosts.run("m3", "ip", "address", "add", f"{old}1/24", "dev", "eth0")
-        hosts.start("m3", "master", "--name=m3", "--data-dir=m3", "--join", for_masters, GRACE)
+        hosts.start("m3", "master", "--name=m3", "--data-dir=m3", "--join", for_masters, PATIENT)
         until(
             lambda: laptop("cluster status").count("<none>") == 2 and f"{old}1:7070" in laptop("member list")
         )
-        until(lambda: f"{old}1:7070" in (tmp_path / "n1/identity/state.json").read_text())
+        until((tmp_path / "n1/identity/state.json").read_text, lambda found: f"{old}1:7070" in found)
         laptop("member move-leader m3")
         logged(hosts, "m3", "agent connected", 2)
         laptop("cluster rotate-authority")
@@ -246,7 +245,7 @@ def test_nothing_fails_while_the_authority_a_masters_address_and_a_nodes_clock_c
     assert not files_with(tmp_path, b"correct-horse", b"Y29ycmVjdC1ob3Jz")
     laptop("revoke master/m2")
     assert "m2" not in laptop("member list")
-    until(lambda: laptop("cluster status").count("<none>") == 2)
+    until(lambda: laptop("cluster status"), lambda found: found.count("<none>") == 2)
 
 
 def test_masters_that_begin_together_share_a_token_and_one_may_come_late(hosts):
@@ -259,10 +258,10 @@ def test_masters_that_begin_together_share_a_token_and_one_may_come_late(hosts):
     for name in ("m1", "m2", "m3"):
         hosts.start(name, *master(name, "--token", ("wrong" if name == "m1" else "right") * 4))
     logged(hosts, "m1", "another secret")
-    until(lambda: bool(hosts.orchestra("m2", "create", "secret", "generic", "s", "--from-literal=k=v")))
+    until(lambda: hosts.orchestra("m2", "create", "secret", "generic", "s", "--from-literal=k=v"))
     hosts.stop("m1")
     hosts.start("m1", *master("m1", "--token", "right" * 4))
-    until(lambda: hosts.orchestra("m1", "cluster", "status").count("<none>") == 2)
+    until(lambda: hosts.orchestra("m1", "cluster", "status"), lambda found: found.count("<none>") == 2)
     assert hosts.get("m1", "secret", "s")["data"] == {"k": "dg=="}
     # From then on the token opens nothing.
     hosts.stop("m1")

@@ -12,12 +12,13 @@ import pytest_asyncio
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import Forbidden, Unauthorized
 from orchestra.base.pod_account import MOUNT_PATH
-from orchestra.client import Client
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
-from tests.integration.access.secure_master import Callers, eventually
+from tests.integration.access.secure_master import Callers
+from tests.integration.clusters import PATIENT, patient_client
 from tests.unit.store import samples
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
@@ -37,7 +38,10 @@ async def whoami(*target, **options):
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def site():
-    async with LocalCluster(1, masters=2, port=0) as cluster, contextlib.AsyncExitStack() as stack:
+    async with (
+        LocalCluster(1, masters=2, port=0, master_flags=[PATIENT]) as cluster,
+        contextlib.AsyncExitStack() as stack,
+    ):
         leader = await cluster.leader()
         follower = next(name for name in cluster.masters if name != leader.name)
         site = Callers(cluster.servers[follower], stack)
@@ -87,9 +91,7 @@ async def test_a_connection_that_the_agent_opens_for_somebody_is_nobody(site):
     endpoints.endpoints.add(addresses=[host], conditions={"ready": True})
     endpoints.ports.add(name="http", port=int(port))
     await site.owner.create(endpoints)
-    async with Client(
-        f"{site.cluster.address('n1')}:{node_port}", retry_seconds=60, deadline_seconds=60
-    ) as client:
+    async with patient_client(f"{site.cluster.address('n1')}:{node_port}") as client:
         with pytest.raises(Unauthorized):
             await client.whoami()
 
@@ -121,7 +123,7 @@ async def test_a_follower_forwards_a_call_as_its_caller(site):
             if each.get("impersonatedUser", {}).get("username") == "ada"
         ]
 
-    (record,) = await eventually(forwarded)
+    (record,) = await until(forwarded)
     assert record["objectRef"]["subresource"] == "exec"
 
 
@@ -144,7 +146,7 @@ async def test_a_pod_starts_without_its_account_and_gets_the_token_later(site):
     pod.spec.serviceAccountName = "late"
     await start(site, pod)
     await site.good("create sa late")
-    token = await eventually(lambda: run_in(site.owner, "early", "cat", f"{MOUNT_PATH}/token"))
+    token = await until(lambda: run_in(site.owner, "early", "cat", f"{MOUNT_PATH}/token"))
     assert (await site.owner.review_token(token)).name.endswith(":late")
     assert "TokenMissing" in await site.good("describe pod early")
 

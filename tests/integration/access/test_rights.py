@@ -22,8 +22,9 @@ from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import rbac
 from orchestra.store.mvcc.keyindex import prefix_end
-from tests.integration.access.secure_master import eventually, secure_master
+from tests.integration.access.secure_master import secure_master
 from tests.unit.store import samples
+from tests.waiting import until
 
 READ = {"get", "list", "watch"}
 ALL = READ | {"create", "update", "patch", "delete", "deletecollection"}
@@ -237,7 +238,7 @@ async def test_roles_aggregate_and_default_roles_come_back(master):
     assert not await client.can_i("get", "podtemplates", "default")
     await master.owner.create(part)
     await master.good("delete clusterrole admin --wait=false")
-    await eventually(lambda: client.can_i("get", "podtemplates", "default"))
+    await until(lambda: client.can_i("get", "podtemplates", "default"))
 
 
 async def test_acting_as_another_takes_the_right_to(master):
@@ -316,10 +317,7 @@ async def test_pod_security_refuses_warns_and_audits(tmp_path):
         deployment.spec.template.spec.hostPID = True
         await master.owner.create(deployment)
 
-        async def is_refused():
-            return "violates PodSecurity" in (await master.run("get events"))[1]
-
-        await eventually(is_refused)
+        await until(lambda: master.run("get events"), lambda ended: "violates PodSecurity" in ended[1])
         await master.good(f"{label}enforce=privileged")
         await master.owner.create(pod)
     assert "audit-violations" in (tmp_path / "audit.log").read_text()

@@ -13,8 +13,8 @@ from orchestra.pb import raft_v1_pb2 as raft
 from orchestra.security.auth.tokens import parse_join_string
 from orchestra.security.pki.certificates import authority_certificate, issue
 from orchestra.security.pki.keys import new_key, public_key_of
-from tests.integration.access.secure_master import eventually
 from tests.unit.store import samples
+from tests.waiting import until
 
 
 async def session(master, credentials, name, **more):
@@ -75,7 +75,7 @@ async def test_a_mirror_pod_brings_a_node_no_secret_and_no_token(master):
     async def names():
         return [pod.metadata.name for pod in (await master.owner.list("pods")).items]
 
-    assert await eventually(names) == ["honest"]
+    assert await until(names) == ["honest"]
     owner = samples.deployment("web")
     mirror = await master.owner.get("pod", "default", "honest")
     mirror.metadata.labels["app"] = "web"

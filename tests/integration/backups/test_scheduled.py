@@ -1,6 +1,5 @@
 """Real masters take backups, and new ones start from them."""
 
-import asyncio
 import json
 
 import aiohttp
@@ -9,7 +8,8 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.hosts.local.addresses import free_ports
 from orchestra.master.backups.progress import KEY
 from orchestra.store.mvcc.model import Put, Range, Txn
-from tests.integration.access.secure_master import eventually, files_with, secure_master, typed
+from tests.integration.access.secure_master import files_with, secure_master, typed
+from tests.waiting import until
 
 # Its times are in 2024 and 2079: no test runs into one.
 RARELY = "--backup-schedule=@every 480000h"
@@ -18,12 +18,12 @@ LAST = "orchestra_backup_last_success_timestamp_seconds"
 
 async def told(master, reason, count=1):
     """Waits for events, and returns their messages."""
-    async with asyncio.timeout(300):
-        while True:
-            events = (await master.owner.list("events", "default")).items
-            if len(found := [each.message for each in events if each.reason == reason]) >= count:
-                return found
-            await asyncio.sleep(0.1)
+
+    async def messages():
+        events = (await master.owner.list("events", "default")).items
+        return [each.message for each in events if each.reason == reason]
+
+    return await until(messages, lambda found: len(found) >= count, what=reason, seconds=300)
 
 
 async def listed(where):
@@ -93,5 +93,5 @@ async def test_a_new_leader_finishes_the_backup_of_the_former_one(folder, tmp_pa
                     await first.backend.transfer_leadership()
                 return f"{LAST} {progress['taken']}\n" in metrics.text()
 
-            await eventually(has_finished)
+            await until(has_finished)
     assert await listed(folder) == names

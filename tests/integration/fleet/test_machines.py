@@ -20,7 +20,7 @@ def test_traces_and_a_reboot_stay_on_their_machine(tmp_path):
         files = {"/opt/left", "/var/lib/left", "/etc/cron.d/left"}
         assert machines.traces("pi1") == files | {"/run/left", "link left", "nft table ip left"}
         machines.run("pi1", "setsid -f reboot")
-        until(lambda: machines.run("pi1", BOOT_ID).strip() != boots[0])
-        until(lambda: machines.traces("pi1") == files | {"process sleep 901"})
+        until(lambda: machines.run("pi1", BOOT_ID).strip(), lambda found: found != boots[0])
+        until(lambda: machines.traces("pi1"), lambda found: found == files | {"process sleep 901"})
         assert (machines.traces("pi2"), machines.run("pi2", BOOT_ID).strip()) == (set(), boots[1])
     assert not any(Path(each).exists() for each in files)

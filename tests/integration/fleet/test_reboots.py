@@ -7,7 +7,9 @@ import sys
 from pathlib import Path
 
 from orchestra.cli.main import run
+from tests.integration.clusters import PATIENT, PATIENT_COMMAND
 from tests.integration.fleet.machines import Machines
+from tests.waiting import DEADLINE_SECONDS, until
 
 PROGRAM = Path(sys.executable).with_name("orchestra")
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
@@ -24,7 +26,7 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
 
     async def typed(line: str, code: int | None = 0) -> str:
         screen = io.StringIO()
-        found = await run(["--server", server, *shlex.split(line)], out=screen, err=screen)
+        found = await run(["--server", server, PATIENT_COMMAND, *shlex.split(line)], out=screen, err=screen)
         assert code in (None, found), screen.getvalue()
         return screen.getvalue()
 
@@ -33,12 +35,11 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
 
     with Machines(tmp_path, 2) as machines:
         server = f"{machines.address('pi1')}:7070"
-        start(machines, "pi1", "master", f"--insecure --listen {server}")
+        start(machines, "pi1", "master", f"--insecure --listen {server} {PATIENT}")
         for name in machines.names:
             start(machines, name, "agent", f"--master {server} --network host --reboot-command /opt/restart")
-        async with asyncio.timeout(240):
-            while (await typed("get nodes", None)).count(" Ready ") < 2:  # noqa: ASYNC110
-                await asyncio.sleep(0.2)
+        async with asyncio.timeout(4 * DEADLINE_SECONDS):
+            await until(lambda: typed("get nodes", None), lambda shown: shown.count(" Ready ") >= 2)
             await typed("create deployment web --replicas 2 -- sleep 1000")
             await typed("rollout status deployment/web")
 

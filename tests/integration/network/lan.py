@@ -31,7 +31,7 @@ def pod(name: str, node: str, app: str, **container: Any) -> dict[str, Any]:
         "name": "main",
         "command": ["python3", "-c", _SERVER],
         "ports": [{"name": "main", "containerPort": 8080}],
-        "readinessProbe": {"tcpSocket": {"port": "main"}, "periodSeconds": 1},
+        "readinessProbe": {"tcpSocket": {"port": "main"}, "periodSeconds": 1, "timeoutSeconds": 60},
     }
     spec = {"nodeName": node, "terminationGracePeriodSeconds": 1, "containers": [main | container]}
     return {
@@ -60,7 +60,7 @@ class Lan(NetnsCluster):
     def start_master(self, *flags: str) -> None:
         self._server = f"{self.network.address('m')}:7070"
         self.start("m", "master", "--listen", self._server, f"--data-dir={self.directory}/m", *flags)
-        until(lambda: "serving" in self.log_of("m"))
+        until(lambda: self.log_of("m"), lambda found: "serving" in found)
         self._join = self.orchestra("m", "token", "create").strip()
 
     def start_agent(self, machine: str, *flags: str, root: bool = True) -> None:
@@ -78,7 +78,7 @@ class Lan(NetnsCluster):
         return super().orchestra(machine, f"--server={self._server}", *words)
 
     def wait_for_nodes(self, count: int) -> None:
-        until(lambda: len(self.get("m", "nodes")["items"]) == count)
+        until(lambda: self.get("m", "nodes")["items"], lambda found: len(found) == count)
 
     def apply(self, *manifests: dict[str, Any]) -> None:
         path = self.directory / "applied.json"

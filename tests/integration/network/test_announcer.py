@@ -16,7 +16,7 @@ from orchestra_agent.load_balancer import packets
 from orchestra_agent.load_balancer.announcer import Announcer
 from orchestra_agent.services.catalog import ServiceCatalog
 from orchestra_agent.services.routes import SERVICE_NAME_LABEL
-from tests.integration.machine import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="packet sockets need root")
 V4, V6, MAC = "10.78.0.200", "fd78::200", "02:00:00:00:00:01"
@@ -110,13 +110,15 @@ async def test_it_corrects_neighbours_answers_them_and_leaves_nothing_open(host:
     host.start(1)
     host.service(V4, V6)
     host.service("10.78.0.201", name="foreign", loadBalancerClass="example.com/other")
-    await until(lambda: host.on_client(f"neigh show {V4}", f"neigh show {V6}").count(MAC) == 2)
+    await until(
+        lambda: host.on_client(f"neigh show {V4}", f"neigh show {V6}"), lambda found: found.count(MAC) == 2
+    )
     assert "ff02::1:ff00:200" in ip("maddr show dev eth0")
     host.resolves("10.78.0.201")
     await until(lambda: host.resolves(V4) and host.resolves(V6))
     assert not host.resolves("10.78.0.201")
     host.catalog.remove_service("default", "web")
-    await until(lambda: len(os.listdir("/proc/self/fd")) <= descriptors)
+    await until(lambda: os.listdir("/proc/self/fd"), lambda found: len(found) <= descriptors)
     assert not [thread for thread in threading.enumerate() if thread.name.startswith("speaker")]
 
 
@@ -125,7 +127,10 @@ async def test_one_agent_of_a_machine_holds_while_the_loop_stands_still_and_says
     host.start(1)
     await host.event(f"node n1 announces {V4} on eth0")
     host.start(2)
-    await until(lambda: sum(thread.name.startswith("speaker") for thread in threading.enumerate()) == 2)
+    await until(
+        lambda: sum(thread.name.startswith("speaker") for thread in threading.enumerate()),
+        lambda found: found == 2,
+    )
     with netns.entered(host.client):
         wire = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(packets.ADVERTISEMENT))
     with wire:

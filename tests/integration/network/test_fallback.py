@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import until
 from tests.integration.network.lan import Lan, pod, service
 
@@ -26,7 +27,7 @@ for target in sys.argv[1:]:
 def lan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lan]:
     """Each node runs the pod `on-NODE`."""
     with Lan(tmp_path_factory.mktemp("lan"), ("m", *NODES)) as found:
-        found.start_master()
+        found.start_master(PATIENT)
         found.start_agent("a", "--stop-pods", root=False)
         found.start_agent("b", "--stop-pods", root=False)
         found.start_agent("h", "--stop-pods", "--network=host")
@@ -37,21 +38,18 @@ def lan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lan]:
             service("low", "b", 80),
             service("rooted", "r", 8081, type="NodePort"),
         )
-        until(lambda: found.events("rooted").count("serves port") == 3)
+        until(lambda: found.events("rooted"), lambda seen: seen.count("serves port") == 3)
         found.apply(*(pod(f"on-{node}", node, node) for node in NODES))
-        found.orchestra("m", "wait", "--for=condition=Ready", "--timeout=60s", "pods", "--all")
+        found.orchestra("m", "wait", "--for=condition=Ready", "--timeout=120s", "pods", "--all")
         yield found
 
 
 def reaches(lan: Lan, client: str, server: str, *targets: str) -> None:
     """Waits until one pod finds another at each HOST:PORT."""
-
-    def answers() -> list[str]:
-        found = lan.orchestra("m", "exec", client, "--", "python3", "-c", _ASK, *targets).splitlines()
-        print(found)
-        return found
-
-    until(lambda: answers() == [server] * len(targets))
+    until(
+        lambda: lan.orchestra("m", "exec", client, "--", "python3", "-c", _ASK, *targets).splitlines(),
+        lambda answers: answers == [server] * len(targets),
+    )
 
 
 @pytest.mark.parametrize("client", ["on-a", "on-b", "on-h", "on-r"])
@@ -66,7 +64,7 @@ def test_a_pod_is_reached_by_address_by_name_and_by_variables_also_by_itself(lan
 def test_the_host_reaches_a_service_where_the_event_says(lan: Lan) -> None:
     found = re.search(r"node a .* 80/TCP at (\S+):18080.*only root may listen", lan.events("low"))
     assert found
-    until(lambda: lan.greeting(found[1], 18080, "a")[0] == "on-b")
+    until(lambda: lan.greeting(found[1], 18080, "a")[0], lambda seen: seen == "on-b")
 
 
 def test_names_come_and_go_in_running_pods_also_after_a_restart_of_the_agent(lan: Lan) -> None:
@@ -77,7 +75,10 @@ def test_names_come_and_go_in_running_pods_also_after_a_restart_of_the_agent(lan
     for client in ("on-a", "on-h"):
         reaches(lan, client, "on-b", "late:8082", f"headless:{port}", "$LOW_SERVICE_HOST:$LOW_SERVICE_PORT")
     lan.orchestra("m", "delete", "service", "late")
-    until(lambda: "late" not in lan.orchestra("m", "exec", "on-a", "--", "cat", "/etc/hosts"))
+    until(
+        lambda: lan.orchestra("m", "exec", "on-a", "--", "cat", "/etc/hosts"),
+        lambda found: "late" not in found,
+    )
 
 
 def test_a_pod_gets_its_fixed_port_although_a_service_has_it(lan: Lan) -> None:
@@ -92,4 +93,4 @@ def test_a_pod_with_an_address_of_its_own_is_reached_through_a_node_port(lan: La
     assert lan.get("m", "pod", "on-r")["status"]["podIP"] != lan.network.address("r")
     reaches(lan, "on-a", "on-r", "rooted:8081", f"{lan.network.address('a')}:$ROOTED_SERVICE_PORT")
     lan.apply(service("inner", "r", 8085))
-    until(lambda: "Give the Service the type NodePort" in lan.events("inner"))
+    until(lambda: lan.events("inner"), lambda found: "Give the Service the type NodePort" in found)

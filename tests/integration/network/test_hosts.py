@@ -9,6 +9,7 @@ import pytest
 from orchestra.base.addresses import host_port
 from tests.conformance.netexec import ask, dial, pods_in
 from tests.conformance.networking import becomes, needs_pod_network, netexec, service
+from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import NetnsCluster, until
 
 pytestmark = needs_pod_network
@@ -55,7 +56,7 @@ class Hosts(NetnsCluster):
             f"--listen={self.server}",
             "--insecure",
             "--data-dir=m",
-            "--node-eviction-grace=1h",
+            PATIENT,
             *flags,
         )
 
@@ -85,7 +86,7 @@ class Hosts(NetnsCluster):
         ]
 
     def until_reasons(self, *wanted):
-        until(lambda: len(self.conditions()) == len(wanted))
+        until(self.conditions, lambda found: len(found) == len(wanted))
         becomes(lambda: tuple(each["reason"] for each in self.conditions()), wanted)
 
     def apply(self, *manifests):
@@ -93,7 +94,7 @@ class Hosts(NetnsCluster):
         path = self.directory / "applied.json"
         path.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": manifests}))
         self.orchestra("m", "apply", "-f", str(path))
-        self.orchestra("m", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=60s")
+        self.orchestra("m", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=120s")
         pods = self.get("m", "pods")["items"]
         return {pod["metadata"]["name"]: [each["ip"] for each in pod["status"]["podIPs"]] for pod in pods}
 
@@ -219,10 +220,13 @@ def test_each_node_says_which_network_it_has_and_why(tmp_path):
         hosts.master()
         for name, flags in zip("abcd", ((), ("--network=vxlan",), (), ()), strict=True):
             hosts.agent(name, *flags)
-        until(lambda: "firewall drops packets between pods" in hosts.conditions()[3]["message"])
+        until(
+            lambda: hosts.conditions()[3]["message"],
+            lambda found: "firewall drops packets between pods" in found,
+        )
         overlap = "--pod-cidr 10.244.0.0/16 overlaps this machine's network 10.244.200.0/24 on eth0"
-        until(lambda: overlap in hosts.conditions()[2]["message"])
-        until(lambda: hosts.conditions()[1]["reason"] == "VXLAN")
+        until(lambda: hosts.conditions()[2]["message"], lambda found: overlap in found)
+        until(lambda: hosts.conditions()[1]["reason"], lambda found: found == "VXLAN")
         pods = hosts.apply(service(), *(netexec(name, name) for name in "abcd"))
         assert [pods[name] for name in "cd"] == [[hosts.addresses[name]] for name in "cd"]
         assert hosts.sh("d", "nft list tables") == "table ip theirs\n"
@@ -230,5 +234,5 @@ def test_each_node_says_which_network_it_has_and_why(tmp_path):
             becomes(lambda: pods_in(dial(pods["a"][0], "web", 80, times=MANY)), set("abcd"))
         hosts.stop("b", signal.SIGKILL)
         hosts.agent("b", "--network=host")
-        until(lambda: hosts.get("m", "pod", "b")["status"]["reason"] == "PodNetworkLost")
+        until(lambda: hosts.get("m", "pod", "b")["status"]["reason"], lambda found: found == "PodNetworkLost")
         assert hosts.sh("b", "nft list tables") == ""

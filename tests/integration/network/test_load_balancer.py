@@ -11,6 +11,7 @@ import pytest
 
 from orchestra_agent.load_balancer import packets
 from scripts.chaos_scenarios.network import CENTRE
+from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import until
 from tests.integration.network.lan import Lan, pod, service
 
@@ -24,6 +25,7 @@ def lan(tmp_path: Path) -> Iterator[Lan]:
     with Lan(tmp_path, ("m", *NODES)) as found:
         found.run(CENTRE, "ip", "address", "add", "fd77::1/64", "dev", "bridge", "nodad")
         found.start_master(
+            PATIENT,
             f"--load-balancer-pool={V4}/32,{V6}/128",
             "--pod-cidr=10.244.0.0/16,fd44::/56",
             "--service-cidr=10.96.0.0/16,fd96::/112",
@@ -60,9 +62,7 @@ def answerers(lan: Lan, address: str) -> set[str]:
 
 def holder(lan: Lan, address: str) -> str:
     """Waits until just one node answers."""
-    seen: list[set[str]] = []
-    until(lambda: seen.append(answerers(lan, address)) or len(seen[-1]) == 1)
-    return seen[-1].pop()
+    return until(lambda: answerers(lan, address), lambda nodes: len(nodes) == 1).pop()
 
 
 def test_one_node_answers_and_another_takes_over_without_a_master(lan: Lan) -> None:
@@ -70,33 +70,36 @@ def test_one_node_answers_and_another_takes_over_without_a_master(lan: Lan) -> N
     for address in (V4, V6):
         seen: set[str] = set()
         until(lambda a=address, seen=seen: seen.update(lan.greeting(a, 80)[:1]) or seen == set(NODES))
-    until(lambda: f"node {holder(lan, V4)} announces {V4} on eth0" in lan.events("web"))
+    until(lambda: lan.events("web"), lambda said: f"node {holder(lan, V4)} announces {V4} on eth0" in said)
     lan.cut_power("m")
 
     cut = holder(lan, V6)
     lan.plug(cut, connected=False)
-    until(lambda: bool(lan.greeting(V6, 80)))
+    until(lambda: lan.greeting(V6, 80))
     lan.plug(cut, connected=True)
     assert holder(lan, V6)
 
     dead = holder(lan, V4)
     lan.plug(dead, connected=False)
     lan.cut_power(dead)
-    until(lambda: bool(lan.greeting(V4, 80)))
+    until(lambda: lan.greeting(V4, 80))
     assert holder(lan, V4) != dead
 
 
 def test_with_the_policy_local_the_address_follows_the_pod_which_sees_the_client(lan: Lan) -> None:
     lan.apply(web(externalTrafficPolicy="Local"), pod("first", "a", "web"))
-    until(lambda: lan.greeting(V4, 80) == ["first", "10.77.0.1"])
-    until(lambda: lan.greeting(V6, 80) == ["first", "fd77::1"])
-    assert answerers(lan, V4) == answerers(lan, V6) == {"a"}
+    until(lambda: lan.greeting(V4, 80), lambda found: found == ["first", "10.77.0.1"])
+    until(lambda: lan.greeting(V6, 80), lambda found: found == ["first", "fd77::1"])
+    assert until(lambda: answerers(lan, V4)) == until(lambda: answerers(lan, V6)) == {"a"}
 
     lan.apply(pod("second", "b", "web"))
     port = lan.get("m", "service", "web")["spec"]["healthCheckNodePort"]
     checks = [f"http://{lan.network.address(node)}:{port}/healthz" for node in NODES]
-    until(lambda: lan.ask("m", *checks) == ["200", "200", "HTTP Error 503: Service Unavailable"])
+    until(
+        lambda: lan.ask("m", *checks),
+        lambda found: found == ["200", "200", "HTTP Error 503: Service Unavailable"],
+    )
     lan.orchestra("m", "delete", "pod", "first")
-    until(lambda: lan.greeting(V4, 80) == ["second", "10.77.0.1"])
-    until(lambda: lan.greeting(V6, 80) == ["second", "fd77::1"])
-    assert answerers(lan, V4) == answerers(lan, V6) == {"b"}
+    until(lambda: lan.greeting(V4, 80), lambda found: found == ["second", "10.77.0.1"])
+    until(lambda: lan.greeting(V6, 80), lambda found: found == ["second", "fd77::1"])
+    assert until(lambda: answerers(lan, V4)) == until(lambda: answerers(lan, V6)) == {"b"}

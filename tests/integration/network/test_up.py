@@ -15,9 +15,11 @@ import pytest
 
 from orchestra.hosts.local.cluster import free_port
 from scripts.load import Caller
+from tests.integration.clusters import PATIENT
 from tests.integration.examples import EXAMPLES
 from tests.integration.netns_cluster import ORCHESTRA
 from tests.integration.network import as_nobody
+from tests.waiting import until_heard
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="a pod network and a change of user need root")
 
@@ -33,11 +35,11 @@ async def up(folder: Path, *through: str) -> AsyncIterator[dict[str, list[SplitR
     """Runs the manifests of a folder. Yields the addresses that it prints, by Service."""
     process = await asyncio.create_subprocess_exec(
         *through, sys.executable, "-c", ORCHESTRA, "up", "--agents=2", f"--port={free_port()}",
-        "--node-eviction-grace=5m", "-f", ".", cwd=folder, stdout=asyncio.subprocess.PIPE,
+        PATIENT, "-f", ".", cwd=folder, stdout=asyncio.subprocess.PIPE,
     )  # fmt: skip
     assert process.stdout is not None
     try:
-        lines = (await process.stdout.readuntil(b"until Ctrl-C")).decode().splitlines()
+        lines = (await until_heard(process.stdout, b"until Ctrl-C")).decode().splitlines()
         found = [line.split() for line in lines if " answers at " in line]
         yield {words[0]: [urlsplit(url) for url in words[3:]] for words in found}
     finally:

@@ -8,7 +8,7 @@ from pathlib import Path
 from orchestra_agent.images.layout import entries
 from orchestra_agent.images.store import NodeImages
 from tests.images import layer
-from tests.integration.test_agent import until
+from tests.waiting import until
 
 TEXT = random.Random(1).randbytes(300_000).hex()
 BASE = layer({"base": TEXT})
@@ -50,4 +50,6 @@ class Node:
     async def until_half(self):
         """Half of BASE has arrived, and is being unpacked."""
         await until(lambda: any(os.path.exists(each / "fs/base") for each in self.stored("staging")))
-        await until(lambda: [each.stat().st_size for each in self.stored("partial")] == [HALF])
+        await until(
+            lambda: [each.stat().st_size for each in self.stored("partial")], lambda found: found == [HALF]
+        )

@@ -20,7 +20,7 @@ from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.images.contract import ImageFailure
 from tests.faulty_registry import refusal
 from tests.integration.pulling.node import BASE, HALF, TEXT, files, secret
-from tests.integration.test_agent import until
+from tests.waiting import until
 
 ALI = Login("ali", "sesame")
 
@@ -115,7 +115,7 @@ def private(tmp_path):
 
 
 async def test_a_private_image_goes_only_to_pods_with_credentials(node, registry, private, tmp_path):
-    await until(lambda: "listening on" in (tmp_path / "log").read_text())
+    await until((tmp_path / "log").read_text, lambda found: "listening on" in found)
     registry.push("a:1", [BASE])
     manifest = registry.contents.pop("a:1")
     async with Registry(

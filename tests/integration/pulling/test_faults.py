@@ -15,7 +15,7 @@ from orchestra_agent.images.contract import ImageFailure
 from tests.faulty_registry import FaultyRegistry
 from tests.images import layer
 from tests.integration.pulling.node import BASE, HALF, TEXT, files
-from tests.integration.test_agent import until
+from tests.waiting import until
 
 NAME = "r.test/a:1"
 _AGENT = f"""

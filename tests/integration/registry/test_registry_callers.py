@@ -12,8 +12,9 @@ import pytest
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.media_types import DOCKER_MANIFEST, OCI_MANIFEST
-from tests.integration.access.secure_master import eventually, secure_master
+from tests.integration.access.secure_master import secure_master
 from tests.integration.registry.calls import ask, pull, push
+from tests.waiting import until
 
 
 async def test_nodes_pull_and_roles_decide_the_rest(master, tmp_path):
@@ -42,7 +43,7 @@ async def test_nodes_pull_and_roles_decide_the_rest(master, tmp_path):
         lines = [line for log in tmp_path.glob("m1/audit*") for line in log.read_text().splitlines()]
         return [json.loads(line) for line in lines if "PUT /v2/team/web/manifests/1" in line]
 
-    (event,) = await eventually(audited)
+    (event,) = await until(audited)
     assert (event["user"]["username"], event["annotations"]) == ("pusher", {"digest": digest})
 
 

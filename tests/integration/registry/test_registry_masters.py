@@ -11,9 +11,10 @@ from orchestra.hosts.local.addresses import free_ports
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.digests import digest_of
-from tests.integration.access.secure_master import Callers, eventually, secure_master
+from tests.integration.access.secure_master import Callers, secure_master
 from tests.integration.etcd_server import EtcdServer
 from tests.integration.registry.calls import ask, pull, push
+from tests.waiting import until
 
 
 async def test_pieces_outlast_a_master_and_its_disk(tmp_path, caplog):
@@ -33,16 +34,13 @@ async def test_pieces_outlast_a_master_and_its_disk(tmp_path, caplog):
     def holders(blob):
         return list(tmp_path.glob(f"*/registry/pieces/{digest_of(blob)}"))
 
-    async def know_each_other():
-        return all(set(each.backend.addresses()) == set(at.values()) for each in masters)
-
-    async def all_have_both():
-        return len(holders(first)) == len(holders(second)) == 3
-
     first, second = os.urandom(3 << 20), b"second"
     try:
         masters = await asyncio.gather(*map(start, names))
-        await eventually(know_each_other)
+        await until(
+            lambda: [set(each.backend.addresses()) for each in masters],
+            lambda known: all(each == set(at.values()) for each in known),
+        )
         # Files in place of the folders: no other master can store a piece.
         for name in ("m2", "m3"):
             (tmp_path / name / "registry").touch()
@@ -58,7 +56,7 @@ async def test_pieces_outlast_a_master_and_its_disk(tmp_path, caplog):
         assert await pull(at["m3"], "web:1") == first
         await push(at["m3"], "web:2", second)
         await start("m1")
-        await eventually(all_have_both)
+        await until(lambda: (len(holders(first)), len(holders(second))), lambda counts: counts == (3, 3))
     finally:
         await asyncio.gather(*(each.aclose() for each in stacks.values()))
     # The last master may stop during a fetch.

@@ -17,8 +17,8 @@ from orchestra.hosts.services.layout import Layout
 from orchestra.hosts.services.state import State, identity, is_alive, load_state, pid_of, send, wait_until
 from orchestra.hosts.services.supervised import SupervisedService
 from orchestra.hosts.services.supervisor import Patience
+from tests.waiting import DEADLINE_SECONDS
 
-SECONDS = 60
 ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
 # Runs its configuration file as code, in the loop that masters and agents have.
 SCRIPTED = f"""#!{sys.executable} -u
@@ -59,7 +59,7 @@ def install(tmp_path: Path) -> Iterator[Install]:
 
 
 def logged(service: SupervisedService, text: str) -> None:
-    assert wait_until(lambda: text in service.logs(-1), SECONDS), service.logs(-1)
+    assert wait_until(lambda: text in service.logs(-1), DEADLINE_SECONDS), service.logs(-1)
 
 
 def test_a_whole_life(install: Install, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -68,7 +68,7 @@ def test_a_whole_life(install: Install, monkeypatch: pytest.MonkeyPatch) -> None
     layout = service.layout
     assert service.status() == (0, "stopped")
     with ThreadPoolExecutor() as pool:
-        list(pool.map(service.start, [SECONDS] * 3))
+        list(pool.map(service.start, [DEADLINE_SECONDS] * 3))
     first = load_state(layout.state)
     assert os.getsid(pid_of(first.supervisor)) not in (os.getsid(0), pid_of(first.supervisor))
     service.reload()
@@ -79,12 +79,12 @@ def test_a_whole_life(install: Install, monkeypatch: pytest.MonkeyPatch) -> None
     assert not any(name in log for name in ("NOTIFY_SOCKET", "WATCHDOG", "from-the-shell"))
 
     send(first.child, signal.SIGKILL)
-    assert wait_until(lambda: "fine, restarts: 1" in service.status().text, SECONDS)
+    assert wait_until(lambda: "fine, restarts: 1" in service.status().text, DEADLINE_SECONDS)
 
     second = load_state(layout.state)
     # As a later release may write it.
     layout.state.write_text(json.dumps({**second._asdict(), "unheard_of": 1}))
-    service.start(SECONDS, anew=True)
+    service.start(DEADLINE_SECONDS, anew=True)
     third = load_state(layout.state)
     assert third.is_ready
     assert not is_alive(second.supervisor)
@@ -99,16 +99,16 @@ def test_a_whole_life(install: Install, monkeypatch: pytest.MonkeyPatch) -> None
 def test_a_crash_at_the_start_is_reported_and_tried_again(install: Install) -> None:
     service = install("print('no such disk'); os._exit(7)")
     with pytest.raises(OrchestraError, match=r"(?s)no such disk.*exited with code 7"):
-        service.start(SECONDS, anew=True)
+        service.start(DEADLINE_SECONDS, anew=True)
     mended = service.layout.config.with_suffix(".new")
     mended.write_text(READY)
     mended.replace(service.layout.config)
-    assert wait_until(lambda: service.status().pid, SECONDS)
+    assert wait_until(lambda: service.status().pid, DEADLINE_SECONDS)
 
 
 def test_a_missing_program_is_named(install: Install, tmp_path: Path) -> None:
     with pytest.raises(OrchestraError, match="gone: No such file"):
-        install("", str(tmp_path / "gone")).start(SECONDS)
+        install("", str(tmp_path / "gone")).start(DEADLINE_SECONDS)
 
 
 def test_start_waits_no_longer_than_asked(install: Install) -> None:
@@ -137,7 +137,7 @@ def test_the_watchdog_ends_a_blocked_loop_but_not_its_children(install: Install,
 
 def test_one_that_does_not_stop_is_killed(install: Install) -> None:
     service = install(READY + "time.sleep(600)", stop=0.1)
-    service.start(SECONDS)
+    service.start(DEADLINE_SECONDS)
     child = load_state(service.layout.state).child
     service.stop()
     assert not is_alive(child)
@@ -146,11 +146,11 @@ def test_one_that_does_not_stop_is_killed(install: Install) -> None:
 
 def test_the_child_of_a_killed_supervisor_is_replaced(install: Install) -> None:
     service = install(READY)
-    service.start(SECONDS)
+    service.start(DEADLINE_SECONDS)
     former = load_state(service.layout.state)
     send(former.supervisor, signal.SIGKILL)
-    assert wait_until(lambda: "supervisor is gone" in service.status().text, SECONDS)
-    service.start(SECONDS)
+    assert wait_until(lambda: "supervisor is gone" in service.status().text, DEADLINE_SECONDS)
+    service.start(DEADLINE_SECONDS)
     assert service.status().pid
     assert not is_alive(former.child)
 
@@ -167,7 +167,7 @@ def test_a_pid_from_before_a_power_cut_is_not_believed(install: Install) -> None
 
 def test_a_real_master(install: Install, tmp_path: Path) -> None:
     service = install(f"listen: 127.0.0.1:0\ndata-dir: {tmp_path}/data\n", ORCHESTRA)
-    service.start(SECONDS)
+    service.start(DEADLINE_SECONDS)
     assert service.status().text.endswith("serving")
     service.stop()
     assert "exited with code 0" in service.logs(1)

@@ -17,7 +17,7 @@ from orchestra_agent.services.fallback.services import LoopbackServices
 from orchestra_agent.services.proxy import NodePortProxy
 from orchestra_agent.services.routes import SERVICE_NAME_LABEL, Place
 from orchestra_agent.services.sockets import datagram_socket
-from tests.integration.machine import until
+from tests.waiting import until
 
 HOST = "127.0.0.5"
 
