@@ -1,10 +1,14 @@
-"""The Objects and Cluster services over gRPC: every call, errors with details, pages, watches, limits."""
+"""What is particular to the gRPC API on real sockets: limits, broken connections, health and reflection.
+
+The verbs themselves are tested in tests/contract/doors.
+"""
 
 import asyncio
 import contextlib
 import socket
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
+from functools import partial
 from typing import Any
 
 import grpc
@@ -13,57 +17,43 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
+from orchestra.aio.rpc.limits import SESSION_KEEPALIVE
 from orchestra.base.clock import ManualClock
-from orchestra.base.errors import (
-    AlreadyExists,
-    BadRequest,
-    Conflict,
-    DeadlineExceeded,
-    Expired,
-    Invalid,
-    NotFound,
-    PreconditionFailed,
-    Unavailable,
-)
+from orchestra.base.errors import BadRequest, DeadlineExceeded, NotFound, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.client import Client, WatchEvent
 from orchestra.client.streams import Watch
 from orchestra.hosts.local.addresses import free_port
-from orchestra.objects.kinds import DEPLOYMENT, POD
 from orchestra.objects.times import ns_of
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import api_v1_pb2_grpc as api_grpc
-from orchestra.pb import apps, core, meta
+from orchestra.pb import core, meta
 from orchestra.store.kv.memory import MemoryStore
 from tests.integration.api_master import Master, serving
+from tests.waiting import DEADLINE_SECONDS, until
 
-SECONDS = 30
+# No test here examines the keep-alive, so a master that stands still on a busy machine drops nobody.
+_FAR_KEEPALIVE = SESSION_KEEPALIVE._replace(timeout_ms=int(DEADLINE_SECONDS * 1000))
+patiently_serving = partial(serving, keepalive=_FAR_KEEPALIVE)
+patient_client = partial(Client, deadline_seconds=DEADLINE_SECONDS, retry_seconds=DEADLINE_SECONDS)
 
 
 @pytest.fixture
 async def master() -> AsyncIterator[Master]:
-    async with serving() as running:
+    async with patiently_serving() as running:
         yield running
 
 
 @pytest.fixture
-def client(master: Master) -> Client:
-    return master.client
+async def client(master: Master) -> AsyncIterator[Client]:
+    async with patient_client(master.address) as connected:
+        yield connected
 
 
-def pod(name: str, app: str = "web", **annotations: str) -> core.Pod:
-    made = core.Pod(metadata=meta.ObjectMeta(name=name, namespace="default", labels={"app": app}))
+def pod(name: str, **annotations: str) -> core.Pod:
+    made = core.Pod(metadata=meta.ObjectMeta(name=name, namespace="default", labels={"app": "web"}))
     made.metadata.annotations.update(annotations)
     made.spec.containers.add(name="main", command=["sleep", "1"])
-    return made
-
-
-def deployment(name: str, replicas: int = 2) -> apps.Deployment:
-    made = apps.Deployment(metadata=meta.ObjectMeta(name=name, namespace="default"))
-    made.spec.replicas = replicas
-    made.spec.selector.matchLabels["app"] = name
-    made.spec.template.metadata.labels["app"] = name
-    made.spec.template.spec.containers.add(name="main", command=["sleep", "1"])
     return made
 
 
@@ -71,68 +61,23 @@ def names(objects: Any) -> list[str]:
     return [obj.metadata.name for obj in objects]
 
 
-async def until(condition: Callable[[], bool], what: str) -> None:
-    """Yields to the event loop until the condition holds, for values that have no event."""
-    async with asyncio.timeout(SECONDS):
-        while not condition():  # noqa: ASYNC110 - a count of the server's has no event
-            await asyncio.sleep(0)
-    assert condition(), what
-
-
 async def following(watch: Watch, count: int) -> list[WatchEvent]:
-    async with asyncio.timeout(SECONDS):
+    async with asyncio.timeout(DEADLINE_SECONDS):
         return [await anext(watch) for _ in range(count)]
 
 
-async def test_create_get_update_delete(client: Client) -> None:
+async def test_the_client_takes_kinds_by_name_and_patches_as_json_values(client: Client) -> None:
     created = await client.create(pod("web"))
-    assert created.metadata.uid
-    assert created.spec.restartPolicy == "Always"
     assert await client.get("pods", "default", "web") == created
-    created.metadata.labels["tier"] = "front"
-    updated = await client.update(created)
-    assert updated.metadata.labels["tier"] == "front"
-    assert int(updated.metadata.resourceVersion) > int(created.metadata.resourceVersion)
-    gone, removed = await client.delete("po", "default", "web")
-    assert removed
-    assert gone.metadata.uid == created.metadata.uid
-    with pytest.raises(NotFound, match='pods "web" not found') as caught:
-        await client.get(POD, "default", "web")
-    assert (caught.value.kind, caught.value.name) == ("pods", "web")
-
-
-async def test_update_of_the_status_only(client: Client) -> None:
-    created = await client.create(pod("web"))
-    created.status.phase = "Running"
-    created.metadata.labels["ignored"] = "yes"
-    updated = await client.update(created, subresource="status")
-    assert updated.status.phase == "Running"
-    assert "ignored" not in updated.metadata.labels
-
-
-async def test_errors_keep_their_class_and_details(client: Client) -> None:
-    created = await client.create(deployment("web"))
-    with pytest.raises(AlreadyExists):
-        await client.create(deployment("web"))
-    created.spec.replicas = 3
-    await client.update(created)
-    with pytest.raises(Conflict):
-        await client.update(created)
-    wrong = deployment("wrong", replicas=-1)
-    wrong.spec.template.metadata.labels["app"] = "other"
-    with pytest.raises(Invalid) as caught:
-        await client.create(wrong)
-    paths = {violation.path for violation in caught.value.violations}
-    assert "spec.replicas" in paths
-    assert len(paths) > 1
-    with pytest.raises(PreconditionFailed):
-        await client.delete("deploy", "default", "web", uid="other")
+    added = [{"op": "add", "path": "/metadata/labels/a", "value": "1"}]
+    await client.patch("pod", "default", "web", added, "json")
+    # Only the default, a strategic merge patch, keeps the container's other fields.
+    named = {"metadata": {"labels": {"b": "2"}}, "spec": {"containers": [{"name": "main"}]}}
+    patched = await client.patch("po", "default", "web", named)
+    assert (patched.metadata.labels, patched.spec) == ({"app": "web", "a": "1", "b": "2"}, created.spec)
+    assert (await client.delete("po", "default", "web"))[1]
     with pytest.raises(NotFound, match='resource type "nonsense"'):
         await client.get("nonsense", "default", "web")
-    with pytest.raises(BadRequest):
-        await client.list("pods", labels="a in (")
-    with pytest.raises(BadRequest):
-        await client.list("pods", fields="spec.nonsense=1")
 
 
 async def test_errors_name_missing_fields_of_requests(master: Master) -> None:
@@ -146,72 +91,13 @@ async def test_errors_name_missing_fields_of_requests(master: Master) -> None:
             (stub.List, api.ListRequest(kind=api.POD, limit=-1)),
         ):
             with pytest.raises(grpc.aio.AioRpcError) as caught:
-                await call(request, timeout=SECONDS)
+                await call(request, timeout=DEADLINE_SECONDS)
             assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT, request
             assert caught.value.details()
         call = stub.Watch(api.WatchRequest(kind=api.POD, resource_version="x"))
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await call.read()
         assert caught.value.code() is grpc.StatusCode.INVALID_ARGUMENT
-
-
-async def test_patches(client: Client) -> None:
-    await client.create(deployment("web"))
-    merged = await client.patch("deploy", "default", "web", {"spec": {"replicas": 5}}, "merge")
-    assert merged.spec.replicas == 5
-    listed = [{"op": "replace", "path": "/spec/replicas", "value": 6}]
-    assert (await client.patch("deploy", "default", "web", listed, "json")).spec.replicas == 6
-    containers = [{"name": "main", "command": ["sleep", "2"]}]
-    changed = await client.patch(
-        "deploy", "default", "web", {"spec": {"template": {"spec": {"containers": containers}}}}
-    )
-    assert list(changed.spec.template.spec.containers[0].command) == ["sleep", "2"]
-    dry = await client.patch("deploy", "default", "web", {"spec": {"replicas": 9}}, dry_run=True)
-    assert dry.spec.replicas == 9
-    assert (await client.get(DEPLOYMENT, "default", "web")).spec.replicas == 6
-
-
-async def test_apply(client: Client) -> None:
-    assert (await client.apply(deployment("web")))[1] == "created"
-    assert (await client.apply(deployment("web")))[1] == "unchanged"
-    applied, outcome = await client.apply(deployment("web", replicas=4))
-    assert (outcome, applied.spec.replicas) == ("configured", 4)
-
-
-async def test_scale(client: Client) -> None:
-    await client.create(deployment("web"))
-    scale = await client.get_scale("deploy", "default", "web")
-    assert scale.spec.replicas == 2
-    scale.spec.replicas = 7
-    assert (await client.update_scale("deploy", scale, current_replicas=2)).spec.replicas == 7
-    scale.metadata.ClearField("resourceVersion")
-    with pytest.raises(PreconditionFailed):
-        await client.update_scale("deploy", scale, current_replicas=2)
-    with pytest.raises(NotFound):
-        await client.get_scale("pods", "default", "web")
-
-
-async def test_delete_collection(client: Client) -> None:
-    for number in range(3):
-        await client.create(pod(f"web-{number}"))
-    await client.create(pod("db", app="db"))
-    assert await client.delete_collection("pods", "default", labels="app=web") == 3
-    assert names(await client.list("pods")) == ["db"]
-
-
-async def test_all_pages_show_one_revision(client: Client) -> None:
-    for number in range(5):
-        await client.create(pod(f"web-{number}"))
-    first = await client.list("pods", "default", limit=2)
-    assert (names(first), first.remaining) == (["web-0", "web-1"], 3)
-    await client.create(pod("web-1a"))
-    second = await client.list("pods", "default", limit=2, continue_=first.continue_)
-    third = await client.list("pods", "default", limit=2, continue_=second.continue_)
-    assert names(second) + names(third) == ["web-2", "web-3", "web-4"]
-    assert {first.revision} == {second.revision, third.revision}
-    assert third.continue_ == ""
-    assert len(await client.list("pods", "default")) == 6
-    assert names(await client.list("pods", labels="app!=web")) == []
 
 
 async def test_a_page_with_large_objects_has_fewer_of_them(client: Client) -> None:
@@ -229,61 +115,23 @@ def big(number: int) -> core.Namespace:
     return made
 
 
-async def test_a_watch_without_a_revision_begins_with_existing_objects(client: Client) -> None:
-    await client.create(pod("old"))
-    async with client.watch("pods", "default", bookmarks=True) as watch:
-        first, complete = await following(watch, 2)
-        assert (first.type, first.obj.metadata.name) == ("ADDED", "old")
-        assert (complete.type, complete.obj) == ("BOOKMARK", None)
-        assert complete.revision >= int(first.obj.metadata.resourceVersion)
-        await client.create(pod("new"))
-        await client.patch("pods", "default", "new", {"metadata": {"labels": {"a": "b"}}})
-        await client.delete("pods", "default", "new")
-        events = [event for event in await following(watch, 6) if event.type != "BOOKMARK"]
-    assert [event.type for event in events] == ["ADDED", "MODIFIED", "DELETED"]
-    assert names(event.obj for event in events) == ["new", "new", "new"]
-
-
-async def test_a_watch_from_a_revision_sees_what_came_after(client: Client) -> None:
-    await client.create(pod("old"))
-    listed = await client.list("pods")
-    await client.create(pod("new"))
-    await client.create(pod("db", app="db"))
-    async with client.watch("pods", labels="app=web", revision=listed.revision) as watch:
-        (event,) = await following(watch, 1)
-    assert (event.type, event.obj.metadata.name) == ("ADDED", "new")
-    assert event.revision > listed.revision
-
-
 async def test_a_watch_resumes_after_the_master_restarted() -> None:
     # Outside the ephemeral range, so that no outgoing connection takes it before the master restarts.
     store, port = MemoryStore(), free_port()
-    async with serving(store, port) as before:
-        client = Client(before.address, retry_seconds=SECONDS, deadline_seconds=SECONDS)
+    async with patiently_serving(store, port) as before:
+        client = patient_client(before.address)
         await client.create(pod("one"))
         watch = client.watch("pods", "default")
         (first,) = await following(watch, 1)
         waiting = asyncio.create_task(anext(watch))
         await before.server.stop(0)
-    async with serving(store, port) as after:
-        await after.client.create(pod("two"))
-        async with asyncio.timeout(SECONDS):
+    async with patiently_serving(store, port) as after:
+        await after.objects.create(pod("two"))
+        async with asyncio.timeout(DEADLINE_SECONDS):
             second = await waiting
         assert (first.obj.metadata.name, second.obj.metadata.name) == ("one", "two")
         watch.close()
         await client.close()
-
-
-async def test_a_watch_from_a_compacted_revision_expires(master: Master, client: Client) -> None:
-    created = await client.create(pod("web"))
-    for number in range(5):
-        await client.patch("pods", "default", "web", {"metadata": {"labels": {"n": str(number)}}})
-    await master.store.compact(master.store.revision)
-    watch = client.watch("pods", revision=int(created.metadata.resourceVersion))
-    with pytest.raises(Expired, match="too old"):
-        await following(watch, 1)
-    with pytest.raises(StopAsyncIteration):
-        await anext(watch)
 
 
 async def test_closing_a_watch_closes_it_on_the_server(master: Master, client: Client) -> None:
@@ -297,14 +145,14 @@ async def test_closing_a_watch_closes_it_on_the_server(master: Master, client: C
         watch.close()
     with pytest.raises(StopAsyncIteration):
         await waiting
-    await until(lambda: master.server.objects.watches == 0, "the server's watches end")
+    await until(lambda: master.server.objects.watches, lambda count: count == 0, what="no open watch")
 
 
 async def test_a_dropped_watch_ends_on_the_server(master: Master, client: Client) -> None:
     watch = client.watch("pods", bookmarks=True)
     await following(watch, 1)
     del watch
-    await until(lambda: master.server.objects.watches == 0, "the server's watch ends")
+    await until(lambda: master.server.objects.watches, lambda count: count == 0, what="no open watch")
 
 
 async def test_cancelling_a_reader_cancels_its_call(client: Client) -> None:
@@ -341,7 +189,7 @@ async def test_a_request_that_is_too_large_is_refused(client: Client) -> None:
 
 
 async def test_a_call_to_a_closed_port_is_unavailable() -> None:
-    async with Client("127.0.0.1:1", retry_seconds=0.1) as nobody:
+    async with patient_client("127.0.0.1:1", retry_seconds=0.1) as nobody:
         with pytest.raises(Unavailable, match=r"cannot reach the master at 127\.0\.0\.1:1: is it running"):
             await nobody.get("pods", "default", "web")
         with pytest.raises(Unavailable, match="cannot reach the master"):
@@ -349,7 +197,7 @@ async def test_a_call_to_a_closed_port_is_unavailable() -> None:
 
 
 async def test_an_unknown_host_is_unavailable() -> None:
-    async with Client("no-such-host.invalid:7070", retry_seconds=0.1) as nobody:
+    async with patient_client("no-such-host.invalid:7070", retry_seconds=0.1) as nobody:
         with pytest.raises(Unavailable, match="unknown host name"):
             await nobody.create(pod("web"))
 
@@ -364,7 +212,7 @@ async def test_invalid_bytes_do_not_affect_other_calls(master: Master, client: C
     ):
         reader, writer = await asyncio.open_connection("127.0.0.1", master.port)
         writer.write(garbage)
-        async with asyncio.timeout(SECONDS):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             with contextlib.suppress(ConnectionError):
                 await reader.read(1)
         writer.close()
@@ -374,7 +222,7 @@ async def test_invalid_bytes_do_not_affect_other_calls(master: Master, client: C
 
 
 async def test_the_client_uses_the_next_address_when_one_is_dead(master: Master) -> None:
-    async with Client(f"127.0.0.1:1,{master.address}") as client:
+    async with patient_client(f"127.0.0.1:1,{master.address}") as client:
         await client.create(pod("web"))
         assert names(await client.list("pods")) == ["web"]
 
@@ -393,29 +241,32 @@ async def test_health_and_reflection(master: Master) -> None:
     async with grpc.aio.insecure_channel(master.address) as channel:
         health = health_pb2_grpc.HealthStub(channel)
         for service in ("", "orchestra.api.v1.Objects", "orchestra.agent.v1.Agents"):
-            answer = await health.Check(health_pb2.HealthCheckRequest(service=service), timeout=SECONDS)
+            answer = await health.Check(
+                health_pb2.HealthCheckRequest(service=service), timeout=DEADLINE_SECONDS
+            )
             assert answer.status == health_pb2.HealthCheckResponse.SERVING
         reflection = reflection_pb2_grpc.ServerReflectionStub(channel)
         asked = [
             reflection_pb2.ServerReflectionRequest(list_services=""),
             reflection_pb2.ServerReflectionRequest(file_containing_symbol="orchestra.api.v1.Objects"),
         ]
-        answers = [answer async for answer in reflection.ServerReflectionInfo(iter(asked), timeout=SECONDS)]
+        answers = [
+            answer async for answer in reflection.ServerReflectionInfo(iter(asked), timeout=DEADLINE_SECONDS)
+        ]
     listed = {service.name for service in answers[0].list_services_response.service}
     assert {"orchestra.api.v1.Objects", "orchestra.api.v1.Logs", "grpc.health.v1.Health"} <= listed
     assert answers[1].file_descriptor_response.file_descriptor_proto
 
 
-async def test_the_client_knows_the_masters_time() -> None:
+async def test_the_client_knows_the_masters_time(client: Client) -> None:
     """This machine's clock may be hours off."""
-    hours_ns = 5 * 3600 * NS_PER_SECOND
-    async with serving(clock=ManualClock(time.time_ns() + hours_ns)) as master:
-        assert abs(master.client.now_ns() - time.time_ns()) < NS_PER_SECOND
-        made = await master.client.create(
-            core.ConfigMap(metadata=meta.ObjectMeta(name="a", namespace="default"))
-        )
-        age_ns = master.client.now_ns() - ns_of(made.metadata.creationTimestamp)
+    began_ns = time.time_ns()
+    ahead = ManualClock(began_ns + 5 * 3600 * NS_PER_SECOND)
+    async with patiently_serving(clock=ahead) as master, patient_client(master.address) as other:
+        assert began_ns <= other.now_ns() <= time.time_ns()
+        made = await other.create(core.ConfigMap(metadata=meta.ObjectMeta(name="a", namespace="default")))
+        age_ns = other.now_ns() - ns_of(made.metadata.creationTimestamp)
         assert 0 <= age_ns < 600 * NS_PER_SECOND
-    async with serving() as master:
-        await master.client.version()
-        assert abs(master.client.now_ns() - time.time_ns()) < NS_PER_SECOND
+    began_ns = time.time_ns()
+    await client.version()
+    assert began_ns <= client.now_ns() <= time.time_ns()

@@ -1,7 +1,6 @@
-"""Namespaces, finalizers, node ports, bindings, scale, guards and concurrent writes."""
+"""Namespaces, finalizers, node ports, bindings, guards and concurrent writes."""
 
 import asyncio
-import json
 import random
 
 import pytest
@@ -17,18 +16,16 @@ from orchestra.base.errors import (
     InternalError,
     Invalid,
     NotFound,
-    PreconditionFailed,
     Unavailable,
 )
-from orchestra.objects.kinds import DEPLOYMENT, EVENT, NAMESPACE, NODE, POD, REPLICA_SET, SERVICE
-from orchestra.pb import autoscaling, core, meta
+from orchestra.objects.kinds import DEPLOYMENT, EVENT, NAMESPACE, NODE, POD, SERVICE
+from orchestra.pb import core, meta
 from orchestra.store.kv.contract import Compacted, FutureRevision, LeaseNotFound, StoreUnavailable
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.errors import DuplicateKey, RequestTooLarge
 from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.errors import api_error
-from orchestra.store.objects.patching import LAST_APPLIED
 from tests.unit.store.samples import deployment, namespace, pod, sample, service
 
 # Namespaces
@@ -117,24 +114,10 @@ async def test_a_bound_pod_is_deleted_gracefully(objects: ObjectStore) -> None:
     assert removed
 
 
-async def test_delete_preconditions(objects: ObjectStore) -> None:
-    created = await objects.create(pod("web"))
-    wrong = meta.DeleteOptions(preconditions=meta.Preconditions(uid="another"))
-    with pytest.raises(PreconditionFailed, match="another"):
-        await objects.delete(POD, "default", "web", wrong)
+async def test_an_unknown_dry_run_of_a_deletion_is_refused(objects: ObjectStore) -> None:
+    await objects.create(pod("web"))
     with pytest.raises(BadRequest, match="dryRun"):
         await objects.delete(POD, "default", "web", meta.DeleteOptions(dryRun=["Some"]))
-    right = meta.DeleteOptions(preconditions=meta.Preconditions(uid=created.metadata.uid))
-    assert (await objects.delete(POD, "default", "web", right))[1]
-
-
-async def test_a_foreground_deletion_waits_for_the_garbage_collector(objects: ObjectStore) -> None:
-    await objects.create(deployment("web"))
-    marked, removed = await objects.delete(
-        DEPLOYMENT, "default", "web", meta.DeleteOptions(propagationPolicy="Foreground")
-    )
-    assert not removed
-    assert list(marked.metadata.finalizers) == ["foregroundDeletion"]
 
 
 async def test_delete_collection_of_many(objects: ObjectStore) -> None:
@@ -235,37 +218,6 @@ async def test_concurrent_bindings_have_one_winner(objects: ObjectStore) -> None
     assert [isinstance(result, Conflict) for result in results].count(False) == 1
 
 
-async def test_scale(objects: ObjectStore) -> None:
-    created = await objects.create(deployment("web", 3))
-    scale = await objects.scale(DEPLOYMENT, "default", "web")
-    assert (scale.spec.replicas, scale.status.selector) == (3, "app=web")
-    wanted = autoscaling.Scale()
-    wanted.metadata.name = "web"
-    wanted.spec.replicas = 5
-    with pytest.raises(PreconditionFailed, match="expected replicas to be 2, was 3"):
-        await objects.update_scale(DEPLOYMENT, wanted, current_replicas=2)
-    scale = await objects.update_scale(DEPLOYMENT, wanted, current_replicas=3)
-    assert scale.spec.replicas == 5
-    assert (await objects.get(DEPLOYMENT, "default", "web")).metadata.generation == 2
-    wanted.metadata.resourceVersion = created.metadata.resourceVersion
-    with pytest.raises(Conflict, match="has been modified"):
-        await objects.update_scale(DEPLOYMENT, wanted)
-    wanted.spec.replicas = -1
-    with pytest.raises(Invalid, match="greater than or equal to 0"):
-        await objects.update_scale(DEPLOYMENT, wanted)
-    with pytest.raises(NotFound, match="scale"):
-        await objects.scale(POD, "default", "web")
-
-
-@pytest.mark.parametrize("kind", [DEPLOYMENT, REPLICA_SET])
-async def test_scale_dry_run(objects: ObjectStore, kind) -> None:
-    await objects.create(sample(kind, "web"))
-    wanted = await objects.scale(kind, "default", "web")
-    wanted.spec.replicas = 9
-    assert (await objects.update_scale(kind, wanted, dry_run=True)).spec.replicas == 9
-    assert (await objects.scale(kind, "default", "web")).spec.replicas == 1
-
-
 # Writing against others
 
 
@@ -344,42 +296,6 @@ async def test_a_name_cannot_reach_into_another_namespace(objects: ObjectStore) 
             await objects.create(wanted)
 
 
-async def test_apply_with_a_resource_version_is_optimistic(objects: ObjectStore) -> None:
-    created, _ = await objects.apply(deployment("web", 1))
-    await objects.mutate(DEPLOYMENT, "default", "web", lambda obj: obj.metadata.labels.update(a="b"))
-    stale = deployment("web", 2)
-    stale.metadata.resourceVersion = created.metadata.resourceVersion
-    with pytest.raises(Conflict, match="has been modified"):
-        await objects.apply(stale)
-
-
-async def test_apply_removes_fields_left_out_since_the_last_apply(objects: ObjectStore) -> None:
-    wanted = deployment("web", 3)
-    wanted.spec.template.spec.containers[0].env.add(name="A", value="1")
-    wanted.spec.template.spec.containers[0].env.add(name="B", value="2")
-    await objects.apply(wanted)
-    scale = await objects.scale(DEPLOYMENT, "default", "web")
-    scale.spec.replicas = 7
-    await objects.update_scale(DEPLOYMENT, scale)
-    del wanted.spec.template.spec.containers[0].env[0]
-    wanted.spec.ClearField("replicas")
-    applied, outcome = await objects.apply(wanted)
-    assert outcome == "configured"
-    assert [env.name for env in applied.spec.template.spec.containers[0].env] == ["B"]
-    assert applied.spec.replicas == 1, "left out, so the default again"
-    assert applied.metadata.generation == 3
-    mistaken = deployment("web", -1)
-    with pytest.raises(Invalid, match=r"spec\.replicas"):
-        await objects.apply(mistaken)
-
-
-async def test_concurrent_applies_all_succeed(objects: ObjectStore) -> None:
-    results = await asyncio.gather(*(objects.apply(deployment("web", 2)) for _ in range(10)))
-    outcomes = sorted(outcome for _, outcome in results)
-    assert outcomes.count("created") == 1
-    assert outcomes.count("unchanged") == 9
-
-
 async def test_invalid_names_are_refused(objects: ObjectStore) -> None:
     for kind, place, name in ((POD, "default", ""), (POD, "", "web"), (NODE, "", "a/b")):
         with pytest.raises(BadRequest):
@@ -410,29 +326,3 @@ async def test_a_closed_store_is_unavailable(objects: ObjectStore, store: Memory
         await objects.create(pod("web"))
     with pytest.raises(Unavailable):
         await objects.list(POD)
-
-
-async def test_a_secrets_last_applied_annotation_has_no_values(objects: ObjectStore) -> None:
-    manifest = core.Secret(metadata=meta.ObjectMeta(name="db", namespace="default"))
-    manifest.stringData.update(password="hunter2", user="admin")
-    created, _ = await objects.apply(manifest)
-    (record,) = created.metadata.annotations.values()
-    assert json.loads(record)["data"] == {"password": "", "user": ""}
-    again, outcome = await objects.apply(manifest)
-    assert (outcome, again) == ("unchanged", created)
-    del manifest.stringData["user"]
-    manifest.stringData["password"] = "hunter3"
-    changed, _ = await objects.apply(manifest)
-    assert dict(changed.data) == {"password": b"hunter3"}, "a key that is left out is removed"
-
-
-async def test_apply_of_an_object_of_the_maximum_size(objects: ObjectStore) -> None:
-    manifest = core.ConfigMap(metadata=meta.ObjectMeta(name="web", namespace="default"))
-    manifest.data.update(large="x" * 1_000_000, small="1", gone="soon")
-    created, _ = await objects.apply(manifest)
-    assert len(created.metadata.annotations[LAST_APPLIED]) < 1000
-    assert await objects.apply(manifest) == (created, "unchanged")
-    del manifest.data["gone"]
-    manifest.data["large"] = "y"
-    changed, outcome = await objects.apply(manifest)
-    assert (outcome, dict(changed.data)) == ("configured", {"large": "y", "small": "1"})

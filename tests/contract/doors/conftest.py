@@ -1,0 +1,34 @@
+"""Runs each test of this folder once for every door, on a new store in memory."""
+
+import random
+from collections.abc import AsyncIterator
+
+import pytest
+
+from orchestra.base.clock import ManualClock
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.objects import ObjectStore
+from tests.contract.doors.door import Door
+from tests.contract.doors.grpc_door import grpc_door
+from tests.contract.doors.store_door import store_door
+
+DOORS = {"store": store_door, "grpc": grpc_door}
+
+
+@pytest.fixture
+def clock() -> ManualClock:
+    return ManualClock()
+
+
+@pytest.fixture
+def store(clock: ManualClock) -> MemoryStore:
+    """The byte store behind the door. Tests read its revision, and compact it."""
+    return MemoryStore(clock=clock)
+
+
+@pytest.fixture(params=DOORS)
+async def door(request: pytest.FixtureRequest, store: MemoryStore, clock: ManualClock) -> AsyncIterator[Door]:
+    objects = ObjectStore(store, clock=clock, rng=random.Random(7))
+    await objects.ensure_namespaces()
+    async with DOORS[request.param](objects) as opened:
+        yield opened

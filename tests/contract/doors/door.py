@@ -1,0 +1,78 @@
+"""A door is a way to a cluster's objects: the ObjectStore itself, or an API in front of it.
+
+The tests of this folder are one contract that holds for every door. To add a door, write an adapter like
+store_door.py and name it in conftest.py.
+"""
+
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager
+from typing import Protocol
+
+from orchestra.client.types import ObjectList, Outcome, PatchType, Propagation, WatchEvent
+from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.pb import autoscaling
+
+
+class Door(Protocol):
+    """The verbs that every door has. They mean what `Client`'s methods mean, and raise the same errors.
+
+    A door may return objects that it shares with others, so a test copies an object before it changes it.
+    """
+
+    async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject: ...
+
+    async def list(
+        self,
+        kind: Kind,
+        namespace: str = "",
+        *,
+        labels: str = "",
+        fields: str = "",
+        limit: int = 0,
+        continue_: str = "",
+    ) -> ObjectList: ...
+
+    def watch(
+        self,
+        kind: Kind,
+        namespace: str = "",
+        *,
+        labels: str = "",
+        fields: str = "",
+        revision: int | None = None,
+        bookmarks: bool = False,
+    ) -> AbstractAsyncContextManager[AsyncIterator[WatchEvent]]: ...
+
+    async def create(self, obj: ApiObject, *, dry_run: bool = False) -> ApiObject: ...
+
+    async def update(self, obj: ApiObject, *, subresource: str = "", dry_run: bool = False) -> ApiObject: ...
+
+    async def patch(
+        self, kind: Kind, namespace: str, name: str, patch: bytes, type: PatchType, *, dry_run: bool = False
+    ) -> ApiObject: ...
+
+    async def apply(self, obj: ApiObject, *, dry_run: bool = False) -> tuple[ApiObject, Outcome]: ...
+
+    async def delete(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        *,
+        propagation: Propagation = "Background",
+        uid: str | None = None,
+        dry_run: bool = False,
+    ) -> tuple[ApiObject, bool]: ...
+
+    async def delete_collection(self, kind: Kind, namespace: str = "", *, labels: str = "") -> int: ...
+
+    async def get_scale(self, kind: Kind, namespace: str, name: str) -> autoscaling.Scale: ...
+
+    async def update_scale(
+        self,
+        kind: Kind,
+        scale: autoscaling.Scale,
+        *,
+        current_replicas: int | None = None,
+        dry_run: bool = False,
+    ) -> autoscaling.Scale: ...

@@ -1,0 +1,31 @@
+"""The gRPC door: the real client calls the real server, through HTTP/2 on a connection in memory."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+
+from orchestra.aio.rpc.engine import ENGINE, HTTP2
+from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.api.grpc.server import ApiServer
+from orchestra.client import Client, Credentials
+from orchestra.store.objects import ObjectStore
+from tests.contract.doors.door import Door
+from tests.contract.doors.memory_sockets import unix_sockets_in_memory
+
+_ADDRESS = "unix:/nonexistent/master"
+
+
+@asynccontextmanager
+async def grpc_door(objects: ObjectStore) -> AsyncIterator[Door]:
+    """Serves the objects and yields a `Client`, which is a Door as it is."""
+    with unix_sockets_in_memory(), pytest.MonkeyPatch.context() as environment:
+        # The other engine, grpcio, opens its sockets without the event loop.
+        environment.setenv(ENGINE, HTTP2)
+        server = ApiServer(objects, MasterInfo("m1"))
+        await server.start(_ADDRESS)
+        try:
+            async with Client(_ADDRESS, credentials=Credentials()) as client:
+                yield client
+        finally:
+            await server.stop(0)

@@ -1,0 +1,53 @@
+"""The steps that several files of the contract take, on objects of any kind."""
+
+import json
+from collections.abc import Iterable
+
+import pytest
+
+from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, ApiObject, Kind
+from orchestra.objects.lifecycle import copy_of
+from tests.contract.doors.door import Door
+
+# The name of an IPAddress is an address. The conformance tests run every verb on it.
+EVERY_KIND = pytest.mark.parametrize(
+    "kind", [kind for kind in KINDS if kind is not IP_ADDRESS], ids=lambda kind: kind.plural
+)
+
+
+def place(kind: Kind) -> str:
+    """Returns the namespace of the kind's samples."""
+    return "default" if kind.namespaced else ""
+
+
+def names(objects: Iterable[ApiObject]) -> list[str]:
+    return [obj.metadata.name for obj in objects]
+
+
+def own_labels(obj: ApiObject) -> dict[str, str]:
+    """Returns the labels without the one that the server gives to every Namespace."""
+    return {key: value for key, value in obj.metadata.labels.items() if key != "kubernetes.io/metadata.name"}
+
+
+def annotated(obj: ApiObject, **annotations: str) -> ApiObject:
+    """Returns a copy of the object that has these annotations too."""
+    copy = copy_of(obj)
+    copy.metadata.annotations.update(annotations)
+    return copy
+
+
+async def change_metadata(door: Door, kind: Kind, name: str, **metadata: dict[str, str]) -> ApiObject:
+    """Merges labels or annotations into a stored object."""
+    return await door.patch(kind, place(kind), name, json.dumps({"metadata": metadata}).encode(), "merge")
+
+
+async def remove(door: Door, kind: Kind, name: str) -> ApiObject:
+    """Deletes an object and returns its last state. For a Namespace it also does the controller's part."""
+    obj, removed = await door.delete(kind, place(kind), name)
+    assert removed == (kind is not NAMESPACE), f"{kind.kind} {name}: removed is {removed}"
+    if removed:
+        return obj
+    assert obj.status.phase == "Terminating", obj.status
+    finalized = copy_of(obj)
+    finalized.spec.ClearField("finalizers")
+    return await door.update(finalized, subresource="finalize")

@@ -1,0 +1,66 @@
+"""The door that a master's own controllers use: the ObjectStore, called directly."""
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+
+from orchestra.client.types import ObjectList, WatchEvent
+from orchestra.objects.selectors import parse_field_selector, parse_label_selector
+from orchestra.pb import meta
+from orchestra.store.objects import ObjectStore, ObjectWatch
+from tests.contract.doors.door import Door
+
+
+@asynccontextmanager
+async def store_door(objects: ObjectStore) -> AsyncIterator[Door]:
+    yield _StoreDoor(objects)
+
+
+class _StoreDoor:
+    """Translates the verbs whose arguments or results have another form in the ObjectStore."""
+
+    def __init__(self, objects: ObjectStore) -> None:
+        self._objects = objects
+        self.get, self.create, self.update = objects.get, objects.create, objects.update
+        self.apply, self.get_scale, self.update_scale = objects.apply, objects.scale, objects.update_scale
+
+    async def list(self, kind, namespace="", *, labels="", fields="", **paging):
+        page = await self._objects.list(kind, namespace, **_selectors(labels, fields), **paging)
+        return ObjectList(page.items, page.revision, page.continue_, page.remaining)
+
+    @asynccontextmanager
+    async def watch(self, kind, namespace="", *, labels="", fields="", revision=None, bookmarks=False):
+        with self._objects.watch(kind, namespace, **_selectors(labels, fields), revision=revision) as watch:
+            async with aclosing(_events(watch, initial=not revision, bookmarks=bookmarks)) as events:
+                yield events
+
+    async def patch(self, kind, namespace, name, patch, type, *, dry_run=False):
+        return await self._objects.patch(kind, namespace, name, type, patch, dry_run=dry_run)
+
+    async def delete(self, kind, namespace, name, *, propagation=None, uid=None, dry_run=False):
+        options = meta.DeleteOptions(
+            propagationPolicy=propagation,
+            preconditions=None if uid is None else meta.Preconditions(uid=uid),
+            dryRun=["All"] if dry_run else [],
+        )
+        return await self._objects.delete(kind, namespace, name, options if options.ListFields() else None)
+
+    async def delete_collection(self, kind, namespace="", *, labels=""):
+        return await self._objects.delete_collection(kind, namespace, **_selectors(labels, ""))
+
+
+def _selectors(labels: str, fields: str) -> dict[str, object]:
+    return {
+        "labels": parse_label_selector(labels) if labels else None,
+        "fields": parse_field_selector(fields) if fields else None,
+    }
+
+
+async def _events(watch: ObjectWatch, *, initial: bool, bookmarks: bool) -> AsyncIterator[WatchEvent]:
+    """Yields the events of the watch's batches one by one."""
+    async for batch in watch:
+        for event in batch.events:
+            yield WatchEvent(event.type, event.obj, 0 if initial else event.revision)
+        if batch.initial_end:
+            initial = False
+            if bookmarks:
+                yield WatchEvent("BOOKMARK", None, batch.revision)
