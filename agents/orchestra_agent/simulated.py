@@ -74,7 +74,7 @@ class SimulatedAgent:
             yield stub_of(channel, wire.DESCRIPTOR.services_by_name["Agents"])
 
     async def _fetch_token(self, pod: core.Pod) -> None:
-        """As a real agent does for each new pod. It starts the pod whatever the answer."""
+        """Asks for a new pod's token, as a real agent does. The pod starts whatever the answer."""
         metadata = pod.metadata
         if self._tls is not None and metadata.uid and metadata.uid not in self.pods:
             request = identity.TokenRequest(

@@ -30,7 +30,7 @@ class State(NamedTuple):
 
 
 class IdentityFiles:
-    """Only the agent's user can read them."""
+    """Reads and writes the files of a node's identity. Only the agent's user can read them."""
 
     def __init__(self, data_dir: Path) -> None:
         self.folder = data_dir / FOLDER

@@ -93,7 +93,10 @@ class NodeIdentity:
         return [address for address in self.state.masters.split(",") if address]
 
     def tls_files(self) -> list[str]:
-        """For the spawner's death notice."""
+        """Returns the server name and the paths of the authorities, the certificate and the key.
+
+        Other processes need them, such as the spawner for its death notice. The list is empty without TLS.
+        """
         paths = self.files.authorities, self.files.certificate, self.files.key
         return [] if self.tls is None else [self.tls.server_name, *map(str, paths)]
 

@@ -148,7 +148,10 @@ class HandlerRunner:
 
 
 def _timed_out(command: Sequence[str], timeout_s: float) -> Outcome:
-    """The same message whether this process or the spawner notices it, so that events are counted as one."""
+    """Returns the outcome of a handler that has timed out.
+
+    Its message is the same whether this process or the spawner notices it, so that events count as one.
+    """
     message = f"timed out after {timeout_s:g}s"
     return Outcome(False, f'command timed out: "{" ".join(command)}" {message}' if command else message)
 

@@ -373,7 +373,7 @@ class PodWorker(Actor[Message]):
         await self.tell(events.SandboxClosed())
 
     async def _ignore_failure(self, work: Coroutine[Any, Any, None]) -> None:
-        """For signals: the container may have ended already."""
+        """Awaits the sending of a signal, and only logs a failure: the container may have ended."""
         try:
             await work
         except RuntimeLost:

@@ -38,7 +38,7 @@ class Limits:
     pids: int = 0
 
     def as_dict(self) -> dict[str, int]:
-        """As the spawner's requests have it."""
+        """Returns the limits in the form that the spawner's requests use."""
         return asdict(self)
 
 

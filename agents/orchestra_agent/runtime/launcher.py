@@ -57,7 +57,7 @@ class SpawnerFiles:
 
     @property
     def tag_copy(self) -> Path:
-        """The same with a checksum."""
+        """A second file with the node's tag, which also has a checksum."""
         return self.directory / "spawner.tag.copy"
 
     def node_tag(self) -> int:

@@ -149,7 +149,7 @@ class Cgroups(Serializable):
 
     @property
     def missing_controllers(self) -> list[str]:
-        """Those of memory, cpu and pids that no group limits here."""
+        """Which of the controllers memory, cpu and pids are missing, so that no group limits them."""
         return [key for key in ("memory", "cpu", "pids") if key not in self._controllers]
 
     @property

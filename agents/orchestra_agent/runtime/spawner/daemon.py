@@ -272,7 +272,7 @@ class Spawner(state.Serializable):
         return {"ok": True}
 
     def _do_stats(self, request: dict[str, Any]) -> dict[str, Any]:
-        """For one pod, or for all."""
+        """Answers with the resource usage of one pod's processes, or of all if no pod is named."""
         pod = request.get("pod")
         asked = [each for each in self._supervisor.processes.values() if not pod or each.pod == pod]
         return {"ok": True, "usage": usage_of(asked, self._forker.cgroups)}

@@ -35,7 +35,7 @@ def make_devices(dev: str) -> None:
 
 
 def mount_dev(root: str) -> None:
-    """The same by mounts, without that privilege. Raises: OSError."""
+    """Fills a container's /dev by bind mounts, which need no right to make devices. Raises: OSError."""
     syscalls.mount("orchestra", f"{root}/dev", "tmpfs", syscalls.MS_NOSUID, "mode=755,size=64k")
     for name in DEVICES:
         bind_device(root, f"/dev/{name}", f"/dev/{name}")

@@ -109,9 +109,9 @@ def _terminal_in(root: str) -> tuple[int, int]:
 
 
 def for_command(request: dict[str, Any], root: str) -> Stdio:
-    """For a command in a container. Without `streams` in the request the spawner keeps its output.
+    """Makes the standard streams of a command in a container whose root directory is `root`.
 
-    root: the container's root directory. Raises: OSError.
+    Without `streams` in the request the spawner keeps the command's output. Raises: OSError.
     """
     asked = request.get("streams")
     if asked is None:
@@ -123,7 +123,7 @@ def for_command(request: dict[str, Any], root: str) -> Stdio:
 
 
 def for_container(request: dict[str, Any]) -> Stdio:
-    """For a container, as its manifest says (tty, stdin). Raises: OSError."""
+    """Makes the standard streams of a container, as its manifest says (tty, stdin). Raises: OSError."""
     if request.get("tty"):
         request["env"] = {"TERM": "xterm", **request["env"]}
         return _terminal(0, 0, "")
