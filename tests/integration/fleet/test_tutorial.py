@@ -1,0 +1,87 @@
+"""Follows docs/tutorial.md: types its commands, and compares what they print with what the page shows.
+
+The commands run as they stand. Only the names pi1 to pi3 are arranged, for ssh and for curl.
+"""
+
+import asyncio
+import os
+import re
+import signal
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.conformance.networking import needs_pod_network
+from tests.integration.fleet.machines import Machines
+from tests.integration.fleet.test_fleet import Laptop
+from tests.waiting import until
+
+pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
+
+PAGE = (Path(__file__).parents[3] / "docs/tutorial.md").read_text()
+# The parts of an output that differ between runs: pods' names, digests, sizes, versions, and times.
+VARYING = re.compile(r"hello-\w+-\w+|sha256:\w+|\d+ B\b|v\d[\w.]+|\[ *[\d.]+s\]|\b(?:\d+[ms])+\b")
+# These commands change nothing. A person whose machines are slow types them again, and so does the test.
+LOOKS = ("curl ", "orchestra get ")
+
+
+def steps(text: str) -> list[tuple[str, str]]:
+    """Returns each command in a part of the page, with the output that stands below it."""
+    blocks = "".join(re.findall(r"```console\n(.*?)```", text, re.DOTALL))
+    return re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", blocks, re.MULTILINE)
+
+
+def is_as_shown(shown: str, said: str) -> bool:
+    """Whether an output has the lines that the page shows, and others only where the page has `...`."""
+    shown, said = (re.sub(" +", " ", VARYING.sub("*", text)) for text in (shown, said))
+    lines = (r"(?:.*\n)*" if line == "...\n" else re.escape(line) for line in shown.splitlines(keepends=True))
+    return re.fullmatch("".join(lines), said) is not None
+
+
+async def follow(laptop: Laptop, commands: list[tuple[str, str]]) -> None:
+    """Types the commands. Each gets a new shell, so the variables that they set are handed on."""
+    variables = ""
+    for command, shown in commands:
+        line = variables + command
+        if assigned := re.match(r"(\w+)=", command):
+            value = await laptop.type(f'{line} && printf %s "${assigned[1]}"')
+            variables += f"{assigned[1]}='{value}'; "
+        elif command.startswith(LOOKS):
+            look = partial(laptop.type, line)
+            await until(look, partial(is_as_shown, shown), what=shown, retry_on=AssertionError)
+        else:
+            assert is_as_shown(shown, await laptop.type(line)), f"the page shows:\n{shown}"
+
+
+@asynccontextmanager
+async def second_terminal(laptop: Laptop, command: str, shown: str) -> AsyncIterator[None]:
+    """Runs a command until it has printed what the page shows, leaves it running, and ends it by Ctrl-C."""
+    pid, screen = laptop.home / "terminal.pid", laptop.home / "terminal.log"
+    screen.touch()
+    running = asyncio.create_task(laptop.type(f"echo $$ >{pid.name}; exec {command} >{screen.name} 2>&1"))
+    try:
+        await until(screen.read_text, lambda said: is_as_shown(shown, said.rstrip() + "\n"), what=shown)
+        yield
+    finally:
+        if not running.done():
+            os.kill(int(pid.read_text()), signal.SIGINT)
+        await running
+
+
+async def test_the_tutorial(tmp_path):
+    (up, *on_the_laptop), on_the_machines = map(steps, PAGE.split("\nPress Ctrl-C"))
+    name, program = re.search(r"save this as `(.*?)`:\s*```python\n(.*?)```", PAGE, re.DOTALL).groups()
+    assert len([up, *on_the_laptop, *on_the_machines]) == PAGE.count("\n$ ")
+    with Machines(tmp_path, 3) as machines:
+        laptop = Laptop(tmp_path, machines)
+        names = "".join(f"connect-to = {each}::{machines.address(each)}:\n" for each in machines.names)
+        # In a terminal, curl shows no progress meter either.
+        (laptop.home / ".curlrc").write_text(f"{names}no-progress-meter\n")
+        (laptop.home / name).parent.mkdir()
+        (laptop.home / name).write_text(program)
+        async with second_terminal(laptop, *up):
+            await follow(laptop, on_the_laptop)
+        await follow(laptop, on_the_machines)
