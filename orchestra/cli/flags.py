@@ -292,7 +292,7 @@ FIELD_MANAGER = Flag("field-manager", "The name under which the change is record
 # For masters and agents.
 IMAGES = Flag(
     "images",
-    "ignore: containers run their command from the node's files even if they name an image, as in 0.3.0.",
+    "ignore: containers run their command from the node's files even if they name an image.",
     default="auto",
     choices=("auto", "ignore"),
 )
@@ -327,6 +327,6 @@ NODE_EVICTION_GRACE = Flag(
 )
 INSECURE = Flag(
     "insecure",
-    "Start a new cluster open, as 0.3.0 did: no TLS, and everybody may do everything.",
+    "Start a new cluster open: no TLS, and everybody may do everything.",
     shape="bool",
 )

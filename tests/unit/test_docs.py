@@ -1,17 +1,23 @@
-"""Every command that the manual and the systemd units show is understood, and every link leads somewhere."""
+"""The manual stays usable: its commands are understood, its links lead somewhere, and its index is whole."""
 
 import re
 import shlex
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from orchestra.cli.command import Command, global_help
 from orchestra.cli.flags import GLOBALS, parse
-from orchestra.cli.main import find_command
+from orchestra.cli.main import VERBS, find_command
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").glob("*.md"))]
 UNITS = sorted((ROOT / "examples").glob("*.service"))
+INDEX = ROOT / "docs/README.md"
+PAGES_ON_RELEASES = (ROOT / "CHANGELOG.md", ROOT / "docs/upgrading.md")
+# The number of one of Orchestra's releases. It is no part of an address, and no `v1.2.3` of a command's output.
+RELEASE = re.compile(r"(?<![\w.])0\.\d+\.\d+(?!\.?\d)")
 
 
 def commands(path: Path) -> list[list[str]]:
@@ -40,7 +46,46 @@ def test_commands_are_found() -> None:
     assert all(commands(path) for path in UNITS)
 
 
-@pytest.mark.parametrize("path", PAGES, ids=lambda path: path.name)
+def links(path: Path) -> list[tuple[Path, str]]:
+    """Returns the file and the anchor of each link of a page that stays in the repository."""
+    found = re.findall(r"\]\((?!https://)([^)#]*)#?([^)]*)\)", path.read_text(encoding="utf-8"))
+    return [((path.parent / file).resolve() if file else path, anchor) for file, anchor in found]
+
+
+def anchors(path: Path) -> list[str]:
+    """Returns the anchors that GitHub makes of a page's headings."""
+    text = re.sub(r"```.*?```", "", path.read_text(encoding="utf-8"), flags=re.DOTALL)
+    headings = re.findall(r"^#+ (.*)", text, re.MULTILINE)
+    return [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
+
+
+@pytest.mark.parametrize("path", [*PAGES, ROOT / "CONTRIBUTING.md"], ids=lambda path: path.name)
 def test_links_lead_somewhere(path: Path) -> None:
-    for target in re.findall(r"\]\(([^)#]+)", path.read_text(encoding="utf-8")):
-        assert target.startswith("https://") or (path.parent / target).exists(), target
+    for file, anchor in links(path):
+        assert file.exists()
+        assert not anchor or anchor in anchors(file), file
+
+
+def test_the_index_lists_every_page() -> None:
+    listed = {file for file, _ in links(INDEX)}
+    assert set(INDEX.parent.glob("*.md")) - listed == {INDEX}
+
+
+@pytest.mark.parametrize(
+    "path", [path for path in PAGES if path not in PAGES_ON_RELEASES], ids=lambda path: path.name
+)
+def test_other_pages_leave_releases_to_the_page_on_upgrading(path: Path) -> None:
+    assert RELEASE.findall(path.read_text(encoding="utf-8")) == []
+
+
+def with_subcommands(command: Command) -> Iterator[Command]:
+    yield command
+    for each in command.commands:
+        yield from with_subcommands(each)
+
+
+def test_no_help_names_a_release() -> None:
+    every = [each for verb in VERBS for each in with_subcommands(find_command([verb])[0])]
+    helps = {"options": global_help(), **{command.name: command.help() for command in every}}
+    assert {"up", "fleet upgrade"} <= helps.keys()
+    assert [name for name, text in helps.items() if RELEASE.search(text)] == []

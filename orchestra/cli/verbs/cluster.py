@@ -195,7 +195,7 @@ COMMANDS = (
     Command(
         "cluster", "Close an open cluster, and replace its keys.", "SUBCOMMAND [options]",
         examples="""
-        # After an upgrade from 0.3.0
+        # Close a cluster that is open
         orchestra cluster secure
         """,
         commands=(
