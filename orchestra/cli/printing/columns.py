@@ -1,4 +1,4 @@
-"""-o custom-columns=NAME:.metadata.name,… and --sort-by."""
+"""Implements `-o custom-columns=NAME:.metadata.name,…` and `--sort-by`."""
 
 import re
 from collections.abc import Sequence

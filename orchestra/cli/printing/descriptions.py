@@ -12,7 +12,10 @@ from orchestra.pb import core
 def describe(
     obj: ApiObject, related: Sequence[ApiObject], events: Sequence[core.Event] | None, now_ns: int
 ) -> str:
-    """The object's description. related: what its kind asks for. events: None if they were not asked for."""
+    """Returns the description of an object.
+
+    `related` holds the other objects that its kind asks for. `events` is None if they were not asked for.
+    """
     strategy = strategy_of(kind_of(obj))
     out = Description(now_ns)
     strategy.describe(out, obj, related)

@@ -19,8 +19,9 @@ _TEMPLATE_MAX = 64 * 1024
 
 @dataclass(slots=True)
 class _Step:
-    """One step of a path. kind: field, index, slice, all, deep, filter, union, literal."""
+    """One step of a path."""
 
+    # One of "field", "index", "slice", "all", "deep", "filter", "union" and "literal".
     kind: str
     value: Any = None
 

@@ -12,14 +12,14 @@ UNREACHABLE = "Unreachable"
 
 
 def role(member: api.ClusterMember) -> str:
-    """`leader`, `follower` or `learner`."""
+    """Returns a master's role: `leader`, `follower` or `learner`."""
     if member.learner:
         return "learner"
     return "leader" if member.leader else "follower"
 
 
 def status(member: api.ClusterMember) -> str:
-    """`started`, `unstarted`, `unreachable`, or the reason of its problem."""
+    """Returns `started`, `unstarted`, `unreachable`, or the reason of the master's problem."""
     if not member.started:
         return "unstarted"
     if member.reason and member.reason != UNREACHABLE:
@@ -46,7 +46,7 @@ def wide_row(member: api.ClusterMember) -> list[str]:
 
 
 def name(member: api.ClusterMember) -> str:
-    """`member/m1`."""
+    """Returns a master's name for `-o name`, such as `member/m1`."""
     return f"member/{member.name or member.id}"
 
 

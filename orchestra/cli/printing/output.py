@@ -46,7 +46,7 @@ class Output(NamedTuple):
             put(out, text)
 
     def text(self, objects: Sequence[ApiObject], *, as_list: bool) -> str:
-        """The objects in the format. as_list: print even a single object as `kind: List`."""
+        """Returns the objects in the format. With `as_list`, even a single one becomes a `kind: List`."""
         if self.form == "name":
             return "".join(object_name(obj) + "\n" for obj in objects)
         # Imported here because tables do not need it.
@@ -81,7 +81,7 @@ def output_of(
     allowed: Sequence[str] = _FORMS,
     template: str = "",
 ) -> Output:
-    """Parses the value of -o, with its template. template: the value of --template.
+    """Parses the value of -o, with its template. `template` is the value of --template.
 
     Raises: UsageError for an unknown format or a wrong template, OrchestraError for a file that cannot be
     read.

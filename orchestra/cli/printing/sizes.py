@@ -1,8 +1,8 @@
-"""Counts of bytes, for people."""
+"""Formats numbers of bytes for people to read."""
 
 
 def size_text(count: int) -> str:
-    """A size as etcdctl prints it: 25 kB, 1.2 MB."""
+    """Returns a size as etcdctl prints it, such as 25 kB or 1.2 MB."""
     amount = float(count)
     for unit in ("B", "kB", "MB"):
         if amount < 999.5:

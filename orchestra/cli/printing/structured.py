@@ -10,7 +10,7 @@ from orchestra.objects.syntax.yaml_writer import yaml_text
 
 
 def manifest(obj: ApiObject, *, managed_fields: bool = False) -> dict[str, Any]:
-    """The object as a manifest. managed_fields: keep metadata.managedFields."""
+    """Returns the object as a manifest. It has metadata.managedFields only if `managed_fields` is set."""
     data = to_manifest(obj)
     if not managed_fields:
         data.get("metadata", {}).pop("managedFields", None)

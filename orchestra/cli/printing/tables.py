@@ -14,16 +14,15 @@ _WIDTH_MIN = 6
 
 
 class TableOptions(NamedTuple):
-    """Options of `get`.
-
-    with_kind: names as `pod/web`. label_columns: labels that get a column each.
-    """
+    """The flags of `get` that shape a table."""
 
     wide: bool = False
     headers: bool = True
     with_namespace: bool = False
+    # Whether names are printed with their kind, as in `pod/web`.
     with_kind: bool = False
     show_labels: bool = False
+    # The labels that get a column each.
     label_columns: tuple[str, ...] = ()
 
 

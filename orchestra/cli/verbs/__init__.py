@@ -1,1 +1,5 @@
-"""The verbs, one module each, loaded when typed. Each has COMMANDS; none knows another's insides."""
+"""The verbs of the command line, one module each.
+
+A module is imported only when its verb is typed, and lists its commands in COMMANDS. No verb uses the private
+names of another.
+"""

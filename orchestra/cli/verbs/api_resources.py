@@ -1,4 +1,4 @@
-"""api-resources and api-versions: print the registry of kinds."""
+"""`orchestra api-resources` and `api-versions` print the registry of kinds."""
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command

@@ -1,4 +1,4 @@
-"""apply: creates or updates the objects of manifests."""
+"""`orchestra apply` creates or updates the objects of manifests."""
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Unavailable, UsageError
 from orchestra.cli.changes import Changes

@@ -1,4 +1,4 @@
-"""attach: connects to the standard streams of a running container."""
+"""`orchestra attach` connects to the standard streams of a running container."""
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command

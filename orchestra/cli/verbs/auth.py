@@ -1,4 +1,4 @@
-"""auth: shows who the caller is, and what it may do."""
+"""`orchestra auth` shows who the caller is, and what it may do."""
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command

@@ -1,4 +1,4 @@
-"""certificate approve and deny: decide on CertificateSigningRequests."""
+"""`orchestra certificate approve` and `deny` decide on CertificateSigningRequests."""
 
 import time
 from functools import partial

@@ -1,4 +1,4 @@
-"""cluster: closes an open cluster, and replaces its keys."""
+"""`orchestra cluster` closes an open cluster, and replaces its keys."""
 
 import asyncio
 import os
@@ -44,7 +44,10 @@ async def _wait(
     is_done: Callable[[SecurityStatus], bool],
     remedy: str,
 ) -> None:
-    """Raises: OrchestraError after --timeout."""
+    """Asks for the cluster's status until `is_done` holds, and says what it is waiting for.
+
+    Raises: OrchestraError after --timeout, with `remedy` in its message.
+    """
     began, backoff, told = time.monotonic(), Backoff(20, 1000), ""
     while not is_done(status := await ask()):
         waited = time.monotonic() - began

@@ -1,4 +1,4 @@
-"""cluster-info: prints the masters, the number of ready nodes, the ranges and the size of the store."""
+"""`orchestra cluster-info` prints the masters, how many nodes are ready, the ranges and the store's size."""
 
 import asyncio
 from collections.abc import Sequence
@@ -69,7 +69,10 @@ async def _members(session: Session) -> Sequence[api.ClusterMember]:
 
 
 async def _network_lines(session: Session) -> list[str]:
-    """None from a master of version 0.3.0, or for a caller who may not read the ranges."""
+    """Describes the cluster's ranges. Returns no lines if the caller may not read them.
+
+    There are no lines either if the master is of version 0.3.0, which stores no ranges.
+    """
     try:
         ranges = ranges_of(await session.client.get(SERVICE_CIDR, "", KUBERNETES))
     except (Forbidden, NotFound):

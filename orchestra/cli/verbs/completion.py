@@ -1,4 +1,4 @@
-"""completion: prints completion scripts for bash, zsh and fish, which call `orchestra __complete`."""
+"""`orchestra completion` prints scripts for bash, zsh and fish, which call `orchestra __complete`."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""config: shows and changes the contexts of the configuration file."""
+"""`orchestra config` shows and changes the contexts of the configuration file."""
 
 import os
 

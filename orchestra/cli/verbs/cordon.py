@@ -1,4 +1,4 @@
-"""cordon and uncordon: mark nodes as unschedulable and schedulable."""
+"""`orchestra cordon` and `uncordon` mark nodes as unschedulable and schedulable."""
 
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -1,4 +1,4 @@
-"""cp: copies files and directories to and from containers with the container's tar."""
+"""`orchestra cp` copies files and directories to and from containers with the container's tar."""
 
 import asyncio
 import posixpath
@@ -19,10 +19,12 @@ from orchestra.pb import core
 
 
 class CopyPath(NamedTuple):
-    """A path, in a pod if `pod` is set. namespace "": the request's."""
+    """A path on this machine or in a pod."""
 
     path: str
+    # The pod's name, or "" for a path on this machine.
     pod: str = ""
+    # The pod's namespace, or "" for that of the command.
     namespace: str = ""
 
 

@@ -1,4 +1,4 @@
-"""create: creates the objects of manifests, or one object from flags."""
+"""`orchestra create` creates the objects of manifests, or one object from flags."""
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable, UsageError
 from orchestra.cli import generated

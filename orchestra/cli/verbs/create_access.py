@@ -1,4 +1,4 @@
-"""create serviceaccount, role, rolebinding, their cluster-wide kin, and token."""
+"""The subcommands of `orchestra create` for service accounts, tokens, roles and their bindings."""
 
 import math
 from functools import partial

@@ -1,4 +1,4 @@
-"""create configmap and create secret: create them from literals and files."""
+"""`orchestra create configmap` and `create secret` make these objects from literals and files."""
 
 import ssl
 

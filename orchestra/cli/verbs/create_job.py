@@ -1,4 +1,4 @@
-"""create job and create cronjob."""
+"""`orchestra create job` and `create cronjob` make these objects from flags."""
 
 from orchestra.base.errors import UsageError
 from orchestra.cli import generated

@@ -1,4 +1,4 @@
-"""create poddisruptionbudget and create quota."""
+"""`orchestra create poddisruptionbudget` and `create quota` make these objects from flags."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""create service: creates a service for the pods with the label app=NAME."""
+"""`orchestra create service` creates a service for the pods with the label app=NAME."""
 
 from functools import partial
 
@@ -13,7 +13,7 @@ from orchestra.pb import core
 
 
 def service(name: str, type_: str, ports: list[str]) -> core.Service:
-    """A Service. ports: `80`, `80:8080` or `80:http`.
+    """Builds a Service. Each of `ports` has the form `80`, `80:8080` or `80:http`.
 
     Raises: UsageError for an invalid port.
     """

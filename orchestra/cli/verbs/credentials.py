@@ -1,4 +1,4 @@
-"""token, user and revoke: let machines and people in, and shut them out."""
+"""`orchestra token`, `user` and `revoke` let machines and people in, and shut them out."""
 
 import math
 from collections.abc import Sequence

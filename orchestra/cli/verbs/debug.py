@@ -1,4 +1,4 @@
-"""debug: adds an ephemeral container to a running pod, or runs a pod with access to a node."""
+"""`orchestra debug` adds an ephemeral container to a running pod, or runs a pod with access to a node."""
 
 import secrets
 

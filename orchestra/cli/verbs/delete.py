@@ -1,4 +1,4 @@
-"""delete: deletes objects by file, name or label, and waits until they are gone."""
+"""`orchestra delete` deletes objects by file, name or label, and waits until they are gone."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""describe: an object, the objects related to it, and its events."""
+"""`orchestra describe` prints an object, the objects related to it, and its events."""
 
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
@@ -66,7 +66,10 @@ async def _by_prefix(session: Session, selection: Selection, found: Found) -> Fo
 
 
 def _is_short_read(session: Session) -> bool:
-    """Only for one object: a read after the first output could not be repeated."""
+    """Whether the line names a single object, so that all reads come before the first output.
+
+    With several objects, a read that fails after some output could not be repeated.
+    """
     kind, *names = session.words or [""]
     return not filenames(session) and "," not in kind and (len(names) == 1 or (not names and "/" in kind))
 

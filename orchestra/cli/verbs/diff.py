@@ -1,4 +1,4 @@
-"""diff: shows what apply would change.
+"""`orchestra diff` shows what apply would change.
 
 Exits with 1 if there are differences and with 2 on errors. Values of Secrets are masked; changed ones are
 marked.
@@ -39,7 +39,7 @@ _PROGRAM = ("ORCHESTRA_EXTERNAL_DIFF", "KUBECTL_EXTERNAL_DIFF")
 
 
 def file_name(obj: ApiObject) -> str:
-    """`apps.v1.Deployment.default.web`."""
+    """Returns the name of an object's file in the diff, such as `apps.v1.Deployment.default.web`."""
     kind = kind_of(obj)
     parts = (kind.group, kind.version, kind.kind, obj.metadata.namespace, obj.metadata.name)
     return ".".join(filter(None, parts))

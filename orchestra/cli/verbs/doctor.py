@@ -1,4 +1,4 @@
-"""doctor: finds faults of this machine and of the cluster, and says how to mend each."""
+"""`orchestra doctor` finds faults of this machine and of the cluster, and says how to mend each."""
 
 import os
 from dataclasses import dataclass, field, replace
@@ -39,7 +39,7 @@ def _machine(purpose: Purpose, cluster: ClusterChecks) -> list[Finding]:
 
 
 def _fix(session: Session, findings: list[Finding]) -> tuple[list[str], bool]:
-    """Returns the problems whose fixes have run, and whether all could."""
+    """Applies the fixes of findings. Returns the problems that were fixed, and whether all fixes have run."""
     fixable, fixed = [each for each in findings if each.fix], []
     if fixable and os.geteuid():
         session.warn("error: only root can fix this machine: run `sudo orchestra doctor --fix`")

@@ -1,4 +1,4 @@
-"""drain: marks nodes as unschedulable and evicts their pods, for maintenance."""
+"""`orchestra drain` marks nodes as unschedulable and evicts their pods, for maintenance."""
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.changes import Changes
@@ -12,7 +12,11 @@ _PATIENCE_SECONDS = 60.0
 
 
 def _patience_seconds(session: Session) -> float | None:
-    """A wait that nobody asked for must neither hang a script nor use up its timeout."""
+    """Returns how long the drain waits for replacements; None means that only --timeout limits it.
+
+    Without --wait-for-replacements the wait is short, so that it neither hangs a script nor uses up
+    --timeout.
+    """
     flags = session.options
     if "wait-for-replacements" in session.given:
         return None if flags.wait_for_replacements else 0

@@ -1,4 +1,4 @@
-"""edit: opens objects in the user's editor and sends the changes as a patch.
+"""`orchestra edit` opens objects in the user's editor and sends the changes as a patch.
 
 After a mistake it opens the editor again, with the error as a comment at the top.
 """

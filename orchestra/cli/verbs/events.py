@@ -1,4 +1,4 @@
-"""events: lists events, oldest first."""
+"""`orchestra events` lists events, oldest first."""
 
 from collections.abc import Sequence
 

@@ -1,4 +1,4 @@
-"""exec: runs a command in a container."""
+"""`orchestra exec` runs a command in a container."""
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command

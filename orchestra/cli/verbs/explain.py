@@ -1,4 +1,4 @@
-"""explain: the fields of a kind, from its message, with their documentation."""
+"""`orchestra explain` prints the fields of a kind's message, with their documentation."""
 
 import difflib
 import textwrap
@@ -27,7 +27,7 @@ def _scalar(shape: str) -> str:
 
 
 def type_name(field: Field) -> str:
-    """`[]Container`, `map[string]string`, `integer`."""
+    """Returns a field's type as kubectl names it: `[]Container`, `map[string]string` or `integer`."""
     of = _short(field.schema) if field.schema is not None else _scalar(field.shape.name)
     return f"map[string]{of}" if field.mapping else f"[]{of}" if field.many else of
 

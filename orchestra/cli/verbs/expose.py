@@ -1,4 +1,4 @@
-"""expose: creates a service for the pods of a workload, a pod or another service."""
+"""`orchestra expose` creates a service for the pods of a workload, a pod or another service."""
 
 from collections.abc import Mapping, Sequence
 

@@ -1,4 +1,7 @@
-"""fleet: launches a cluster on machines over SSH, and takes it through its life."""
+"""`orchestra fleet` launches, upgrades and removes a cluster on machines that it reaches over SSH.
+
+This module has only the flags and the help of its subcommands.
+"""
 
 from orchestra.cli import fleet_commands as do
 from orchestra.cli.command import Command

@@ -1,4 +1,4 @@
-"""get: prints and watches objects, as tables and in the formats of -o."""
+"""`orchestra get` prints and watches objects, as tables and in the formats of -o."""
 
 from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING
@@ -137,7 +137,7 @@ class _Rows:
         self._table = table
 
     def show(self, objects: Sequence[ApiObject], event: str = "ADDED") -> None:
-        """Prints objects. event: the type of the watch event."""
+        """Prints objects. `event` is the type of the watch event that brought them."""
         marked = self._session.options.output_watch_events
         if self._output.tabular:
             first = (event,) if marked else ()

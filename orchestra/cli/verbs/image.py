@@ -1,4 +1,4 @@
-"""image: lists, pulls and removes the images of nodes, and those of the masters' registry."""
+"""`orchestra image` lists, pulls and removes the images of nodes, and those of the masters' registry."""
 
 import json
 import time
@@ -42,7 +42,7 @@ def _means_masters(session: Session) -> bool:
 
 
 async def _on_nodes(session: Session, act: Callable[[str], Awaitable[None]]) -> list[str]:
-    """Acts on each chosen node. Returns a line for each one that has failed."""
+    """Runs `act` on each node that the flags select. Returns an error line for each node that failed."""
     nodes, selector = session.options.node, session.options.selector
     if nodes and selector:
         raise UsageError("give --node or --selector, not both")

@@ -1,4 +1,4 @@
-"""`orchestra image save` and `load`: images for clusters without a network."""
+"""`orchestra image save` and `load` carry images in a file to clusters that have no internet."""
 
 import contextlib
 import os
@@ -46,7 +46,7 @@ async def save(session: Session) -> int:
 
 @contextlib.contextmanager
 def _replacing(path: Path) -> Iterator[IO[bytes]]:
-    """The file appears when it is whole."""
+    """Opens a temporary file that replaces `path` once it is complete. It compresses for .gz and .tgz."""
     import gzip
 
     unfinished = path.with_name(f"{path.name}.{os.getpid()}.part")

@@ -1,4 +1,4 @@
-"""label and annotate: set and remove labels and annotations."""
+"""`orchestra label` and `annotate` set and remove labels and annotations."""
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""logs: prints the output of containers."""
+"""`orchestra logs` prints the output of containers."""
 
 import asyncio
 from collections.abc import Sequence

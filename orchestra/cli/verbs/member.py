@@ -1,4 +1,4 @@
-"""member: lists, adds and removes masters, and moves the leadership."""
+"""`orchestra member` lists, adds and removes masters, and moves the leadership."""
 
 import asyncio
 

@@ -1,4 +1,8 @@
-"""node: reboots nodes. A command only writes its wish into the Nodes and watches; the leading master acts."""
+"""`orchestra node` reboots nodes, and shows how far their reboots are.
+
+The command only writes a request into each Node and watches it. The leading master does the work, so a reboot
+goes on when the command ends.
+"""
 
 import asyncio
 import secrets
@@ -40,7 +44,10 @@ async def _chosen(session: Session) -> Sequence[core.Node]:
 
 
 async def _change(session: Session, name: str, change: Callable[[Reboot | None], Reboot | None]) -> bool:
-    """Stores what `change` returns, unless that is None. Returns whether it did."""
+    """Replaces a node's reboot record by what `change` makes of it, and tries again after a conflict.
+
+    Returns False, and stores nothing, if `change` returns None.
+    """
     for _ in range(_TRIES):
         node = await session.client.get(NODE, "", name)
         if (reboot := change(reboot_of(node))) is None:
@@ -64,13 +71,13 @@ async def _cancel(session: Session, nodes: Sequence[core.Node]) -> None:
         if reboot is None or reboot.stage in (stages.DONE, stages.CANCELLED):
             return None
         if reboot.stage == stages.REBOOTING and not session.options.force:
-            # Without its record, the next node would go down beside this one.
+            # Once this reboot counts as ended, the next node would go down while this one is still away.
             raise OrchestraError(
                 f'too late: node "{name}" reboots already (use --force to stop waiting for it)'
             )
         return reboot.at(stages.CANCELLED, session.now_ns() // NS_PER_SECOND)
 
-    # Those that wait first, so that none of them gets its turn.
+    # Waiting reboots are cancelled first. Otherwise one would begin when the running one is cancelled.
     for name in map(name_of, sorted(nodes, key=lambda node: not _is_at(node, stages.WAITING))):
         is_cancelled = await _change(session, name, change)
         session.say(f"node/{name} {'reboot cancelled' if is_cancelled else 'has no reboot to cancel'}")
@@ -90,16 +97,16 @@ async def _ask(session: Session, nodes: Sequence[core.Node]) -> None:
 
 
 class _Progress:
-    """Prints the stages of reboots."""
+    """Watches nodes, and prints each stage that their reboots reach."""
 
     def __init__(self, session: Session, nodes: Sequence[core.Node]) -> None:
         self._session = session
-        # The last line about each node that is not done.
+        # The line that was printed last about each node whose reboot is not done.
         self._said = dict.fromkeys(map(name_of, nodes), stages.WAITING.lower())
         self._has_master = True
 
     async def follow(self) -> None:
-        """Returns when all are done. The only master may reboot meanwhile."""
+        """Returns when all reboots are done. It outlasts an outage, since the only master may reboot too."""
         while self._said:
             try:
                 await self._watch()

@@ -1,4 +1,4 @@
-"""patch: changes fields by a strategic merge patch, a JSON merge patch or a JSON patch."""
+"""`orchestra patch` changes fields by a strategic merge patch, a JSON merge patch or a JSON patch."""
 
 from typing import Any
 

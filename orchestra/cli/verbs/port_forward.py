@@ -1,4 +1,4 @@
-"""port-forward: forwards local ports to a pod."""
+"""`orchestra port-forward` forwards local ports to a pod."""
 
 import os
 from contextlib import AsyncExitStack
@@ -22,8 +22,9 @@ _LOCALHOST = ("127.0.0.1", "::1")
 
 
 class _Ports(NamedTuple):
-    """local: 0 means any free port."""
+    """A local port, and the pod's port that it is forwarded to."""
 
+    # 0 means any free port.
     local: int
     remote: int
 

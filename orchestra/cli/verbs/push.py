@@ -1,4 +1,4 @@
-"""`orchestra push`: makes an image, and stores it with the masters."""
+"""`orchestra push` makes an image, and stores it with the masters."""
 
 import re
 import shlex
@@ -20,7 +20,7 @@ _BUILDING = (BASE, INCLUDE, PLATFORM, PYTHON)
 
 
 async def run(session: Session) -> int:
-    """Builds and sends."""
+    """Builds an image of the source, or reads it from an archive, and sends it to the masters."""
     if len(session.words) != 2:
         raise UsageError("name what to send and the image's name, as in: orchestra push ./app web:1")
     source, name = Path(session.words[0]), parse_reference(session.words[1])
@@ -55,7 +55,7 @@ async def run(session: Session) -> int:
 
 
 def workload_name(path: str) -> str:
-    """The last part of a path, as a name that fits a Service, a Deployment and an image."""
+    """Turns the last part of a path into a name that is valid for a Service, a Deployment and an image."""
     words = "-".join(re.findall("[a-z0-9]+", path.rpartition("/")[2].lower()))
     return words.lstrip("0123456789-")[:40].rstrip("-") or "app"
 

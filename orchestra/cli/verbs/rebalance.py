@@ -1,4 +1,4 @@
-"""rebalance: evicts pods that the scheduler would place better, one after the other."""
+"""`orchestra rebalance` evicts pods that the scheduler would place better, one after the other."""
 
 import asyncio
 from collections.abc import Collection, Iterator
@@ -33,9 +33,9 @@ def _line(move: Move) -> str:
 
 
 async def _evict(session: Session, move: Move, reader: WorkloadReader) -> str:
-    """Why the pod stays; "" if it is evicted."""
+    """Evicts the pod of a move. Returns "" if it is evicted, and otherwise the reason why it stays."""
     its, why = move.pod.metadata, ""
-    # A budget's status may not count the previous replacement yet.
+    # It tries three times, because a budget's status may not count the previous replacement yet.
     for seconds in (0, 0.2, 2):
         await asyncio.sleep(seconds)
         workload = await reader.read()
@@ -51,7 +51,7 @@ async def _evict(session: Session, move: Move, reader: WorkloadReader) -> str:
 
 
 async def _move(session: Session, move: Move) -> str:
-    """Why the move has not helped; "" if it has."""
+    """Evicts a pod and waits for its replacement. Returns "" if that has helped, and otherwise why not."""
     owner = owner_of(move.pod)
     assert owner is not None
     reader = WorkloadReader(session.client, kind_of(move.owner), owner)
@@ -77,7 +77,7 @@ async def _rebalance(session: Session) -> int:
             changes.line(_line(planned))
             moved += 1
     else:
-        # Here each eviction asks the budgets.
+        # The plan can ignore budgets here, because the master checks them at each eviction.
         while move := next(await _plan(session, left_alone, heeds_budgets=False), None):
             if why := await _move(session, move):
                 session.warn(f"Warning: leaving {name_of(move.owner)} as it is: {why}")

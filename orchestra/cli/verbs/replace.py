@@ -1,4 +1,4 @@
-"""replace: replaces whole objects by those of manifests."""
+"""`orchestra replace` replaces whole objects by those of manifests."""
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Unavailable, UsageError
 from orchestra.cli.changes import Changes

@@ -1,4 +1,4 @@
-"""rollout: shows and manages the rollout of deployments, daemon sets and stateful sets."""
+"""`orchestra rollout` shows and manages the rollout of deployments, daemon sets and stateful sets."""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence

@@ -1,4 +1,4 @@
-"""run: creates a pod from flags."""
+"""`orchestra run` creates a pod from flags."""
 
 from orchestra.base.errors import UsageError
 from orchestra.cli import generated

@@ -1,4 +1,4 @@
-"""scale: sets the number of replicas."""
+"""`orchestra scale` sets the number of replicas."""
 
 import asyncio
 

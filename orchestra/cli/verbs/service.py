@@ -1,4 +1,4 @@
-"""`orchestra service`: has this machine keep its master or agent running."""
+"""`orchestra service` makes this machine keep its master or agent running."""
 
 import os
 import sys
@@ -16,7 +16,7 @@ from orchestra.hosts.services.layout import ROLES, Layout
 from orchestra.hosts.services.service import Service, Status
 from orchestra.hosts.services.supervised import SupervisedService
 
-# As systemctl and init scripts.
+# The exit code of `status` for a service that does not run, as with systemctl and init scripts.
 NOT_RUNNING = 3
 _TIMEOUT_MAX_SECONDS = 86_400
 
@@ -39,7 +39,11 @@ def _installed(session: Session) -> Service:
 
 
 def own_program(started_as: str) -> str:
-    """The path of this program. For a fleet's release, the one that follows upgrades."""
+    """Returns the path by which a service should start this program.
+
+    For a release that a fleet has installed, the path leads through the link `current`, so that the service
+    runs the new release after an upgrade.
+    """
     match Path(started_as).resolve().parts:
         case (*home, "releases", _, "bin", name) if Path(*home, "current").is_symlink():
             return str(Path(*home, "current", "bin", name))

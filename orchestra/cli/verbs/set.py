@@ -1,4 +1,4 @@
-"""set: changes images, variables, resources, selectors and service accounts."""
+"""`orchestra set` changes images, variables, resources, selectors and service accounts."""
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
@@ -30,7 +30,7 @@ async def _image(session: Session) -> int:
 
 
 def _amounts(text: str, flag: str) -> dict[str, str | None]:
-    """The quantities of `cpu=1,memory=0` by resource; None for 0, which removes."""
+    """Parses `cpu=1,memory=0` into quantities by resource. A 0 becomes None, which means removal."""
     try:
         pairs = key_values(text, flag).items()
         return {name: value if parse_quantity(value).nanos else None for name, value in pairs}
@@ -58,7 +58,7 @@ async def _resources(session: Session) -> int:
 
 
 def _last_word(session: Session, what: str) -> tuple[list[str], str]:
-    """The words that name objects, and the value after them."""
+    """Splits the arguments into the words that name objects, and the value that follows them."""
     if len(session.words) < (1 if session.options.filename else 2) or not session.words[-1].strip():
         raise UsageError(f"name the resources, then {what}")
     return session.words[:-1], session.words[-1]

@@ -1,4 +1,4 @@
-"""set env: sets, removes and lists the variables of containers."""
+"""`orchestra set env` sets, removes and lists the variables of containers."""
 
 import re
 from collections.abc import Collection, Sequence
@@ -55,7 +55,7 @@ def _input_lines() -> list[str]:
 
 
 async def _imported(session: Session) -> list[core.EnvVar]:
-    """A reference to each key that --from and --keys name."""
+    """Returns a variable for each key that --from and --keys name. Each refers to its key."""
     source, keys = getattr(session.options, "from"), session.options.keys
     if not source:
         if keys:
@@ -84,7 +84,7 @@ async def _imported(session: Session) -> list[core.EnvVar]:
 def _update(
     container: core.Container, variables: Sequence[core.EnvVar], removed: Collection[str], *, overwrite: bool
 ) -> None:
-    """Variables keep their places: a value may refer to earlier ones."""
+    """Sets and removes a container's variables. Each keeps its place, as values may refer to earlier ones."""
     new = {variable.name: variable for variable in variables}
     for old in container.env:
         if not overwrite and new.get(old.name, old) != old:
@@ -107,7 +107,7 @@ async def _list(session: Session, named: Sequence[str]) -> int:
 
 
 async def _line(session: Session, namespace: str, variable: core.EnvVar) -> str:
-    """`NAME=value`, or a comment that says where the value comes from."""
+    """Returns a variable as `NAME=value`, or as a comment that says where its value comes from."""
     source = variable.valueFrom
     if source.HasField("fieldRef"):
         return f"# {variable.name} from field path {source.fieldRef.fieldPath}"

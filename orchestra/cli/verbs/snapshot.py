@@ -1,4 +1,4 @@
-"""snapshot: saves the store to a file, and restores a new cluster from it."""
+"""`orchestra snapshot` saves the store to a file, and restores a new cluster from it."""
 
 import asyncio
 from pathlib import Path
@@ -38,7 +38,7 @@ def _form(session: Session) -> str:
 
 
 def _tell(session: Session, info: "BackupInfo", more: dict[str, object] | None = None) -> None:
-    """Prints a summary of a backup. more: additional fields for -o json and yaml."""
+    """Prints a summary of a backup. `more` holds additional fields for -o json and yaml."""
     form = _form(session)
     if form:
         from orchestra.cli.printing.structured import STRUCTURED
@@ -138,7 +138,7 @@ def _tell_keys(session: Session, keys: Path | None) -> None:
 
 
 async def _save_offline(session: Session, path: Path, place: Path) -> int:
-    """Saves the store of a master that is not running. place: `path` without symbolic links."""
+    """Saves the store of a master that is not running. `place` is `path` without symbolic links."""
     if not session.options.data_dir:
         raise UsageError("--data-dir names no directory")
     from orchestra.security.access.backups import keyring_in

@@ -1,4 +1,4 @@
-"""taint: sets and removes taints of nodes."""
+"""`orchestra taint` sets and removes taints of nodes."""
 
 from collections.abc import Sequence
 from typing import Final, NamedTuple

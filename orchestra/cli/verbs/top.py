@@ -1,4 +1,4 @@
-"""top: prints the CPU and memory usage of nodes and pods."""
+"""`orchestra top` prints the CPU and memory usage of nodes and pods."""
 
 from collections.abc import Sequence
 

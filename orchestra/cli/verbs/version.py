@@ -1,4 +1,4 @@
-"""version: prints the versions of the client and the server."""
+"""`orchestra version` prints the versions of the client and the server."""
 
 import platform
 

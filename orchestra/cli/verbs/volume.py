@@ -1,6 +1,7 @@
-"""volume: lists claims with their copies; snapshots, restores and moves their data.
+"""`orchestra volume` lists claims with their copies, and snapshots, restores and moves their data.
 
-A command only writes its task into the volume and watches. The leading master does the work.
+The command only writes a task into the PersistentVolume and watches it. The leading master does the work, so
+a task goes on when the command ends.
 """
 
 import asyncio
@@ -40,7 +41,10 @@ _WAITING: Final = (
 
 
 def _words(session: Session, *wanted: str) -> list[str]:
-    """The claim's name, and the words after it. One in brackets is "" if it is left out."""
+    """Returns one argument for each of `wanted`, the first of which is the claim's name.
+
+    An entry in brackets, such as "[NAME]", is optional, and yields "" if it is left out.
+    """
     words = list(session.words)
     if not sum(not each.startswith("[") for each in wanted) <= len(words) <= len(wanted) or "" in words:
         raise UsageError(f"expected {' '.join(wanted)}")
@@ -67,7 +71,7 @@ async def _volume_of(session: Session, name: str) -> storage.PersistentVolume:
 
 
 async def _change(session: Session, claim: str, change: Callable[[Copies], Task]) -> tuple[str, Task]:
-    """Stores the task that `change` returns. Returns the volume's name too."""
+    """Stores the task that `change` returns in a claim's volume. Returns the volume's name and the task."""
     for _ in range(_TRIES):
         volume = await _volume_of(session, claim)
         copies = read_copies(volume)
@@ -111,7 +115,7 @@ async def _follow(session: Session, claim: str, volume: str, task: Task) -> reco
 
 
 async def _ask(session: Session, claim: str, verb: str, node: str = "", name: str = "") -> int:
-    """The same command again follows the task that is under way."""
+    """Requests a task and waits for its end. If the same task is already under way, it waits for that one."""
     asked = Task(secrets.token_hex(4), verb, node, name, getattr(session.options, "force", False))
 
     def change(copies: Copies) -> Task:

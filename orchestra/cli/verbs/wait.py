@@ -1,4 +1,4 @@
-"""wait: waits until objects have a condition or a value, exist, or are gone."""
+"""`orchestra wait` waits until objects have a condition or a value, exist, or are gone."""
 
 import asyncio
 from collections.abc import Callable

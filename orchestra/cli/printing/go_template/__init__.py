@@ -1,1 +1,1 @@
-"""-o go-template: the language of Go's text/template over JSON values, with kubectl's functions."""
+"""Implements `-o go-template`: Go's text/template language over JSON values, with kubectl's functions."""

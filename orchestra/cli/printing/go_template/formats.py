@@ -1,4 +1,4 @@
-"""Writes values as Go's package fmt does."""
+"""Writes values as Go's package fmt does, so that a template prints what it prints with kubectl."""
 
 import re
 from collections import deque
@@ -12,12 +12,12 @@ _TYPES: Final = {bool: "bool", int: "int64", float: "float64", str: "string", li
 
 
 def type_name(value: Any) -> str:
-    """For messages."""
+    """Returns the name that error messages give to a value's type."""
     return _TYPES.get(type(value), "nil")
 
 
 def shown(value: Any, verb: re.Match[str] | None = None) -> str:
-    """A value by a verb of printf; without one, as %v."""
+    """Formats a value by a verb of printf, or as %v if no verb is given."""
     if isinstance(value, list):
         return f"[{' '.join(shown(item, verb) for item in value)}]"
     if isinstance(value, dict):
@@ -30,7 +30,7 @@ def shown(value: Any, verb: re.Match[str] | None = None) -> str:
 
 
 def joined(*values: Any) -> str:
-    """print: a space goes between two values of which neither is a string."""
+    """Joins values as Go's `print` does: with a space between two values of which neither is a string."""
     return "".join(
         " " * (not isinstance(before, str) and not isinstance(value, str)) + shown(value)
         for before, value in zip(("", *values), values, strict=False)
@@ -38,7 +38,10 @@ def joined(*values: Any) -> str:
 
 
 def printf(form: str, *values: Any) -> str:
-    """Raises: Mistake for a verb that is not supported, and for values without a verb."""
+    """Fills the verbs of a format with values, as Go's `printf` does.
+
+    Raises: Mistake for a verb that is not supported, and for values without a verb.
+    """
     left = deque(values)
 
     def fill(verb: re.Match[str]) -> str:

@@ -1,4 +1,4 @@
-"""The functions of templates. Each raises Mistake for values that it does not take."""
+"""The functions that a template can call. Each raises Mistake for a value that it does not accept."""
 
 import base64
 import operator
@@ -16,11 +16,13 @@ _HTML: Final = str.maketrans(
 
 
 class Function(NamedTuple):
-    """least, most: arguments. reads_all: its cost follows the whole size of lists and maps."""
+    """A function that a template can call, with what is needed to check a call and to count its cost."""
 
     call: Callable[..., Any]
+    # The smallest and the largest number of arguments.
     least: int
     most: int = 100
+    # Whether it reads every item of the lists and maps that it gets, so that each item counts as a step.
     reads_all: bool = False
 
 
@@ -78,7 +80,7 @@ def _base64_decoded(text: Any) -> str:
         raise Mistake("the text is not base64") from None
 
 
-# Without `and` and `or`, which do not evaluate all their arguments.
+# `and` and `or` are in template.py, because they do not evaluate all their arguments.
 FUNCTIONS: Final[Mapping[str, Function]] = {
     "not": Function(operator.not_, 1, 1),
     "eq": Function(_equal, 2),

@@ -1,4 +1,4 @@
-"""Makes a tree of a template's tokens."""
+"""Parses a template's tokens into a tree of text and actions, which template.py runs."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -13,29 +13,38 @@ _CONSTANTS: Final = {"true": True, "false": False, "nil": None}
 
 
 class Operand(NamedTuple):
-    """kind: constant, dot, variable, function or pipeline. fields: the keys to follow from its value."""
+    """One value or function in a command, such as `.a.b`, `$x`, `"text"` or `(len .items)`."""
 
+    # One of "constant", "dot", "variable", "function" and "pipeline".
     kind: str
+    # The constant, the name of the variable or the function, or the Pipeline in parentheses.
     value: Any = None
+    # The keys to follow from the operand's value: `a` and `b` in `$x.a.b`.
     fields: Sequence[str] = ()
 
 
 class Pipeline(NamedTuple):
-    """`$a := one | other`. declares: the variables are new."""
+    """A chain of commands in which each passes its result to the next, such as `$a := one | other`."""
 
     commands: Sequence[Sequence[Operand]] = ()
+    # The variables that get the result.
     variables: Sequence[str] = ()
+    # True for `:=`, which declares the variables, and False for `=`, which assigns to existing ones.
     declares: bool = False
 
 
 class Action(NamedTuple):
-    """keyword: "" for one that prints. at: its offset in the text. name: of the template that it calls."""
+    """What stands between `{{` and `}}`, together with the parts of the template that it encloses."""
 
+    # A word such as "if" or "range", or "" for an action that only prints or assigns its pipeline.
     keyword: str
+    # The action's offset in the template's text, for error messages.
     at: int
     pipeline: Pipeline = Pipeline()
     body: Sequence["str | Action"] = ()
+    # The part after `{{else}}`.
     otherwise: Sequence["str | Action"] = ()
+    # The name of the template that a `template` action calls.
     name: str = ""
 
 
@@ -43,16 +52,17 @@ Body = Sequence[str | Action]
 
 
 class Parser:
-    """Its methods raise Mistake. named: the templates of `define` and `block`."""
+    """Parses one template by recursive descent. Its methods raise Mistake for wrong syntax."""
 
     def __init__(self, scanner: Scanner) -> None:
+        # The templates that `define` and `block` have declared, by name.
         self.named: dict[str, Body] = {}
         self._scanner = scanner
         self._parts = scanner.parts()
         self._tokens: deque[Token] = deque()
 
     def parse(self) -> Body:
-        """The whole template."""
+        """Parses the whole template, and returns its body."""
         body, ending = self._body(0, in_loop=False)
         if ending:
             raise Mistake(f"unexpected {{{{{ending}}}}}")
@@ -72,7 +82,7 @@ class Parser:
             raise Mistake(f"expected {text} in place of {self._peek().text:.40}")
 
     def _body(self, depth: int, *, in_loop: bool) -> tuple[Body, str]:
-        """Also returns what has ended it: "else", "end", or "" for the end of the text."""
+        """Parses text and actions. Returns them, and what ended them: "else", "end", or "" at the end."""
         check_depth(depth)
         body: list[str | Action] = []
         for part in self._parts:
@@ -164,6 +174,6 @@ class Parser:
 
 
 def check_depth(depth: int) -> None:
-    """Raises: Mistake."""
+    """Raises Mistake if a template is nested too deeply, before Python's stack overflows."""
     if depth > DEPTH_MAX:
         raise Mistake(f"it is nested more than {DEPTH_MAX} levels deep")

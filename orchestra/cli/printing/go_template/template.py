@@ -1,4 +1,4 @@
-"""Fills a template with a value."""
+"""Runs a parsed template on a JSON value. It counts steps, so that no template runs without end."""
 
 from collections import ChainMap
 from collections.abc import Iterable, Mapping, Sequence
@@ -12,12 +12,15 @@ from orchestra.cli.printing.go_template.parsing import Action, Body, Operand, Pa
 from orchestra.cli.printing.go_template.tokens import Mistake, Scanner
 
 STEPS_MAX: Final = 10_000_000
-# Text counts as steps too, which bounds the memory.
+# Text counts as steps too, so that the limit on steps also bounds the memory.
 _CHARACTERS_PER_STEP: Final = 16
 
 
 class GoTemplate:
-    """Raises: UsageError for a text that is none."""
+    """A parsed template, which can be filled with any number of values.
+
+    Raises: UsageError if the text is not a valid template.
+    """
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -29,7 +32,10 @@ class GoTemplate:
             raise UsageError(f"cannot parse the template at {self._place(scanner.at)}: {mistake}") from None
 
     def fill(self, data: Any, steps: int = STEPS_MAX) -> str:
-        """Bytes that are no UTF-8 come as surrogates. Raises: OrchestraError."""
+        """Returns the template's output for `data`. Bytes that are not UTF-8 come as surrogates.
+
+        Raises: OrchestraError if the template does not fit the data, or takes more than `steps` steps.
+        """
         run = _Run(self._named, steps)
         try:
             run.body(self._body, _Scope(data, ChainMap({"$": data}), 0))
@@ -43,6 +49,8 @@ class GoTemplate:
 
 
 class _Scope(NamedTuple):
+    """What an action sees: the value of `.`, the variables, and how deeply it is nested."""
+
     dot: Any
     variables: ChainMap[str, Any]
     depth: int
@@ -58,7 +66,10 @@ class _Scope(NamedTuple):
 
 
 class _Run:
-    """Methods that run actions return "break" or "continue" if they meet one, else ""."""
+    """One run of a template, which collects the output and counts the steps.
+
+    The methods that run actions return "break" or "continue" if they meet that action, and otherwise "".
+    """
 
     def __init__(self, named: Mapping[str, Body], steps: int) -> None:
         self.output: list[str] = []

@@ -17,31 +17,34 @@ _TOKEN: Final = re.compile(
 _ESCAPE: Final = re.compile(
     rb"\\(?:x([0-9a-fA-F]{2})|([0-3][0-7]{2})|(u[0-9a-fA-F]{4}|U00[0-9a-fA-F]{6})|(.))"
 )
-# By the letter after the backslash.
+# The character that each escape stands for, by the letter after the backslash.
 ESCAPES: Final = dict(zip('abfnrtv\\"', '\a\b\f\n\r\t\v\\"', strict=True))
 
 
 class Mistake(Exception):
-    """What is wrong with a template, or with a value that it meets."""
+    """An error in a template, or in a value that the template is filled with."""
 
 
 class Token(NamedTuple):
-    """kind: a group of _TOKEN; "" at the end of an action. is_apart: there is space before it."""
+    """One word, constant or sign of an action."""
 
+    # The name of the group of _TOKEN that has matched, or "" for the end of an action.
     kind: str
     text: str
+    # Whether space precedes the token. That tells `.a .b`, two operands, from `.a.b`, which is one.
     is_apart: bool = True
 
 
 class Scanner:
-    """at: the offset of the action that it has read last."""
+    """Reads a template's text from left to right. It drops comments, and trims space at `{{-` and `-}}`."""
 
     def __init__(self, text: str) -> None:
         self._text = text
+        # The offset of the action that was read last, for error messages.
         self.at = 0
 
     def parts(self) -> Iterator[str | list[Token]]:
-        """Text, and the tokens of each action. Raises: Mistake."""
+        """Yields each piece of plain text, and the list of tokens of each action. Raises: Mistake."""
         text, at, trims = self._text, 0, False
         while True:
             opening = _OPEN.search(text, at)
@@ -79,17 +82,17 @@ def _unexpected(character: str) -> str:
 
 
 def encoded(text: str) -> bytes:
-    """Go's strings are bytes. Those that are no UTF-8 are surrogates here."""
+    """Returns the bytes that Go would have for a string. Surrogates stand for bytes that are not UTF-8."""
     return text.encode(errors="surrogateescape")
 
 
 def decoded(data: bytes) -> str:
-    """The opposite of `encoded`."""
+    """Returns the string for Go's bytes. It is the inverse of `encoded`."""
     return data.decode(errors="surrogateescape")
 
 
 def constant(token: Token) -> Any:
-    """The value of a string, a character or a number. Raises: Mistake."""
+    """Returns the value of a token that is a string, a character or a number. Raises: Mistake."""
     text = token.text
     try:
         if token.kind == "number":
