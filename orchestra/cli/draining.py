@@ -27,8 +27,8 @@ from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.policies.budgets import scalable_controller
-from orchestra.objects.replacements import Owner, Workload, is_daemon, owner_of
 from orchestra.objects.times import ns_of
+from orchestra.objects.workloads.replacements import Owner, Workload, is_daemon, owner_of
 from orchestra.pb import core
 
 Say = Callable[[str], None]

@@ -10,8 +10,8 @@ from orchestra.cli.pod_arguments import selected_pods
 from orchestra.cli.readiness import follow
 from orchestra.cli.unready import outcome_of, unready_reasons
 from orchestra.cli.waiting import until
-from orchestra.objects import jobs
 from orchestra.objects.kinds import JOB, POD, ApiObject
+from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from typing import Any
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
 from orchestra.master.settings import MaintenanceSettings
-from orchestra.objects.windows import parse_window
+from orchestra.objects.nodes.windows import parse_window
 
 FLAGS = (
     Flag("auto-reboot", "Reboot nodes that have /run/reboot-required, one at a time.", shape="bool"),

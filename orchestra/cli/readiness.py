@@ -12,7 +12,6 @@ from orchestra.base.errors import DeadlineExceeded, Expired, OrchestraError, Una
 from orchestra.base.log import get_logger
 from orchestra.cli.pulls import Pulls
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.objects import jobs
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,
     JOB,
@@ -26,7 +25,8 @@ from orchestra.objects.kinds import (
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.rollouts import keeps_pods, progress_of
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.rollouts import keeps_pods, progress_of
 
 if TYPE_CHECKING:
     from orchestra.client import Client

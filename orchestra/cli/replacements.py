@@ -8,7 +8,7 @@ from typing import Final
 from orchestra.base.errors import DeadlineExceeded, Expired, NotFound, Unavailable
 from orchestra.client import Client
 from orchestra.objects.kinds import POD, REPLICATION_CONTROLLER, Kind
-from orchestra.objects.replacements import Owner, Workload
+from orchestra.objects.workloads.replacements import Owner, Workload
 
 # A change of the controller alone, such as fewer replicas, is noticed after this time.
 _OWNER_SECONDS: Final = 2.0

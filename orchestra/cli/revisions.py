@@ -5,10 +5,10 @@ from typing import NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.client import Client
-from orchestra.objects.controller_revisions import owned_revisions, template_in
 from orchestra.objects.kinds import CONTROLLER_REVISION, DEPLOYMENT, REPLICA_SET, ApiObject, kind_of
-from orchestra.objects.revisions import CHANGE_CAUSE, REVISION, owned_sets, revision_of
 from orchestra.objects.selectors import selector_from
+from orchestra.objects.workloads.controller_revisions import owned_revisions, template_in
+from orchestra.objects.workloads.revisions import CHANGE_CAUSE, REVISION, owned_sets, revision_of
 from orchestra.pb import core
 
 # Annotations that undo must not copy from a replica set to the deployment.

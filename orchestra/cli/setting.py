@@ -21,9 +21,9 @@ from orchestra.cli.flags import (
 from orchestra.cli.printing.words import object_name
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
+from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.patches.diff import three_way
-from orchestra.objects.templates import template_of
 from orchestra.pb import core
 
 FLAGS = (

@@ -10,10 +10,10 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from orchestra.objects.defaults import set_defaults
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.static_pods import FROM_FILE, HASH, SOURCE
-from orchestra.objects.validation import validate_create
 from orchestra.pb import core
 
 BYTES_MAX: Final = 1 << 20

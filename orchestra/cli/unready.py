@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.pod_arguments import selected_pods
-from orchestra.objects import jobs
 from orchestra.objects.kinds import (
     DEPLOYMENT,
     EVENT,
@@ -16,9 +15,10 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.objects.printers.ages import time_ns
-from orchestra.objects.revisions import newest_of
-from orchestra.objects.rollouts import keeps_pods
 from orchestra.objects.selectors import selector_from
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.revisions import newest_of
+from orchestra.objects.workloads.rollouts import keeps_pods
 from orchestra.pb import batch, core
 
 if TYPE_CHECKING:

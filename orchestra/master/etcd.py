@@ -10,8 +10,8 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
+from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import NAMESPACE
-from orchestra.objects.lifecycle import NAMESPACE_DEFAULT
 from orchestra.security.access.gate import Gate
 from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import NotProposed, Store, StoreUnavailable

@@ -11,7 +11,7 @@ from orchestra.control.scheduling.rebalancer import Rebalancer
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
 from orchestra.master.settings import MaintenanceSettings
-from orchestra.objects.reboots import Reboot
+from orchestra.objects.nodes.reboots import Reboot
 from orchestra.pb import agent_v1_pb2 as agent
 
 # A new leader counts every master as alive until some checks of its quorum have passed.

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.network.ranges import ClusterRanges
+from orchestra.objects.nodes.windows import Window
 from orchestra.objects.pods.fencing import LEASE_MS
-from orchestra.objects.windows import Window
 from orchestra.security.access.audit import AuditSettings
 from orchestra.security.auth.limits import CallerLimits
 from orchestra.security.auth.tokens import JoinString

@@ -1,28 +1,21 @@
 """Kubernetes' defaults, which are stored in the object so that every reader sees the same ones.
 
-The defaults of a kind are in its module (`orchestra.objects.kinds`). Here are those of pods and of other
-parts that several kinds share. A default never replaces a given value; "" counts as absent, and so does 0
-where Kubernetes has no pointer. Source: Kubernetes' pkg/apis/*/v1/defaults.go.
+The defaults of a kind are in its strategy. Here are those of pods and of other parts that several kinds
+share. A default never replaces a given value; "" counts as absent, and so does 0 where Kubernetes has no
+pointer. Source: Kubernetes' pkg/apis/*/v1/defaults.go.
 """
 
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import Message
 
-from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS
-from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
 
 if TYPE_CHECKING:
     from orchestra.pb import resource, storage
 
 _FILE_MODE_DEFAULT = 0o644
-
-
-def set_defaults(obj: ApiObject) -> None:
-    """Fills in, in place, the fields that a manifest leaves out. Doing so twice changes nothing."""
-    strategy_of(kind_of(obj)).set_defaults(obj)
 
 
 def set_pod_defaults(pod: core.Pod) -> None:

@@ -13,11 +13,12 @@ from orchestra.base.errors import Violation
 from orchestra.objects import kinds
 from orchestra.objects.codec import decode_manifest, render_path
 from orchestra.objects.codec.problems import MapKey
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.lifecycle import copy_of, prepare_create
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.lifecycle import prepare_create
+from orchestra.objects.generic.validation import validate_create, warnings_of
 from orchestra.objects.syntax.documents import BYTES_MAX, read_documents
 from orchestra.objects.syntax.tree import Budget, Document, Node, TreePath, Unreadable, unreadable_document
-from orchestra.objects.validation import validate_create, warnings_of
 
 __all__ = ["BYTES_MAX", "ManifestObject", "ManifestResult", "Problem", "load_documents"]
 

@@ -14,8 +14,8 @@ from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import ApiError, DeadlineExceeded, Forbidden, NotFound, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 from orchestra.store.objects import ObjectStore

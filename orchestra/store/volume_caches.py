@@ -1,8 +1,7 @@
 """The informers of pods, claims, volumes and classes, with the indexes that lead from one to the other."""
 
-from orchestra.objects import volume_matching as matching
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS
-from orchestra.objects.volumes import are_bound
+from orchestra.objects.volumes import are_bound, matching
 from orchestra.pb import core, storage
 from orchestra.store.informer import Informers
 

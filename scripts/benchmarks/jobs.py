@@ -5,8 +5,8 @@ import time
 from collections import defaultdict
 
 from orchestra.client import Client
-from orchestra.objects import jobs
 from orchestra.objects.kinds import JOB, POD
+from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 from scripts.benchmarks.figures import Figure, latency, percentile
 from scripts.benchmarks.pods import STARTS, cluster_of, start_times

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from orchestra.objects.controller_revisions import REVISION_LABEL, in_order
 from orchestra.objects.kinds import CONTROLLER_REVISION, DAEMON_SET, POD
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, in_order
 from tests.conformance.place import Manifest, Place, is_deleting, is_true, keeper, names, restarts
 from tests.conformance.test_sig_apps import STUCK, to_version
 from tests.conformance.traffic import get

@@ -7,8 +7,8 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.jobs import wait_for_job
 from orchestra.cli.readiness import wait_for_object
-from orchestra.objects import jobs
 from orchestra.objects.kinds import CRON_JOB, EVENT, JOB, POD
+from orchestra.objects.workloads import jobs
 from tests.conformance.place import (
     Manifest,
     Place,

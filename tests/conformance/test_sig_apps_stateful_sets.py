@@ -6,9 +6,9 @@ import pytest
 
 from orchestra.base.errors import Invalid
 from orchestra.hosts.local.cluster import free_port
-from orchestra.objects.controller_revisions import REVISION_LABEL
 from orchestra.objects.kinds import CONTROLLER_REVISION, DAEMON_SET, POD, STATEFUL_SET, STORAGE_CLASS
 from orchestra.objects.pods.fencing import is_pinned
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.pb import apps
 from tests.conformance.networking import needs_pod_network, service
 from tests.conformance.place import (

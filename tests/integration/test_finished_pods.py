@@ -1,8 +1,8 @@
 """Pods that an agent has packed keep their logs, never run again, and leave no files when deleted."""
 
 from orchestra.cli.readiness import wait_for_nodes
-from orchestra.objects import jobs
 from orchestra.objects.kinds import JOB, POD
+from orchestra.objects.workloads import jobs
 from orchestra_agent.pods.registry import ENDED_WORKERS_MAX
 from tests.conformance.place import Place, is_true
 from tests.conformance.test_sig_apps_jobs import indexed

@@ -16,7 +16,7 @@ from orchestra.objects.kinds import (
     PERSISTENT_VOLUME_CLAIM,
     STORAGE_CLASS,
 )
-from orchestra.objects.volume_copies import read_copies
+from orchestra.objects.volumes.copies import read_copies
 from tests.conformance.place import keeper, message
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, until_objects
 from tests.integration.test_cluster import ready

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.log import get_logger
 from orchestra.images.oci.references import parse_reference
-from orchestra.objects.node_images import SHARED_MAX, largest_images
+from orchestra.objects.nodes.images import SHARED_MAX, largest_images
 from orchestra.objects.pods.images import images_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.objects.reboot_conditions import CAN_REBOOT, REBOOT_REQUIRED, failure_message
+from orchestra.objects.nodes.reboot_conditions import CAN_REBOOT, REBOOT_REQUIRED, failure_message
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core

@@ -10,8 +10,8 @@ from orchestra.api.grpc import wire
 from orchestra.base.errors import BadRequest, TooManyRequests
 from orchestra.objects.envelopes import envelope, envelope_of
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
+from orchestra.objects.generic.lifecycle import check_has
 from orchestra.objects.kinds import SECRET, ApiObject, Kind, kind_numbered, unwrap, wrap
-from orchestra.objects.lifecycle import check_has
 from orchestra.objects.selectors import Selector, parse_label_selector
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, core, meta, policy

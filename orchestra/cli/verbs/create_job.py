@@ -6,8 +6,8 @@ from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
 from orchestra.cli.session import Session
-from orchestra.objects.jobs import job_from
 from orchestra.objects.kinds import CRON_JOB, kind_named
+from orchestra.objects.workloads.jobs import job_from
 from orchestra.pb import batch
 
 

@@ -10,7 +10,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
 from orchestra.objects.codec import Field, Schema, schema_of
-from orchestra.objects.docs import field_doc, message_doc
+from orchestra.objects.generic.docs import field_doc, message_doc
 from orchestra.objects.kinds import Kind
 
 _WIDTH = 80

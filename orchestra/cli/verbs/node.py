@@ -18,11 +18,11 @@ from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.cordon import nodes_named
-from orchestra.objects import reboots as stages
 from orchestra.objects.kinds import NODE, name_of
+from orchestra.objects.nodes import reboots as stages
+from orchestra.objects.nodes.reboot_conditions import needs_reboot, why_unable
+from orchestra.objects.nodes.reboots import Reboot, reboot_of, write_reboot
 from orchestra.objects.printers.ages import since_ns
-from orchestra.objects.reboot_conditions import needs_reboot, why_unable
-from orchestra.objects.reboots import Reboot, reboot_of, write_reboot
 from orchestra.pb import core
 
 _TRIES: Final = 10

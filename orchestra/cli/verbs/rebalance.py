@@ -12,7 +12,7 @@ from orchestra.cli.session import Session
 from orchestra.cli.waiting import gone
 from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
 from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
-from orchestra.objects.replacements import owner_of
+from orchestra.objects.workloads.replacements import owner_of
 
 
 async def _plan(session: Session, left_alone: Collection[str], *, heeds_budgets: bool) -> Iterator[Move]:

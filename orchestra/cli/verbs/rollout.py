@@ -26,10 +26,10 @@ from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import DEPLOYMENT, ApiObject, Kind, kind_of
 from orchestra.objects.printers.containers import describe_template
 from orchestra.objects.printers.description import Description
-from orchestra.objects.revisions import CHANGE_CAUSE, RESTARTED_AT
-from orchestra.objects.rollouts import ROLLED_OUT, rollout_status
 from orchestra.objects.selectors import selector_from
-from orchestra.objects.templates import bare_template, same_template
+from orchestra.objects.workloads.revisions import CHANGE_CAUSE, RESTARTED_AT
+from orchestra.objects.workloads.rollouts import ROLLED_OUT, rollout_status
+from orchestra.objects.workloads.templates import bare_template, same_template
 from orchestra.pb import core
 
 

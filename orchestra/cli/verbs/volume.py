@@ -18,12 +18,12 @@ from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.cli.waiting import until
-from orchestra.objects import volume_copies as record
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.printers.ages import since_ns
 from orchestra.objects.printers.storage import storage_amount
-from orchestra.objects.volume_copies import Copies, Copy, Task, read_copies, title, write_copies
+from orchestra.objects.volumes import copies as record
+from orchestra.objects.volumes.copies import Copies, Copy, Task, read_copies, title, write_copies
 from orchestra.pb import storage
 
 _TRIES: Final = 10

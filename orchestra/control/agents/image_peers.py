@@ -9,7 +9,7 @@ import re
 from typing import Final
 
 from orchestra.base.addresses import host_port
-from orchestra.objects.node_images import NAME_CHARS_MAX, SHARED_MAX
+from orchestra.objects.nodes.images import NAME_CHARS_MAX, SHARED_MAX
 from orchestra.pb import agent_v1_pb2 as agent
 
 _PEERS: Final = 3

@@ -7,9 +7,9 @@ from orchestra.base.errors import AlreadyExists, Invalid, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, ApiObject
 from orchestra.objects.names import dns_subdomain, own_node_label
-from orchestra.objects.node_images import largest_images
+from orchestra.objects.nodes.images import largest_images
+from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.network import POD_NETWORK
-from orchestra.objects.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
 from orchestra.store.objects import ObjectStore

@@ -5,8 +5,8 @@ from collections.abc import Callable, Hashable
 from orchestra.control.agents.outbox import order
 from orchestra.control.agents.sessions import Sessions
 from orchestra.objects.kinds import PERSISTENT_VOLUME, ApiObject, kind_of
-from orchestra.objects.volume_matching import claim_key, claim_keys, reservation_key
 from orchestra.objects.volumes import holders
+from orchestra.objects.volumes.matching import claim_key, claim_keys, reservation_key
 from orchestra.pb import core
 from orchestra.store.informer import BY_NODE, Informers
 from orchestra.store.volume_caches import VolumeCaches

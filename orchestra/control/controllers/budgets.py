@@ -10,8 +10,8 @@ from orchestra.control.controllers.contract import (
     key_of,
     until,
 )
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, ApiObject
-from orchestra.objects.lifecycle import copy_of
 from orchestra.objects.policies import budgets
 from orchestra.objects.times import ns_of
 from orchestra.pb import core

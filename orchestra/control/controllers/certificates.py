@@ -9,8 +9,8 @@ from orchestra.base.errors import AlreadyExists, BadRequest, NotFound, NotSuppor
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
 from orchestra.control.controllers.writes import OwnWrites, delete_options, unless_gone
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, NAMESPACE, ApiObject
-from orchestra.objects.lifecycle import copy_of
 from orchestra.objects.strategies import certificate_signing_request as requests
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta

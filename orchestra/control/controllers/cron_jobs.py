@@ -9,8 +9,8 @@ from orchestra.control.controllers.contract import DONE, ControllerContext, Key,
 from orchestra.control.controllers.plans import cron_jobs
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.writes import OwnWrites, is_namespace_terminating, unless_gone
-from orchestra.objects import jobs
 from orchestra.objects.kinds import CRON_JOB, JOB
+from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 from orchestra.store.informer import BY_CONTROLLER
 

@@ -22,8 +22,8 @@ from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.history import History
 from orchestra.control.controllers.workloads.pods import PodControl
 from orchestra.control.controllers.writes import OwnWrites, is_namespace_terminating
-from orchestra.objects.controller_revisions import hash_of
 from orchestra.objects.kinds import DAEMON_SET, NODE, POD
+from orchestra.objects.workloads.controller_revisions import hash_of
 from orchestra.pb import apps, core
 from orchestra.store.informer import BY_CONTROLLER
 

@@ -13,7 +13,7 @@ from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.writes import OwnWrites, is_namespace_terminating, unless_gone
 from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET
-from orchestra.objects.templates import same_template
+from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
 from orchestra.store.informer import BY_CONTROLLER
 

@@ -7,8 +7,8 @@ from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_active
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.static_pods import mirrored
-from orchestra.objects.volume_matching import claim_key
 from orchestra.objects.volumes import claim_name
+from orchestra.objects.volumes.matching import claim_key
 from orchestra.pb import core, meta, storage
 from orchestra.store.volume_caches import VolumeCaches
 

@@ -11,8 +11,8 @@ from orchestra.control.controllers.plans.cron_jobs import is_recorded
 from orchestra.control.controllers.plans.job_pods import is_tracked, untrack
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.writes import delete_options, unless_gone
-from orchestra.objects import jobs
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
+from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 from orchestra.store.informer import BY_CONTROLLER
 

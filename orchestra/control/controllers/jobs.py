@@ -25,8 +25,9 @@ from orchestra.control.controllers.plans.pods import PodActions, is_active, pod_
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.pods import PodControl
 from orchestra.control.controllers.writes import OwnWrites, all_of, unless_gone
-from orchestra.objects import jobs, lifecycle
+from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import JOB, POD
+from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 from orchestra.store.informer import BY_CONTROLLER
 

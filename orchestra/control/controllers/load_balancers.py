@@ -9,8 +9,8 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.plans.load_balancers import PoolObserved, ingress_of, is_ours, parsed, plan
 from orchestra.control.controllers.writes import OwnWrites
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE, SERVICE_CIDR, ApiObject, name_of
-from orchestra.objects.lifecycle import copy_of
 from orchestra.objects.network.ranges import KUBERNETES, Address, Span, parse_pool, ranges_of
 from orchestra.pb import core
 

@@ -11,6 +11,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.plans.reboots import Cluster, Step, plan
 from orchestra.control.controllers.writes import OwnWrites, delete_options, unless_gone
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import (
     DAEMON_SET,
     NODE,
@@ -20,10 +21,9 @@ from orchestra.objects.kinds import (
     STATEFUL_SET,
     name_of,
 )
-from orchestra.objects.lifecycle import copy_of
-from orchestra.objects.reboot_conditions import needs_reboot
-from orchestra.objects.reboots import ENDED, FAILED, Reboot, reboot_of, write_reboot
-from orchestra.objects.replacements import Workload
+from orchestra.objects.nodes.reboot_conditions import needs_reboot
+from orchestra.objects.nodes.reboots import ENDED, FAILED, Reboot, reboot_of, write_reboot
+from orchestra.objects.workloads.replacements import Workload
 from orchestra.pb import core
 from orchestra.store.informer import BY_CONTROLLER, BY_NODE
 from orchestra.store.objects.evicting import BY_API

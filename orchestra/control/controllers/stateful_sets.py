@@ -27,7 +27,7 @@ from orchestra.control.controllers.workloads.set_claims import SetClaims
 from orchestra.control.controllers.writes import OwnWrites, all_of, is_namespace_terminating
 from orchestra.objects.kinds import NODE, POD, STATEFUL_SET
 from orchestra.objects.pods.fencing import fence
-from orchestra.objects.stateful_sets import split_ordinal
+from orchestra.objects.workloads.stateful_sets import split_ordinal
 from orchestra.pb import apps, core
 
 

@@ -9,8 +9,8 @@ from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
 from orchestra.objects import volumes
 from orchestra.objects.kinds import STORAGE_CLASS, ApiObject
-from orchestra.objects.volume_copies import REPLICATED_CLASS, REPLICATED_PARAMETERS
-from orchestra.objects.volume_matching import default_class
+from orchestra.objects.volumes.copies import REPLICATED_CLASS, REPLICATED_PARAMETERS
+from orchestra.objects.volumes.matching import default_class
 from orchestra.pb import meta, storage
 
 # The parameters of each built-in class, by its name.

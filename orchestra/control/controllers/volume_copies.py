@@ -17,7 +17,7 @@ from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, ApiObject
-from orchestra.objects.volume_copies import COPIES, COPY_SECONDS
+from orchestra.objects.volumes.copies import COPIES, COPY_SECONDS
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.store.volume_caches import VolumeCaches

@@ -9,7 +9,7 @@ from orchestra.control.controllers.plans.reclaiming import Step, plan_volume
 from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, ApiObject, Kind
-from orchestra.objects.volume_matching import UNBOUND, claim_key, default_class
+from orchestra.objects.volumes.matching import UNBOUND, claim_key, default_class
 from orchestra.pb import core, storage
 from orchestra.store.volume_caches import VolumeCaches
 

@@ -11,11 +11,11 @@ from typing import Final
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.view import SCHEDULER_NAME, ClusterView, NodeView, PodShape, shape_of
 from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER, ApiObject, name_of
+from orchestra.objects.nodes.reboots import UNDER_WAY, reboot_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies.budgets import selected
-from orchestra.objects.reboots import UNDER_WAY, reboot_of
-from orchestra.objects.replacements import Workload
 from orchestra.objects.volumes import claim_names
+from orchestra.objects.workloads.replacements import Workload
 from orchestra.pb import core, policy
 
 OWNER_KINDS: Final = (REPLICA_SET, REPLICATION_CONTROLLER)

@@ -3,8 +3,8 @@
 from dataclasses import dataclass, field
 
 from orchestra.control.scheduling.view import ClusterView, NodeView
-from orchestra.objects import volume_matching as matching
 from orchestra.objects import volumes
+from orchestra.objects.volumes import matching
 from orchestra.pb import core, storage
 from orchestra.store.volume_caches import VolumeCaches
 

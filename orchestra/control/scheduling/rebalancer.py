@@ -11,7 +11,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
 from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.replacements import Workload
+from orchestra.objects.workloads.replacements import Workload
 from orchestra.pb import core, meta
 from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_CONTROLLER, Informers

@@ -16,12 +16,12 @@ from orchestra.control.scheduling.preemption import Preemption
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.queue import SchedulingQueue
 from orchestra.control.scheduling.view import SCHEDULER_NAME, ClusterView, shape_of
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE, POD, ApiObject, Kind, name_of
-from orchestra.objects.lifecycle import copy_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.times import ns_of, time_from_ns
-from orchestra.objects.volume_matching import UNBOUND, claim_key, reservation_key
 from orchestra.objects.volumes import SELECTED_NODE
+from orchestra.objects.volumes.matching import UNBOUND, claim_key, reservation_key
 from orchestra.pb import core, storage
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers

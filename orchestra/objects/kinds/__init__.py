@@ -1,7 +1,8 @@
 """The registry of the API's kinds: their names, and lookups by name, number and object.
 
-A kind's message, and what the API does with its objects, is in the module named after the kind
-(`kinds/config_map.py`). It loads when it is first needed, so that looking up names costs little.
+Nearly everything imports the registry, so it depends on no kind's rules: those are in
+`orchestra.objects.strategies`. A kind's message loads when it is first needed, so that looking up names costs
+little.
 """
 
 import re
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
 ApiObject: TypeAlias = Any
 # The prefix of all objects' keys.
 REGISTRY = "/registry/"
+# These kinds belong to the core group, but their messages are in `orchestra.pb.storage`.
+_KEPT_WITH_STORAGE = ("PersistentVolume", "PersistentVolumeClaim")
 
 
 class Kind:
@@ -76,7 +79,7 @@ class Kind:
 
     @cached_property
     def oneof(self) -> str:
-        """`config_map`: the kind's field in `api.Object`, and its module in this package."""
+        """`config_map`: the kind's field in `api.Object`, and the name of its strategy's module."""
         return re.sub("(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", self.kind).lower()
 
     @cached_property
@@ -95,13 +98,14 @@ class Kind:
 
     @cached_property
     def message(self) -> "type[Message]":
-        """The generated class of the kind's objects."""
-        found: type[Message] = self.module.STRATEGY.message
+        """The generated class of the kind's objects, from the module of its API group in `orchestra.pb`."""
+        group = "storage" if self.kind in _KEPT_WITH_STORAGE else self.group.partition(".")[0] or "core"
+        found: type[Message] = getattr(import_module(f"orchestra.pb.{group}"), self.kind)
         return found
 
     @cached_property
     def module(self) -> ModuleType:
-        """The module with the kind's strategy. See `strategy.strategy_of`."""
+        """The module of the kind's strategy. Only released programs use this; we call `strategy_of`."""
         return import_module(f"orchestra.objects.strategies.{self.oneof}")
 
     @cached_property
@@ -114,7 +118,7 @@ class Kind:
         return self.message()
 
 
-# A new kind is a row here, the module named after it, its message, and its number in api.Kind and api.Object.
+# A new kind is a row here, a strategy named after it, its message, and its number in api.Kind and api.Object.
 _ALL = ("all",)
 _CERTIFICATES = "certificates.k8s.io/v1"
 _DEVICES = "resource.k8s.io/v1"

@@ -5,9 +5,9 @@ Source: Kubernetes, "Limit Ranges".
 
 from collections.abc import Iterator, Sequence
 
+from orchestra.objects.copying import copy_of
 from orchestra.objects.defaults import set_pod_defaults
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, POD, ApiObject, kind_of
-from orchestra.objects.lifecycle import copy_of
 from orchestra.objects.pods.resources import pod_amounts, pod_limits
 from orchestra.objects.policies.amounts import Amounts, from_integers, parsed
 from orchestra.objects.quantity import NANO

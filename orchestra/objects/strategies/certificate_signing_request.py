@@ -5,10 +5,11 @@ from typing import Final
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
+from orchestra.objects.copying import copy_field
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, duration
 from orchestra.objects.printers.description import Description, moment
-from orchestra.objects.strategies.strategy import Strategy, Subresource, copy_field
+from orchestra.objects.strategies.strategy import Strategy, Subresource
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.findings import Findings
 from orchestra.pb.certificates import CertificateSigningRequest as Request
@@ -119,7 +120,6 @@ SUBRESOURCES = {"approval": Approval()}
 class CertificateSigningRequestStrategy(Strategy[Request]):
     """What reads PEM is imported late, because tables do not need it."""
 
-    message = Request
     name_syntax = "path_segment"
     has_generation = False
     subresources = SUBRESOURCES

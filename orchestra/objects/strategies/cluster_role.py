@@ -19,7 +19,6 @@ DOCS = {
 class ClusterRoleStrategy(role.RoleStrategy):
     """A Role that may name paths, and collect the rules of others."""
 
-    message = rbac.ClusterRole
     docs = DOCS
 
     def validate(self, found: Findings, obj: rbac.ClusterRole) -> None:

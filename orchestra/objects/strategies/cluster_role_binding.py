@@ -1,7 +1,6 @@
 """ClusterRoleBinding: gives users, groups and ServiceAccounts a role in the whole cluster."""
 
 from orchestra.objects.strategies import role_binding
-from orchestra.pb import rbac
 
 DOCS = {
     "ClusterRoleBinding": {
@@ -16,7 +15,6 @@ DOCS = {
 class ClusterRoleBindingStrategy(role_binding.RoleBindingStrategy):
     """A RoleBinding without a namespace."""
 
-    message = rbac.ClusterRoleBinding
     docs = DOCS
 
 

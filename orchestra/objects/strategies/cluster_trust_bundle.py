@@ -23,7 +23,6 @@ DOCS = {
 class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
     """A bundle's name says whose it is."""
 
-    message = ClusterTrustBundle
     name_syntax = "path_segment"
     columns = ("NAME", "SIGNERNAME")
     docs = DOCS

@@ -23,7 +23,6 @@ DOCS = {
 class ConfigMapStrategy(Strategy[core.ConfigMap]):
     """Source: Kubernetes' ValidateConfigMap and ValidateConfigMapUpdate."""
 
-    message = core.ConfigMap
     columns = ("NAME", "DATA", "AGE")
     docs = DOCS
 

@@ -17,12 +17,11 @@ DOCS = {
 class ControllerRevisionStrategy(Strategy[apps.ControllerRevision]):
     """Rules of ControllerRevisions."""
 
-    message = apps.ControllerRevision
     columns = ("NAME", "CONTROLLER", "REVISION", "AGE")
     docs = DOCS
 
     def validate(self, found: Findings, obj: apps.ControllerRevision) -> None:
-        from orchestra.objects.controller_revisions import patch_in
+        from orchestra.objects.workloads.controller_revisions import patch_in
 
         found.at_least("revision", obj.revision, 0)
         if patch_in(obj) is None:
@@ -31,7 +30,7 @@ class ControllerRevisionStrategy(Strategy[apps.ControllerRevision]):
     def validate_update(
         self, found: Findings, new: apps.ControllerRevision, old: apps.ControllerRevision
     ) -> None:
-        from orchestra.objects.controller_revisions import patch_in
+        from orchestra.objects.workloads.controller_revisions import patch_in
 
         if patch_in(new) != patch_in(old):
             found.immutable("data", patch_in(new))

@@ -6,7 +6,6 @@ from orchestra.base.errors import Violation
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
-from orchestra.objects.jobs import is_indexed
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, since
 from orchestra.objects.printers.description import Description, moment
@@ -14,6 +13,7 @@ from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.job import describe_job_spec
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
+from orchestra.objects.workloads.jobs import is_indexed
 from orchestra.pb import batch, core, meta
 
 DOCS = {
@@ -49,7 +49,6 @@ _NAME_LENGTH_MAX = 52
 class CronJobStrategy(Strategy[batch.CronJob]):
     """Rules of CronJobs."""
 
-    message = batch.CronJob
     docs = DOCS
     columns = ("NAME", "SCHEDULE", "TIMEZONE", "SUSPEND", "ACTIVE", "LAST SCHEDULE", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")

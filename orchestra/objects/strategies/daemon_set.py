@@ -63,7 +63,6 @@ _ROLLING = "spec.updateStrategy.rollingUpdate"
 class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
     """Source: Kubernetes' SetDefaults_DaemonSet and ValidateDaemonSetSpec."""
 
-    message = apps.DaemonSet
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "UP-TO-DATE", "AVAILABLE", "NODE SELECTOR", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
     docs = DOCS
@@ -158,7 +157,7 @@ def surges(obj: apps.DaemonSet) -> bool:
 
 def _validate_selected_labels(found: Findings, obj: apps.DaemonSet) -> None:
     """A selector that new pods do not match would have them created without end."""
-    from orchestra.objects.controller_revisions import REVISION_LABEL
+    from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 
     selector = obj.spec.selector
     for label in (REVISION_LABEL, GENERATION_LABEL):

@@ -63,7 +63,6 @@ DOCS = {
 class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
     """Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec."""
 
-    message = apps.Deployment
     columns = ("NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
     docs = DOCS
@@ -182,7 +181,7 @@ def _describe_replica_sets(
     out: Description, obj: apps.Deployment, related: Sequence[apps.ReplicaSet]
 ) -> None:
     """The replica set of the current template, and older ones that still have pods."""
-    from orchestra.objects.revisions import newest_of, owned_sets
+    from orchestra.objects.workloads.revisions import newest_of, owned_sets
 
     owned = owned_sets(obj, related)
     new = newest_of(obj, owned)

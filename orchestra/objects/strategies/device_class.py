@@ -23,7 +23,6 @@ DOCS = {
 class DeviceClassStrategy(Strategy[resource.DeviceClass]):
     """Source: Kubernetes' ValidateDeviceClass."""
 
-    message = resource.DeviceClass
     docs = DOCS
 
     def validate(self, found: Findings, obj: resource.DeviceClass) -> None:

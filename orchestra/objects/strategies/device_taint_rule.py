@@ -23,7 +23,6 @@ DOCS = {
 class DeviceTaintRuleStrategy(Strategy[resource.DeviceTaintRule]):
     """Stamps taints: tolerationSeconds count from timeAdded."""
 
-    message = resource.DeviceTaintRule
     docs = DOCS
 
     def prepare_create(self, obj: resource.DeviceTaintRule, now_ns: int) -> None:

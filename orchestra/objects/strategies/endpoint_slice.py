@@ -38,7 +38,6 @@ _ADDRESS_CHECKS = {"IPv4": ipv4_problem, "IPv6": ipv6_problem, "FQDN": names.dns
 class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
     """Has a generation, though its content is not in a spec."""
 
-    message = discovery.EndpointSlice
     has_generation = True
     columns = ("NAME", "ADDRESSTYPE", "PORTS", "ENDPOINTS", "AGE")
     docs = DOCS

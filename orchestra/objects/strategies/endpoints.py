@@ -44,7 +44,6 @@ DOCS = {
 class EndpointsStrategy(Strategy[core.Endpoints]):
     """Its rules are as strict as those of the slices that mirror it."""
 
-    message = core.Endpoints
     columns = ("NAME", "ENDPOINTS", "AGE")
     docs = DOCS
 

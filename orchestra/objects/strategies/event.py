@@ -35,7 +35,6 @@ _CLUSTER_NAMESPACES = ("default", "kube-system")
 class EventStrategy(Strategy[core.Event]):
     """An event is in the namespace of the object that it is about."""
 
-    message = core.Event
     columns = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
     wide_columns = ("SUBOBJECT", "SOURCE", "FIRST SEEN", "COUNT", "NAME")
     describes_events = "never"

@@ -20,7 +20,6 @@ DOCS = {
 class IPAddressStrategy(Strategy[networking.IPAddress]):
     """An address has one spelling, so that it has one key in the store."""
 
-    message = networking.IPAddress
     name_syntax = "path_segment"
     columns = ("NAME", "PARENTREF")
     docs = DOCS

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects import jobs, names
+from orchestra.objects import names
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.docs.jobs import JOB_SPEC_DOCS
 from orchestra.objects.kinds import ApiObject
@@ -12,6 +12,7 @@ from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import WorkloadStrategy
 from orchestra.objects.validation.findings import Findings
+from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 
 DOCS = {
@@ -43,7 +44,6 @@ _NO_LIMIT = 2**31 - 1
 class JobStrategy(WorkloadStrategy[batch.Job]):
     """Rules of Jobs."""
 
-    message = batch.Job
     docs = DOCS
     columns = ("NAME", "STATUS", "COMPLETIONS", "DURATION", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")

@@ -27,7 +27,6 @@ DOCS = {
 class LeaseStrategy(Strategy[coordination.Lease]):
     """The server stores leases. Only the clients that compete for them act on their times."""
 
-    message = coordination.Lease
     has_generation = False
     columns = ("NAME", "HOLDER", "AGE")
     docs = DOCS

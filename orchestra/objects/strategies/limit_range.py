@@ -41,7 +41,6 @@ _TITLES = {
 class LimitRangeStrategy(Strategy[core.LimitRange]):
     """Rules of LimitRanges."""
 
-    message = core.LimitRange
     columns = ("NAME", "CREATED AT")
     describes_events = "if any"
     docs = DOCS

@@ -2,11 +2,12 @@
 
 from collections.abc import Sequence
 
+from orchestra.objects.copying import copy_field
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.security_levels import LABEL_PREFIX, LEVELS, MODES
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
-from orchestra.objects.strategies.strategy import Strategy, Subresource, copy_field
+from orchestra.objects.strategies.strategy import Strategy, Subresource
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_finalizers
 from orchestra.pb import core
@@ -44,7 +45,6 @@ SUBRESOURCES = {"finalize": Finalize()}
 class NamespaceStrategy(Strategy[core.Namespace]):
     """A namespace's phase follows from its deletion. Only `finalize` changes its spec."""
 
-    message = core.Namespace
     name_syntax = "dns_label"
     subresources = SUBRESOURCES
     columns = ("NAME", "STATUS", "AGE")

@@ -50,7 +50,6 @@ _RESOURCES = ("cpu", "memory", "ephemeral-storage")
 class NodeStrategy(Strategy[core.Node]):
     """An agent creates its node with the node's status."""
 
-    message = core.Node
     keeps_status = True
     columns = ("NAME", "STATUS", "ROLES", "AGE", "VERSION")
     wide_columns = ("INTERNAL-IP", "EXTERNAL-IP", "OS-IMAGE", "KERNEL-VERSION", "CONTAINER-RUNTIME")

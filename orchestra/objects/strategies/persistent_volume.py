@@ -52,7 +52,6 @@ _UNSET = "<unset>"
 class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
     """Source: Kubernetes' ValidatePersistentVolume and ValidatePersistentVolumeUpdate."""
 
-    message = storage.PersistentVolume
     has_generation = False
     columns = (
         "NAME", "CAPACITY", "ACCESS MODES", "RECLAIM POLICY", "STATUS", "CLAIM", "STORAGECLASS",

@@ -33,7 +33,6 @@ _UNSET = "<unset>"
 class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     """Source: Kubernetes' ValidatePersistentVolumeClaim and ValidatePersistentVolumeClaimUpdate."""
 
-    message = storage.PersistentVolumeClaim
     has_generation = False
     columns = (
         "NAME", "STATUS", "VOLUME", "CAPACITY", "ACCESS MODES", "STORAGECLASS", "VOLUMEATTRIBUTESCLASS", "AGE"

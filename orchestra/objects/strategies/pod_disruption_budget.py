@@ -49,7 +49,6 @@ _COUNTS = {
 class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     """Rules of PodDisruptionBudgets."""
 
-    message = policy.PodDisruptionBudget
     columns = ("NAME", "MIN AVAILABLE", "MAX UNAVAILABLE", "ALLOWED DISRUPTIONS", "AGE")
     docs = DOCS
 

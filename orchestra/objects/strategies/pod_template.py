@@ -20,7 +20,6 @@ DOCS = {
 class PodTemplateStrategy(Strategy[core.PodTemplate]):
     """Has a generation, though its template is not in a spec."""
 
-    message = core.PodTemplate
     has_generation = True
     columns = ("NAME", "CONTAINERS", "IMAGES", "POD LABELS")
     docs = DOCS

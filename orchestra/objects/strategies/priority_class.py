@@ -22,7 +22,6 @@ DOCS = {
 class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
     """A pod gets its priority when it is created, so a class never changes its value."""
 
-    message = scheduling.PriorityClass
     columns = ("NAME", "VALUE", "GLOBAL-DEFAULT", "AGE", "PREEMPTIONPOLICY")
     docs = DOCS
 

@@ -86,7 +86,6 @@ class ReplicasStrategy(WorkloadStrategy[T]):
 class ReplicaSetStrategy(ReplicasStrategy[apps.ReplicaSet]):
     """Rules of ReplicaSets."""
 
-    message = apps.ReplicaSet
     docs = DOCS
 
     def set_defaults(self, obj: apps.ReplicaSet) -> None:

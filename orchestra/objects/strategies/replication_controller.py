@@ -26,7 +26,6 @@ DOCS = {
 class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]):
     """Selector and labels default to the template's labels."""
 
-    message = core.ReplicationController
     docs = DOCS
 
     def set_defaults(self, obj: core.ReplicationController) -> None:

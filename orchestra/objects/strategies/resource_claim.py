@@ -25,7 +25,6 @@ _RESERVED_MAX = 256
 class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
     """Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate."""
 
-    message = resource.ResourceClaim
     has_generation = False
     columns = ("NAME", "STATE", "AGE")
     docs = DOCS

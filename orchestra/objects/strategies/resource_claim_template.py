@@ -16,7 +16,6 @@ DOCS = {
 class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
     """A template never changes."""
 
-    message = resource.ResourceClaimTemplate
     has_generation = False
     docs = DOCS
 

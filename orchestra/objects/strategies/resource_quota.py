@@ -45,7 +45,6 @@ _EXAMPLES = "pods, requests.cpu, limits.memory, requests.example.com/gpu or coun
 class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
     """Rules of ResourceQuotas."""
 
-    message = core.ResourceQuota
     columns = ("NAME", "REQUEST", "LIMIT", "AGE")
     describes_events = "if any"
     docs = DOCS

@@ -28,7 +28,6 @@ _PLACES = ("nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection")
 class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
     """A slice belongs to one driver, one pool and one node."""
 
-    message = resource.ResourceSlice
     columns = ("NAME", "NODE", "DRIVER", "POOL", "AGE")
     docs = DOCS
 

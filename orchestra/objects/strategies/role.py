@@ -45,7 +45,6 @@ def rule_rows(rules: Iterable[rbac.PolicyRule]) -> list[list[str]]:
 class RoleStrategy(Strategy[ApiObject]):
     """Also the base of ClusterRole's."""
 
-    message: type[ApiObject] = rbac.Role
     name_syntax = "path_segment"
     columns = ("NAME", "CREATED AT")
     describes_events = "never"
@@ -56,7 +55,7 @@ class RoleStrategy(Strategy[ApiObject]):
             path, urls = f"rules[{index}]", list(rule.nonResourceURLs)
             if not rule.verbs:
                 found.required(f"{path}.verbs", "verbs must contain at least one value")
-            if urls and self.message is rbac.Role:
+            if urls and isinstance(obj, rbac.Role):
                 found.invalid(
                     f"{path}.nonResourceURLs", urls, "namespaced rules cannot apply to non-resource URLs"
                 )

@@ -36,7 +36,6 @@ DOCS = {
 class RoleBindingStrategy(Strategy[ApiObject]):
     """Also the base of ClusterRoleBinding's."""
 
-    message: type[ApiObject] = rbac.RoleBinding
     name_syntax = "path_segment"
     columns = ("NAME", "ROLE", "AGE")
     wide_columns = ("USERS", "GROUPS", "SERVICEACCOUNTS")
@@ -50,7 +49,7 @@ class RoleBindingStrategy(Strategy[ApiObject]):
                 default_text(subject, "apiGroup", ROLE.group)
 
     def validate(self, found: Findings, obj: ApiObject) -> None:
-        is_namespaced = self.message is rbac.RoleBinding
+        is_namespaced = isinstance(obj, rbac.RoleBinding)
         roles = ("Role", "ClusterRole") if is_namespaced else ("ClusterRole",)
         found.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (ROLE.group,))
         found.one_of("roleRef.kind", obj.roleRef.kind, roles, optional=False)

@@ -28,7 +28,6 @@ DOCS = {
 class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
     """A class keeps its handler."""
 
-    message = node.RuntimeClass
     columns = ("NAME", "HANDLER", "AGE")
     docs = DOCS
 

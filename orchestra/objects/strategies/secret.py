@@ -43,7 +43,6 @@ class SecretStrategy(Strategy[core.Secret]):
     Source: Kubernetes' ValidateSecret and ValidateSecretUpdate.
     """
 
-    message = core.Secret
     columns = ("NAME", "TYPE", "DATA", "AGE")
     describes_events = "if any"
     docs = DOCS

@@ -4,13 +4,14 @@ from collections.abc import Sequence
 
 from orchestra.base.addresses import host_port
 from orchestra.objects import intstr, names
+from orchestra.objects.copying import copy_field
 from orchestra.objects.defaults import default_text
 from orchestra.objects.kinds import ENDPOINT_SLICE, ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.endpoint_slice import first_few
-from orchestra.objects.strategies.strategy import Related, Strategy, copy_field
+from orchestra.objects.strategies.strategy import Related, Strategy
 from orchestra.objects.validation.addresses import cidr_problem, ip_problem
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_labels
@@ -76,7 +77,6 @@ _DISTRIBUTIONS = ("PreferClose", "PreferSameNode", "PreferSameZone")
 class ServiceStrategy(Strategy[core.Service]):
     """The store's writer allocates addresses and node ports. An update that leaves them out keeps them."""
 
-    message = core.Service
     name_syntax = "dns_1035_label"
     columns = ("NAME", "TYPE", "CLUSTER-IP", "EXTERNAL-IP", "PORT(S)", "AGE")
     wide_columns = ("SELECTOR",)

@@ -16,7 +16,6 @@ DOCS = {
 class ServiceAccountStrategy(Strategy[core.ServiceAccount]):
     """Its tokens are not stored: they name its uid, and end with it."""
 
-    message = core.ServiceAccount
     docs = DOCS
 
 

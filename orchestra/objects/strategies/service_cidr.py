@@ -28,7 +28,6 @@ _ANNOTATIONS: dict[str, Callable[[str], object]] = {
 class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
     """The default one cannot be deleted, so its ranges can be changed."""
 
-    message = networking.ServiceCIDR
     columns = ("NAME", "CIDRS", "AGE")
     docs = DOCS
 

@@ -72,7 +72,6 @@ DOCS = {
 class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
     """Rules of StatefulSets."""
 
-    message = apps.StatefulSet
     name_syntax = "dns_label"
     columns = ("NAME", "READY", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES")

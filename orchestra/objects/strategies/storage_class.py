@@ -32,7 +32,6 @@ _BINDING_MODES = ("Immediate", "WaitForFirstConsumer")
 class StorageClassStrategy(Strategy[storage.StorageClass]):
     """A class keeps what volumes have been made with."""
 
-    message = storage.StorageClass
     columns = ("NAME", "PROVISIONER", "RECLAIMPOLICY", "VOLUMEBINDINGMODE", "ALLOWVOLUMEEXPANSION", "AGE")
     docs = DOCS
 

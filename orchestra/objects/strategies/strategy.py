@@ -6,6 +6,7 @@ correspond to Kubernetes' registry strategies, printers and describers.
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
+from importlib import import_module
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, NamedTuple, TypeVar
 
 from orchestra.objects.kinds import ApiObject, Kind
@@ -49,8 +50,6 @@ class Strategy(Generic[T]):
     Methods that prepare or default an object change it in place.
     """
 
-    # The generated class of the kind's objects.
-    message: type[T]
     # The syntax of metadata.name: a check in orchestra.objects.names.
     name_syntax: Literal["dns_subdomain", "dns_label", "dns_1035_label", "path_segment"] = "dns_subdomain"
     # Whether a create keeps the status that the object comes with. Otherwise the status starts empty.
@@ -152,15 +151,5 @@ class WorkloadStrategy(Strategy[T]):
 @cache
 def strategy_of(kind: Kind) -> Strategy[Any]:
     """The strategy of a kind, from the kind's module, which loads at the first call."""
-    found: Strategy[Any] = kind.module.STRATEGY
+    found: Strategy[Any] = import_module(f"{__package__}.{kind.oneof}").STRATEGY
     return found
-
-
-def copy_field(field: str, target: ApiObject, source: ApiObject) -> None:
-    """Makes `target.field` what it is in `source`, and absent if it is absent there."""
-    if not source.HasField(field):
-        target.ClearField(field)
-    elif source.DESCRIPTOR.fields_by_name[field].message_type is not None:
-        getattr(target, field).CopyFrom(getattr(source, field))
-    else:
-        setattr(target, field, getattr(source, field))

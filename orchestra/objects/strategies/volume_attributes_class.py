@@ -18,7 +18,6 @@ DOCS = {
 class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
     """A class never changes."""
 
-    message = storage.VolumeAttributesClass
     columns = ("NAME", "DRIVERNAME", "AGE")
     docs = DOCS
 

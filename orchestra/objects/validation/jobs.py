@@ -1,12 +1,13 @@
 """Rules of a Job's spec, which a CronJob's template has too, and of its updates."""
 
-from orchestra.objects import jobs, names
-from orchestra.objects.indexes import Indexes
+from orchestra.objects import names
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import is_empty_selector, validate_label_selector
 from orchestra.objects.validation.pods import validate_pod_template
 from orchestra.objects.validation.workloads import MISMATCH
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.indexes import Indexes
 from orchestra.pb import batch, core
 
 # These keep the lists of indexes in a status within the size of an object.

@@ -4,8 +4,8 @@ from typing import Any
 
 from orchestra.objects.codec import to_json
 from orchestra.objects.pods.fencing import AT_MOST_ONE, is_fenced
-from orchestra.objects.stateful_sets import POD_NAME_LABEL
 from orchestra.objects.validation.findings import Findings
+from orchestra.objects.workloads.stateful_sets import POD_NAME_LABEL
 from orchestra.pb import core
 
 _MUTABLE = (

@@ -2,10 +2,10 @@
 
 from orchestra.objects import intstr, names
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
-from orchestra.objects.stateful_sets import add_claims
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.storage import validate_claim_spec
 from orchestra.objects.validation.workloads import validate_replicas, validate_template_and_selector
+from orchestra.objects.workloads.stateful_sets import add_claims
 from orchestra.pb import apps
 
 # A pod's label holds the name of its revision, which is 11 characters longer than the set's.

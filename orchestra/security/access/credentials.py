@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from orchestra.base.errors import AlreadyExists, BadRequest, PreconditionFailed, Unauthorized
-from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.copying import copy_of
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.records import CredentialChange, Records
 from orchestra.security.auth.model import SUPERUSERS

@@ -11,7 +11,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest, Conflict, OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.copying import copy_of
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access import layout
 from orchestra.security.access import trust as trusts

@@ -10,7 +10,7 @@ from collections.abc import Collection
 from typing import Final
 
 from orchestra.base.errors import PreconditionFailed
-from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.copying import copy_of
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.pki.certificates import authority_certificate
 from orchestra.security.pki.keys import key_id, new_key, public_key_of, wrap

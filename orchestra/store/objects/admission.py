@@ -8,6 +8,7 @@ from dataclasses import replace
 from orchestra.base.clock import Clock
 from orchestra.base.errors import forbidden
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import (
     PERSISTENT_VOLUME_CLAIM,
     POD,
@@ -19,12 +20,11 @@ from orchestra.objects.kinds import (
     ApiObject,
     Kind,
 )
-from orchestra.objects.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.network.ranges import KUBERNETES, conflict, ranges_of, service_networks
 from orchestra.objects.pods import priorities, runtime_classes
 from orchestra.objects.pods.service_accounts import account_of, inherits_pull_secrets
-from orchestra.objects.volume_matching import default_class, lacks_class
 from orchestra.objects.volumes import storage_bytes
+from orchestra.objects.volumes.matching import default_class, lacks_class
 from orchestra.pb import core, networking, scheduling, storage
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range

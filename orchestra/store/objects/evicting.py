@@ -9,7 +9,8 @@ from dataclasses import dataclass
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import TooManyRequests
-from orchestra.objects import lifecycle
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, ApiObject, Kind
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies import budgets
@@ -55,7 +56,7 @@ class Evictor:
     ) -> Written | WriteConflict:
         """Makes one attempt to evict a pod. Raises: TooManyRequests, PreconditionFailed, BadRequest."""
         dry_run, now_ns = is_dry_run(options), self._clock.wall_ns()
-        marked = lifecycle.copy_of(pod)
+        marked = copy_of(pod)
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
             budgets.mark_disrupted(marked, cause.reason, cause.message, now_ns)
         plan = lifecycle.plan_delete(marked, options, now_ns)
@@ -85,10 +86,10 @@ class Evictor:
         lookup = await self._controllers(pods if budgets.needs_replicas(budget) else ())
         now_ns = self._clock.wall_ns()
         _check(budget, budgets.status_of(budget, pods, lookup, now_ns), pod)
-        leaving = lifecycle.copy_of(pod)
+        leaving = copy_of(pod)
         leaving.metadata.deletionTimestamp.SetInParent()
         others = [each for each in pods if each.metadata.uid != pod.metadata.uid]
-        spent = lifecycle.copy_of(budget)
+        spent = copy_of(budget)
         spent.status.CopyFrom(budgets.status_of(budget, [*others, leaving], lookup, now_ns))
         staying = [each for each in others if budgets.is_healthy(each)][: spent.status.desiredHealthy]
         return Claims([rewriting(spent)], unchanged=[unchanged(each) for each in staying])

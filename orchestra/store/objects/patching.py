@@ -8,11 +8,12 @@ from google.protobuf.message import Message
 
 from orchestra.base.errors import BadRequest, invalid
 from orchestra.objects.codec import from_json, from_manifest, to_manifest
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
-from orchestra.objects.lifecycle import copy_of
 from orchestra.objects.patches import json_patch, merge_patch, strategic_merge, three_way
 from orchestra.objects.strategies.secret import fold_string_data
-from orchestra.objects.templates import forget_copied_requests, template_of
+from orchestra.objects.workloads.templates import forget_copied_requests
 from orchestra.pb import autoscaling, core
 from orchestra.store.objects.scaling import check_scalable, scale_of, set_replicas
 

@@ -9,7 +9,8 @@ from typing import Literal
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound, Unavailable, not_found
-from orchestra.objects import lifecycle
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import POD, SERVICE, ApiObject, Kind, kind_of
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.pb import autoscaling, core, meta
@@ -186,7 +187,7 @@ class ObjectStore:
 
         def make(old: ApiObject) -> ApiObject | None:
             _check_uid(kind, old, uid)
-            new = lifecycle.copy_of(old)
+            new = copy_of(old)
             return None if change(new) is False else new
 
         return (await self._rewrite(kind, namespace, name, make, subresource, False)).obj
@@ -345,7 +346,7 @@ class ObjectStore:
         """Like mutate(), without validation, and in one transaction with the claims that `plan` returns."""
 
         async def write(kv: KeyValue, old: ApiObject) -> Written | WriteConflict:
-            new = lifecycle.copy_of(old)
+            new = copy_of(old)
             return await self._writer.put(kind, kv, new, await plan(new))
 
         return (await self._retried(kind, namespace, name, write)).obj
@@ -374,7 +375,7 @@ class ObjectStore:
         scaling.check_scalable(kind, name)
 
         def make(old: ApiObject) -> ApiObject:
-            new = lifecycle.copy_of(old)
+            new = copy_of(old)
             scaling.set_replicas(new, scale, current_replicas)
             return new
 

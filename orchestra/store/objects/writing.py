@@ -15,8 +15,10 @@ from functools import partial
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, Conflict, Unavailable, Violation, invalid
-from orchestra.objects import lifecycle
-from orchestra.objects.defaults import set_defaults
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic import lifecycle
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
 from orchestra.objects.kinds import (
     CERTIFICATE_SIGNING_REQUEST,
     EVENT,
@@ -30,7 +32,6 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.network.cluster_ips import addresses_of
 from orchestra.objects.policies.limit_ranges import with_defaults
-from orchestra.objects.validation import validate_create, validate_status_update, validate_update
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Result, Target
 from orchestra.store.objects.admission import Admission
@@ -105,7 +106,7 @@ class Writer:
         pod's classes), Unavailable, Conflict.
         """
         kind = kind_of(obj)
-        wanted = lifecycle.copy_of(obj)
+        wanted = copy_of(obj)
         set_defaults(wanted)
         await self._admission.admit(kind, wanted, is_new=True)
         generated = not wanted.metadata.name and bool(wanted.metadata.generateName)
@@ -168,7 +169,7 @@ class Writer:
         claims = NO_CLAIMS
         if kind is SERVICE:
             # The next try starts without what this one chooses.
-            new = lifecycle.copy_of(new)
+            new = copy_of(new)
             claims = await self._claims(new, None)
         look.extend(claims.keys)
         charged = claims + await self._policies.admit(policies, kind, new, None)
@@ -213,7 +214,7 @@ class Writer:
         old = self._decoder.decode(kind, kv)
         wanted = new
         if subresource != "status":
-            wanted = lifecycle.copy_of(new)
+            wanted = copy_of(new)
             set_defaults(wanted)
         updated = lifecycle.prepare_update(wanted, old, subresource=subresource, now_ns=self._clock.wall_ns())
         if updated == old:
@@ -274,7 +275,7 @@ class Writer:
         if not commit.succeeded:
             return WriteConflict(commit.seen[0])
         self._admission.wrote(kind)
-        gone = lifecycle.copy_of(last)
+        gone = copy_of(last)
         gone.metadata.resourceVersion = str(commit.revision)
         return Written(gone, removed=True)
 
@@ -288,7 +289,7 @@ class Writer:
         ops = [
             Put(
                 EVENT.key(namespace, event.metadata.name).encode(),
-                stored(lifecycle.copy_of(event)),
+                stored(copy_of(event)),
                 lease=lease,
             )
             for event in events

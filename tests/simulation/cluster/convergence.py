@@ -2,7 +2,6 @@
 
 from typing import TYPE_CHECKING, Any
 
-from orchestra.objects import jobs
 from orchestra.objects.kinds import (
     DEPLOYMENT,
     ENDPOINT_SLICE,
@@ -15,6 +14,7 @@ from orchestra.objects.kinds import (
     REPLICATION_CONTROLLER,
     SERVICE,
 )
+from orchestra.objects.workloads import jobs
 from orchestra.pb import apps
 from tests.simulation.cluster.node import REFUSED
 from tests.simulation.cluster.rollouts import is_current

@@ -12,9 +12,9 @@ from orchestra.control.controllers.job_cleanup import ExpiredJobsReconciler
 from orchestra.control.controllers.jobs import JobsReconciler
 from orchestra.control.controllers.plans import cron_jobs
 from orchestra.control.controllers.writes import OwnWrites
-from orchestra.objects import jobs
 from orchestra.objects.kinds import CRON_JOB, JOB, POD, Kind
 from orchestra.objects.times import parse_time
+from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core, meta
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.faults import Faults, MasterFaults

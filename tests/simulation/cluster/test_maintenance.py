@@ -6,10 +6,10 @@ from typing import Any
 
 from orchestra.master.maintenance import start_maintenance
 from orchestra.master.settings import MaintenanceSettings
-from orchestra.objects import reboots
 from orchestra.objects.kinds import NODE, POD
-from orchestra.objects.reboot_conditions import REBOOT_CONDITIONS
-from orchestra.objects.reboots import Reboot, reboot_of, write_reboot
+from orchestra.objects.nodes import reboots
+from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
+from orchestra.objects.nodes.reboots import Reboot, reboot_of, write_reboot
 from orchestra.pb import core
 from tests.conformance.place import message
 from tests.conformance.policies import budget

@@ -3,7 +3,7 @@ from google.protobuf.message import Message
 
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.verbs.explain import explain_text
-from orchestra.objects.docs import field_doc
+from orchestra.objects.generic.docs import field_doc
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, POD
 from orchestra.pb import core
 from tests.unit.cli.written import golden

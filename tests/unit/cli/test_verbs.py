@@ -8,9 +8,9 @@ from orchestra.cli.printing.structured import manifest
 from orchestra.cli.verbs.edit import body_of, editor_command, patch_between, with_header
 from orchestra.cli.verbs.label import Edits, _apply, split_words
 from orchestra.cli.verbs.wait import holds_of
-from orchestra.objects.revisions import newest_of, owned_sets, status_of
 from orchestra.objects.syntax.yaml_writer import yaml_text
-from orchestra.objects.templates import same_template
+from orchestra.objects.workloads.revisions import newest_of, owned_sets, status_of
+from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps
 from tests.unit.cli.written import obj
 

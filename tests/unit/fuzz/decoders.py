@@ -20,14 +20,14 @@ from orchestra.cli import network_flags
 from orchestra.cli.flags import parse
 from orchestra.objects.certificate_requests import applicant_of, client_refusal
 from orchestra.objects.codec import to_manifest
-from orchestra.objects.defaults import set_defaults
 from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import DEPLOYMENT, KINDS
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.network.ranges import ranges_of
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.syntax.yaml_writer import yaml_text
-from orchestra.objects.validation import validate_create
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import raft_v1_pb2 as raft
 from orchestra.security.auth.tokens import JoinString, is_join_string, new_token, parse_join_string, token_id

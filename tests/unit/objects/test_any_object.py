@@ -6,10 +6,11 @@ import pytest
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from orchestra.objects.defaults import set_defaults
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.lifecycle import plan_delete, prepare_create, prepare_update
+from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
 from orchestra.objects.kinds import KINDS, Kind
-from orchestra.objects.lifecycle import copy_of, plan_delete, prepare_create, prepare_update
-from orchestra.objects.validation import validate_create, validate_status_update, validate_update
 
 WORDS = ["", "a", "web", "A b", "-", "a/b", "x" * 300, "é", "a[0]", "1", "-1", "1Gi", "25%", "True", "None", "Always",
          "10.0.0.1", "::1", "10.0.0.0/8", "NodePort", "In", "Exists", "NoExecute", "ClientIP", "..", "\n"]  # fmt: skip

@@ -6,8 +6,8 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from orchestra.objects.certificate_requests import applicant_of, client_refusal
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.validation import validate_create, validate_status_update, validate_update
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
 from tests.signing_requests import KEY, authority, signing_request, trust_bundle
 from tests.unit.store import samples
 

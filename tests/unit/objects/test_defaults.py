@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.objects.codec import from_manifest, to_json
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.pods.qos import qos_class
 
 POD = {"restartPolicy": "Always", "dnsPolicy": "ClusterFirst", "schedulerName": "default-scheduler",

@@ -5,9 +5,9 @@ from functools import partial
 import pytest
 
 from orchestra.objects.codec import from_manifest, to_manifest
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.lifecycle import prepare_create, prepare_update
-from orchestra.objects.validation import validate_create, validate_update
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
+from orchestra.objects.generic.validation import validate_create, validate_update
 
 NOW_NS = 10**18
 SHELL = {"name": "debugger", "command": ["sh"]}

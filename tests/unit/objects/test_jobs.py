@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.objects import jobs
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.indexes import Indexes
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
+from orchestra.objects.generic.validation import validate_create, validate_update
 from orchestra.objects.kinds import CRON_JOB, JOB, Kind
-from orchestra.objects.lifecycle import prepare_create, prepare_update
-from orchestra.objects.validation import validate_create, validate_update
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.indexes import Indexes
 from tests.unit.store.samples import sample
 
 INDEXED = {"completionMode": "Indexed", "completions": 3}

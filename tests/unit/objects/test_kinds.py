@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
-from orchestra.objects import docs
 from orchestra.objects.absent_kinds import ABSENT_KINDS
 from orchestra.objects.codec import schema_of
-from orchestra.objects.docs import field_doc, message_doc
+from orchestra.objects.generic import docs
+from orchestra.objects.generic.docs import field_doc, message_doc
 from orchestra.objects.kinds import DEPLOYMENT, KINDS, Kind, kind_named, kind_of
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy, WorkloadStrategy, strategy_of

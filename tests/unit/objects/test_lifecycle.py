@@ -3,8 +3,9 @@
 import pytest
 
 from orchestra.base.errors import BadRequest, Conflict, Invalid, NotFound
-from orchestra.objects import lifecycle
-from orchestra.objects.defaults import set_defaults
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic import lifecycle
+from orchestra.objects.generic.defaults import set_defaults
 from orchestra.pb import apps, core, discovery, meta
 
 NOW_NS = 1_800_000_000_123_456_789
@@ -43,7 +44,7 @@ def test_create_sets_identity_and_drops_server_fields():
         )
     )  # fmt: skip
     given.status.podIP = "10.0.0.1"
-    before = lifecycle.copy_of(given)
+    before = copy_of(given)
     stored = lifecycle.prepare_create(given, now_ns=NOW_NS, uid="u1", name_suffix="x")
     assert given == before
     assert stored.metadata == meta.ObjectMeta(
@@ -125,7 +126,7 @@ def test_update_keeps_identity_and_status_and_raises_generation():
 
 def test_update_of_metadata_keeps_generation():
     old = created(deployment())
-    new = lifecycle.copy_of(old)
+    new = copy_of(old)
     assert updated(new, old) == old
     new.metadata.annotations["a"] = "b"
     assert updated(new, old).metadata.generation == 1
@@ -133,7 +134,7 @@ def test_update_of_metadata_keeps_generation():
 
 def test_change_of_endpoints_raises_generation():
     old = created(discovery.EndpointSlice(metadata=meta.ObjectMeta(name="s"), addressType="IPv4"))
-    new = lifecycle.copy_of(old)
+    new = copy_of(old)
     new.endpoints.add(addresses=["127.0.0.1"])
     assert updated(new, old).metadata.generation == 2
 
@@ -153,7 +154,7 @@ def test_update_keeps_deletion_timestamp():
 
 def test_status_update_changes_only_status():
     old = created(pod())
-    new = lifecycle.copy_of(old)
+    new = copy_of(old)
     new.spec.nodeName = "n1"
     new.metadata.labels["x"] = "y"
     new.status.ClearField("qosClass")
@@ -179,7 +180,7 @@ def test_unknown_subresource_is_not_found():
 def test_other_uid_or_old_resource_version_is_a_conflict():
     old = created(pod())
     old.metadata.resourceVersion = "8"
-    new = lifecycle.copy_of(old)
+    new = copy_of(old)
     new.metadata.uid = "u2"
     with pytest.raises(Conflict, match=r'on pods "web": uid in precondition: u2, uid in object: u1'):
         updated(new, old)
@@ -220,7 +221,7 @@ def test_update_keeps_node_ports(old, new, expected):
 
 def test_no_execute_taint_gets_time_added():
     old = created(core.Node(metadata=meta.ObjectMeta(name="n1")))
-    new = lifecycle.copy_of(old)
+    new = copy_of(old)
     new.spec.taints.add(key="gone", effect="NoExecute")
     new.spec.taints.add(key="busy", effect="NoSchedule")
     stored = updated(new, old)

@@ -5,9 +5,10 @@ from functools import partial
 import pytest
 
 from orchestra.objects.codec import from_manifest
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.lifecycle import copy_of, prepare_create, prepare_update
-from orchestra.objects.validation import validate_create, validate_update
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
+from orchestra.objects.generic.validation import validate_create, validate_update
 
 NOW_NS = 10**18
 

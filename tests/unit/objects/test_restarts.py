@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.objects.codec import from_manifest
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.validation import validate_create, validate_status_update
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.validation import validate_create, validate_status_update
 from orchestra.pb import core
 
 RESTART = {"action": "Restart", "exitCodes": {"operator": "In", "values": [42]}}

@@ -5,9 +5,9 @@ import pytest
 from orchestra.objects import intstr
 from orchestra.objects.kinds import DAEMON_SET
 from orchestra.objects.pods.fencing import AT_MOST_ONE
-from orchestra.objects.rollouts import progress_of, rollout_status
 from orchestra.objects.strategies.daemon_set import STRATEGY
 from orchestra.objects.validation.findings import Findings
+from orchestra.objects.workloads.rollouts import progress_of, rollout_status
 from orchestra.pb import apps
 from tests.unit.store import samples
 

@@ -3,9 +3,9 @@
 import pytest
 
 from orchestra.objects.codec import from_manifest
-from orchestra.objects.defaults import set_defaults
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.validation import validate_create, validate_update
 from orchestra.objects.manifests import load_documents
-from orchestra.objects.validation import validate_create, validate_update
 from orchestra.pb import core
 
 HIDDEN = "hunter2"

@@ -3,8 +3,9 @@
 import pytest
 
 from orchestra.objects.codec import from_json
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.templates import forget_copied_requests, same_template, template_of
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.templates import template_of
+from orchestra.objects.workloads.templates import forget_copied_requests, same_template
 from orchestra.pb import apps, core
 
 

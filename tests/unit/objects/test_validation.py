@@ -5,8 +5,8 @@ import copy
 import pytest
 
 from orchestra.objects.codec import from_manifest
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.validation import validate_create
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.validation.findings import VIOLATIONS_MAX
 
 LABEL_VALUE = (

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from orchestra.objects.codec import from_manifest
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.lifecycle import prepare_create, prepare_update
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
+from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
 from orchestra.objects.patches import merge_patch
-from orchestra.objects.validation import validate_create, validate_status_update, validate_update
 
 CAMERA = {"name": "cam", "exactly": {"deviceClassName": "cameras"}}
 ALL: dict[str, dict[str, Any]] = {

@@ -3,9 +3,10 @@
 import pytest
 
 from orchestra.objects.codec import from_manifest
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.lifecycle import copy_of, prepare_create
-from orchestra.objects.validation import validate_status_update, validate_update
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.lifecycle import prepare_create
+from orchestra.objects.generic.validation import validate_status_update, validate_update
 
 POD_ONLY = "Forbidden: pod updates may not change fields other than `spec.containers[*].image`"
 

@@ -1,6 +1,6 @@
 """Nodes, ReplicaSets and pods for the plans of maintenance."""
 
-from orchestra.objects.reboot_conditions import CAN_REBOOT
+from orchestra.objects.nodes.reboot_conditions import CAN_REBOOT
 from orchestra.pb import apps, core, meta
 
 

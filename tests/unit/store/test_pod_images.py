@@ -3,10 +3,10 @@
 import pytest
 
 from orchestra.base.errors import Invalid
-from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.validation import validate_update, warnings_of
 from orchestra.objects.pods.references import config_references, content_references
 from orchestra.objects.pods.static_pods import MIRROR
-from orchestra.objects.validation import validate_update, warnings_of
 from orchestra.pb import core
 from tests.unit.store.samples import pod
 

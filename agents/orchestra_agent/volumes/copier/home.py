@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.volume_copies import COPY_FOLDER, RESTORED_FOLDER, SNAPSHOTS_FOLDER
 from orchestra.objects.volumes import DATA_FOLDER
+from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPSHOTS_FOLDER
 from orchestra_agent.volumes.copier.tree import opened, sync_directory
 from orchestra_agent.volumes.removal import mounts_below, remove_tree
 

@@ -7,8 +7,8 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.security.identity import joining
 from orchestra.base.errors import AlreadyExists, BadRequest, NotFound, Unavailable
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE
-from orchestra.objects.lifecycle import copy_of
 from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.identity_v1_pb2 import JoinRequest

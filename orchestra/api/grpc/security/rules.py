@@ -5,8 +5,8 @@ from typing import Any, Final
 
 from orchestra.api.grpc.objects import requested_kind, requested_object
 from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import NAMESPACE, Kind, kind_of
-from orchestra.objects.lifecycle import NAMESPACE_DEFAULT
 from orchestra.security.access.calls import Describe, always, any_user, needs
 from orchestra.security.auth.machines import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes

@@ -20,9 +20,9 @@ from orchestra.control.controllers.plans.reclaiming import (
     without_annotations,
     without_finalizer,
 )
-from orchestra.objects import volume_matching as matching
 from orchestra.objects import volumes
-from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.copying import copy_of
+from orchestra.objects.volumes import matching
 from orchestra.pb import core, storage
 
 Claim: TypeAlias = storage.PersistentVolumeClaim

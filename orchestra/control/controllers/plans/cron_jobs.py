@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from orchestra.objects import jobs
-from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.copying import copy_of
 from orchestra.objects.schedules import parse_schedule
 from orchestra.objects.times import format_seconds, parse_time
+from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
 
 # The type, reason and message of an event.

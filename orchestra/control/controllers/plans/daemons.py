@@ -18,11 +18,11 @@ from orchestra.control.controllers.plans.pods import (
     pod_from_template,
 )
 from orchestra.control.controllers.plans.replicas import next_available_at, ready_in_future
-from orchestra.objects.controller_revisions import REVISION_LABEL
 from orchestra.objects.pods.placement import pin, pinned_node, selects_node
 from orchestra.objects.pods.readiness import is_doubted
 from orchestra.objects.strategies.daemon_set import GENERATION_LABEL, surges
 from orchestra.objects.times import ns_of
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.pb import apps, core
 
 _NO_NETWORK = nodes.PRESSURE_TAINTS["NetworkUnavailable"]

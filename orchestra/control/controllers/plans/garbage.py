@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from orchestra.objects.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN
+from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN
 from orchestra.objects.kinds import ApiObject
 from orchestra.pb import meta
 

@@ -5,8 +5,8 @@ from itertools import count
 
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.revisions import CHANGE_CAUSE, template_hash
-from orchestra.objects.controller_revisions import REVISION_LABEL, data_of, hash_of, template_in
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, data_of, hash_of, template_in
 from orchestra.pb import apps
 
 _PREFIX_LENGTH_MAX = 223

@@ -17,8 +17,8 @@ from orchestra.control.controllers.plans.job_pods import (
     index_of,
     is_tracked,
 )
-from orchestra.objects import jobs
-from orchestra.objects.indexes import Indexes
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.indexes import Indexes
 from orchestra.pb import batch, core
 
 # Bounds the uids in a status, and the pods that one step creates or deletes.

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from orchestra.control.controllers.plans.job_counts import Tally
 from orchestra.control.controllers.plans.job_pods import Verdict, failures_in_place
-from orchestra.objects.indexes import Indexes
-from orchestra.objects.jobs import FAILURE_TARGET, SUCCESS_CRITERIA_MET, true_condition
+from orchestra.objects.workloads.indexes import Indexes
+from orchestra.objects.workloads.jobs import FAILURE_TARGET, SUCCESS_CRITERIA_MET, true_condition
 from orchestra.pb import batch, core
 
 

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from enum import Enum
 
 from orchestra.control.controllers.plans.pods import is_active, is_deleting, is_finished, pod_from_template
-from orchestra.objects import jobs
-from orchestra.objects.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUFFIX_LENGTH
+from orchestra.objects.generic.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUFFIX_LENGTH
 from orchestra.objects.pods.fencing import is_fenced
+from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 
 # This annotation marks a pod that its own Job deletes through no fault of the pod. However that pod ends, it

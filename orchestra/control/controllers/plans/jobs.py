@@ -18,8 +18,8 @@ from orchestra.control.controllers.plans.job_pods import (
     retry_at,
 )
 from orchestra.control.controllers.plans.pods import deletion_rank, is_active, is_deleting, is_ready
-from orchestra.objects import jobs
-from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.copying import copy_of
+from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
 
 

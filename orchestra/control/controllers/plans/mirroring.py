@@ -14,10 +14,9 @@ from orchestra.control.controllers.plans.endpoints import (
     labels_of,
 )
 from orchestra.control.controllers.plans.ownership import controller_reference
+from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.lifecycle import copy_of
 from orchestra.objects.network.cluster_ips import API_SERVICE
-from orchestra.objects.strategies.strategy import copy_field
 from orchestra.objects.validation.addresses import FAMILIES, family_of
 from orchestra.pb import core, discovery
 

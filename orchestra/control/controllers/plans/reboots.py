@@ -5,14 +5,14 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
-from orchestra.objects import reboots as stages
 from orchestra.objects.kinds import name_of
+from orchestra.objects.nodes import reboots as stages
+from orchestra.objects.nodes.reboot_conditions import failure_of, needs_reboot, why_unable
+from orchestra.objects.nodes.reboots import Reboot, reboot_of
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.policies.budgets import is_healthy
-from orchestra.objects.reboot_conditions import failure_of, needs_reboot, why_unable
-from orchestra.objects.reboots import Reboot, reboot_of
-from orchestra.objects.replacements import Workload, is_daemon, owner_of
+from orchestra.objects.workloads.replacements import Workload, is_daemon, owner_of
 from orchestra.pb import core
 
 # A stage that takes longer has failed.

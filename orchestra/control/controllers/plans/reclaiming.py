@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
 from orchestra.objects import volumes
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.lifecycle import copy_of
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import storage
 

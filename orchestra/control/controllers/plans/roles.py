@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.lifecycle import copy_of
 from orchestra.objects.selectors import selector_from
 from orchestra.pb import rbac
 from orchestra.security.auth.default_roles import AUTO_UPDATE, default_bindings, default_roles

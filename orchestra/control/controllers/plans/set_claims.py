@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 from orchestra.objects import volumes
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.stateful_sets import claim_name, ordinals_of, split_ordinal
-from orchestra.objects.volume_matching import default_class
+from orchestra.objects.volumes.matching import default_class
+from orchestra.objects.workloads.stateful_sets import claim_name, ordinals_of, split_ordinal
 from orchestra.pb import apps, core, meta, storage
 
 VolumeClaim = storage.PersistentVolumeClaim

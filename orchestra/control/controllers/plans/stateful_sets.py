@@ -26,8 +26,8 @@ from orchestra.control.controllers.plans.replicas import (
     ready_in_future,
 )
 from orchestra.objects import intstr
-from orchestra.objects.controller_revisions import REVISION_LABEL, template_in
-from orchestra.objects.stateful_sets import (
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, template_in
+from orchestra.objects.workloads.stateful_sets import (
     POD_INDEX_LABEL,
     POD_NAME_LABEL,
     add_claims,

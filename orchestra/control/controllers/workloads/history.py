@@ -8,8 +8,8 @@ from orchestra.control.controllers.plans.history import present, surplus
 from orchestra.control.controllers.plans.ownership import claim
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
-from orchestra.objects.controller_revisions import in_order
 from orchestra.objects.kinds import CONTROLLER_REVISION, ApiObject, Kind
+from orchestra.objects.workloads.controller_revisions import in_order
 from orchestra.pb import apps
 
 

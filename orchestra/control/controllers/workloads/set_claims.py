@@ -15,7 +15,7 @@ from orchestra.control.controllers.plans.set_claims import (
 )
 from orchestra.control.controllers.writes import OwnWrites, is_namespace_terminating, unless_gone
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STATEFUL_SET, STORAGE_CLASS
-from orchestra.objects.stateful_sets import claim_name, split_ordinal
+from orchestra.objects.workloads.stateful_sets import claim_name, split_ordinal
 from orchestra.pb import apps, core, meta
 from orchestra.store.events import Recorder
 

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.objects.codec import from_manifest
-from orchestra.objects.defaults import set_defaults
+from orchestra.objects.generic.defaults import set_defaults
 from orchestra_agent.life import checkpoint, resize
 from orchestra_agent.life.machine import PodMachine
 from orchestra_agent.life.plans import BackoffPlan, plan_of

@@ -8,7 +8,7 @@ import pytest
 
 from orchestra.cli.agent import _reboot_command
 from orchestra.control.agents.registration import node_of, update_node_status
-from orchestra.objects.reboot_conditions import failure_of, needs_reboot, why_unable
+from orchestra.objects.nodes.reboot_conditions import failure_of, needs_reboot, why_unable
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.node.reboots import Rebooter
 

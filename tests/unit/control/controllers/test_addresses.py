@@ -1,7 +1,7 @@
 """The controllers of cluster IPs, load balancer addresses, Endpoints and topology, on a small cluster."""
 
 from orchestra.control.controllers.plans import endpoints, mirroring
-from orchestra.objects.defaults import set_defaults
+from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE
 from orchestra.objects.network.cluster_ips import is_complete
 from orchestra.objects.pods.network import ZONE_LABEL

@@ -5,7 +5,7 @@ import pytest
 from orchestra.control.controllers.plans import revisions
 from orchestra.objects import intstr
 from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET
-from orchestra.objects.templates import HASH_LABEL
+from orchestra.objects.workloads.templates import HASH_LABEL
 from orchestra.pb import apps, core
 from tests.unit.control.controllers.cluster import World, deployment, is_rolled_out
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.view import ClusterView, NodeView, PodShape, shape_of
-from orchestra.objects.validation import validate_create
+from orchestra.objects.generic.validation import validate_create
 from orchestra.pb import core
 
 

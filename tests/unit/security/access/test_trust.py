@@ -6,7 +6,7 @@ import pytest
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.certificates import client_context, server_context
 from orchestra.base.addresses import CLUSTER_NAME
-from orchestra.objects.lifecycle import copy_of
+from orchestra.objects.copying import copy_of
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access import trust as trusts
 from orchestra.security.access.keys import MasterKeys

@@ -7,8 +7,8 @@ from functools import partial
 
 from orchestra.control.controllers.plans.copies.model import Event, Run, Seen, Step, Wait, Write
 from orchestra.control.controllers.plans.pods import is_deleting
-from orchestra.objects.volume_copies import COPY_FOLDER, REPLICA, Chore
 from orchestra.objects.volumes import DATA_FOLDER
+from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Chore
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 

@@ -11,7 +11,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.nodes import tolerates
 from orchestra.objects import volumes
 from orchestra.objects.pods.placement import selects_node
-from orchestra.objects.volume_copies import SNAPSHOTS_FOLDER, Copies, Copy, read_copies, write_copies
+from orchestra.objects.volumes.copies import SNAPSHOTS_FOLDER, Copies, Copy, read_copies, write_copies
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 

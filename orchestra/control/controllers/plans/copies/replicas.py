@@ -8,11 +8,11 @@ from typing import Final
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.copies import tasks
 from orchestra.control.controllers.plans.copies.model import Event, Run, Seen, Step, Wait, Write
-from orchestra.objects import volume_copies as record
 from orchestra.objects.pods.fencing import safe_after_ns
 from orchestra.objects.times import format_seconds
-from orchestra.objects.volume_copies import COPY_FOLDER, REPLICA, Chore, Copies, Copy, Task
 from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED
+from orchestra.objects.volumes import copies as record
+from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Chore, Copies, Copy, Task
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
 JOB: Final = "replica"

@@ -18,9 +18,9 @@ from orchestra.control.controllers.plans.copies import chores
 from orchestra.control.controllers.plans.copies.model import Event, Run, Seen, Step, Stop, Wait, Write
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.objects import names
-from orchestra.objects import volume_copies as record
-from orchestra.objects.volume_copies import COPY_FOLDER, REPLICA, Chore, Copies, Copy, Ended, Task
 from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED
+from orchestra.objects.volumes import copies as record
+from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Chore, Copies, Copy, Ended, Task
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 REFUSALS_MAX: Final = 3

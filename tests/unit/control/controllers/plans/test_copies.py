@@ -11,7 +11,7 @@ import pytest
 from orchestra.control.controllers.plans.copies import plan
 from orchestra.control.controllers.plans.copies.model import Run, Seen, Stop, Trouble, Wait, Write
 from orchestra.objects import volumes
-from orchestra.objects.volume_copies import Task, read_copies, write_copies
+from orchestra.objects.volumes.copies import Task, read_copies, write_copies
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 

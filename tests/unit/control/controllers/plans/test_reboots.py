@@ -6,7 +6,7 @@ from datetime import datetime
 import pytest
 
 from orchestra.control.controllers.plans.reboots import STAGE_SECONDS, Cluster, plan
-from orchestra.objects.reboots import (
+from orchestra.objects.nodes.reboots import (
     ANNOTATION,
     CANCELLED,
     DONE,
@@ -19,8 +19,8 @@ from orchestra.objects.reboots import (
     reboot_of,
     write_reboot,
 )
-from orchestra.objects.replacements import Workload
-from orchestra.objects.windows import parse_window
+from orchestra.objects.nodes.windows import parse_window
+from orchestra.objects.workloads.replacements import Workload
 from tests.unit.objects.workloads import node, workload
 
 

@@ -5,7 +5,7 @@ import pytest
 from orchestra.control.controllers.plans import revisions, rolling
 from orchestra.control.controllers.plans.rolling import Draft
 from orchestra.objects import intstr
-from orchestra.objects.templates import HASH_LABEL, same_template
+from orchestra.objects.workloads.templates import HASH_LABEL, same_template
 from orchestra.pb import apps, core
 
 

@@ -8,9 +8,9 @@ import pytest
 from orchestra.control.controllers.plans import history, set_claims, stateful_sets
 from orchestra.control.controllers.plans.stateful_sets import SetObserved
 from orchestra.objects import intstr, volumes
-from orchestra.objects.controller_revisions import REVISION_LABEL, template_in
-from orchestra.objects.defaults import set_defaults
+from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, STATEFUL_SET
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, template_in
 from orchestra.pb import apps, storage
 from tests.unit.control.controllers.cluster import set_ready
 from tests.unit.store.samples import sample

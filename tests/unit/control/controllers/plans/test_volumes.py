@@ -8,8 +8,8 @@ from orchestra.control.agents.volume_reports import apply_report
 from orchestra.control.controllers.plans.claims import Surroundings, plan_claim
 from orchestra.control.controllers.plans.reclaiming import CLAIM_DELETED, plan_volume
 from orchestra.objects import volumes
-from orchestra.objects.lifecycle import copy_of
-from orchestra.objects.volume_matching import default_class, mismatch
+from orchestra.objects.copying import copy_of
+from orchestra.objects.volumes.matching import default_class, mismatch
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, meta
 from tests.conformance.claims import claim, storage_class, volume

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from orchestra.objects.templates import same_template
+from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps
 
 REVISION = "deployment.kubernetes.io/revision"

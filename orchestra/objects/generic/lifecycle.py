@@ -3,13 +3,14 @@
 Pure functions of the objects, used by the store of typed objects. A create runs `defaults.set_defaults`,
 `prepare_create` and `validation.validate_create`. An update runs `set_defaults`, `prepare_update` and
 `validate_update`, or `validate_status_update`. What is special about a kind is in its strategy
-(`orchestra.objects.kinds`). No function here changes the object that it is given.
+(`orchestra.objects.strategies`). No function here changes the object that it is given.
 """
 
 from orchestra.base.errors import BadRequest, Conflict, NotFound, Violation, invalid
-from orchestra.objects.deletion import DeletePlan, check_preconditions, finalizers_done, plan_delete
+from orchestra.objects.copying import copy_field, copy_of
+from orchestra.objects.generic.deletion import DeletePlan, check_preconditions, finalizers_done, plan_delete
 from orchestra.objects.kinds import POD, ApiObject, Kind, kind_of
-from orchestra.objects.strategies.strategy import copy_field, strategy_of
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, meta
 
@@ -17,7 +18,6 @@ __all__ = [
     "DeletePlan",
     "check_has",
     "check_preconditions",
-    "copy_of",
     "finalizers_done",
     "generate_name",
     "has_spec",
@@ -53,13 +53,6 @@ _CARRIED = (
     "deletionTimestamp",
     "deletionGracePeriodSeconds",
 )
-
-
-def copy_of(obj: ApiObject) -> ApiObject:
-    """A copy that shares nothing with `obj`."""
-    copy = type(obj)()
-    copy.CopyFrom(obj)
-    return copy
 
 
 def has_spec(kind: Kind) -> bool:

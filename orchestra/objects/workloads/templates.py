@@ -2,17 +2,10 @@
 
 from collections.abc import Iterator
 
-from orchestra.objects.defaults import set_defaults
-from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.objects.defaults import set_pod_defaults
 from orchestra.pb import core
 
 HASH_LABEL = "pod-template-hash"
-
-
-def template_of(obj: ApiObject) -> core.PodTemplateSpec | None:
-    """The pod template of an object, None for a kind that has none."""
-    return strategy_of(kind_of(obj)).pod_template(obj)
 
 
 def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> bool:
@@ -26,7 +19,7 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
 def _pod(template: core.PodTemplateSpec) -> core.Pod:
     bare = bare_template(template)
     pod = core.Pod(metadata=bare.metadata, spec=bare.spec)
-    set_defaults(pod)
+    set_pod_defaults(pod)
     return pod
 
 

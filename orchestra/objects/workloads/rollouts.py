@@ -3,7 +3,7 @@
 from typing import Final, NamedTuple
 
 from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, STATEFUL_SET, ApiObject, Kind, kind_of
-from orchestra.objects.revisions import status_of
+from orchestra.objects.workloads.revisions import status_of
 from orchestra.pb import apps
 
 # The kinds that replace their pods when the template changes, and keep revisions.

@@ -1,0 +1,20 @@
+"""Copies objects and their fields, for code that may not change the object that it is given."""
+
+from orchestra.objects.kinds import ApiObject
+
+
+def copy_of(obj: ApiObject) -> ApiObject:
+    """A copy that shares nothing with `obj`."""
+    copy = type(obj)()
+    copy.CopyFrom(obj)
+    return copy
+
+
+def copy_field(field: str, target: ApiObject, source: ApiObject) -> None:
+    """Makes `target.field` what it is in `source`, and absent if it is absent there."""
+    if not source.HasField(field):
+        target.ClearField(field)
+    elif source.DESCRIPTOR.fields_by_name[field].message_type is not None:
+        getattr(target, field).CopyFrom(getattr(source, field))
+    else:
+        setattr(target, field, getattr(source, field))
