@@ -25,16 +25,22 @@ _UNREADABLE: Final = (
 
 
 class Applicant(NamedTuple):
-    """What a request says. names: its common names. groups: its organizations. hosts: alternative names."""
+    """The subject and the public key that a certificate request asks to have certified."""
 
+    # The subject's common names, which stand for the user.
     names: tuple[str, ...]
+    # The subject's organizations, which stand for the user's groups.
     groups: tuple[str, ...]
+    # The subject's alternative names.
     hosts: tuple[str, ...]
     key: CertificatePublicKeyTypes
 
 
 def applicant_of(pem: bytes) -> Applicant:
-    """Checks that the request's author has the key. Raises: ValueError with a message for the user."""
+    """Parses a certificate request, and checks by its signature that its author has the private key.
+
+    Raises: ValueError with a message for the user.
+    """
     try:
         request = x509.load_pem_x509_csr(pem)
         names, groups = (
@@ -55,7 +61,7 @@ def applicant_of(pem: bytes) -> Applicant:
 
 
 def are_certificates(pem: bytes) -> bool:
-    """Whether it has one or more."""
+    """Whether the PEM text holds one or more readable certificates."""
     try:
         return bool(x509.load_pem_x509_certificates(pem))
     except _UNREADABLE:
@@ -63,7 +69,7 @@ def are_certificates(pem: bytes) -> bool:
 
 
 def bundle_problem(pem: str) -> str:
-    """What keeps it from being a bundle of authorities, or ""."""
+    """Returns why the PEM text is not a bundle of CA certificates, or "" if it is one."""
     blocks = certificates_in(pem)
     if not blocks or len(blocks) != pem.count("-----BEGIN"):
         return "must be one or more PEM blocks CERTIFICATE, and no others"
@@ -78,7 +84,7 @@ def bundle_problem(pem: str) -> str:
 
 
 def client_refusal(applicant: Applicant, usages: Sequence[str]) -> str:
-    """Why the masters make no client certificate for it; "" if they do."""
+    """Returns why the masters refuse the applicant a client certificate, or "" if they issue one."""
     if "client auth" not in usages or not _CLIENT_USAGES.issuperset(usages):
         return 'the usages must have "client auth", and may have "digital signature" and "key encipherment"'
     if len(applicant.names) != 1:

@@ -25,7 +25,7 @@ _EVERY = re.compile(r"@every (?:(\d{1,6})h)?(?:(\d{1,6})m)?(?:(\d{1,9})s)?", re.
 _ZONE = re.compile(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
 _LENGTH_MAX = 512
 _EPOCH = datetime(1970, 1, 1)
-# In the year 8307: the search for a match stays within the years that datetime knows.
+# This time is in the year 8307. It keeps the search for a match within the years that datetime knows.
 _SECONDS_MAX = 200_000_000_000
 # Weekdays and dates repeat after 28 years.
 _SEARCH_YEARS = 28
@@ -33,7 +33,9 @@ _SEARCH_YEARS = 28
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """The times of five cron fields, or the multiples of `interval` seconds. Neither: no time at all.
+    """The times that five cron fields match, or the multiples of `interval` seconds.
+
+    A schedule with neither has no times at all.
 
     A fixed time of day comes once a day: right after the shift if the clock skips it, and the first time if
     the clock repeats it. With `*` for the minute or the hour, a time comes whenever the clock shows it.
@@ -69,7 +71,11 @@ class Schedule:
         return found
 
     def _search(self, after: int, fold: int, fixed: bool) -> int | None:
-        """fold: 0 for the first pass of the clock through a repeated time, 1 for the second."""
+        """Returns the first matching time after `after`.
+
+        Where the clock repeats a time, `fold` chooses its first pass (0) or its second (1). With `fixed`, a
+        time that the clock skips moves to right after the shift.
+        """
         # Within a repeated hour, readings earlier than the present one are still to come.
         offset = datetime.fromtimestamp(after, self.zone).replace(fold=1).utcoffset() or timedelta()
         start = _EPOCH + timedelta(seconds=after) + offset
@@ -102,7 +108,7 @@ def parse_zone(name: str) -> tzinfo:
 
 @lru_cache(maxsize=1024)
 def parse_schedule(text: str, zone: str = "") -> Schedule:
-    """Parses `30 2 * * 1-5`, `@daily` or `@every 1h30m`. zone: "" for UTC.
+    """Parses `30 2 * * 1-5`, `@daily` or `@every 1h30m`. An empty `zone` means UTC.
 
     Raises: ValueError with a message for the user.
     """
@@ -131,8 +137,11 @@ def _interval(text: str) -> int:
 
 
 def _checked(minute: str, hour: str, day: str, month: str, weekday: str) -> str:
-    """The fields as cronsim must get them to mean what they do in Kubernetes; "" if no date matches."""
-    # There a step restricts the days as a list does, and a week ends on day 6.
+    """Checks the fields, and rewrites them so that cronsim reads them as Kubernetes does.
+
+    Returns "" if no date can match.
+    """
+    # In Kubernetes, a step restricts the days as a list does, and a week ends on day 6.
     day = re.sub(r"^\*/(?!1$)", "1-31/", day)
     weekday = re.sub(r"(^|,)([0-6]|[A-Za-z]{3})/", r"\1\2-6/", re.sub(r"^\*/(?!1$)", "0/", weekday))
     try:

@@ -78,16 +78,16 @@ def format_time(time: meta.Time | meta.MicroTime) -> str:
 
 
 def time_from_ns(ns: int) -> meta.Time:
-    """Units: nanoseconds since the epoch."""
+    """Converts nanoseconds since the epoch to a Time, cut to the second."""
     return meta.Time(seconds=ns // NS_PER_SECOND)
 
 
 def micro_time_from_ns(ns: int) -> meta.MicroTime:
-    """Units: nanoseconds since the epoch."""
+    """Converts nanoseconds since the epoch to a MicroTime, cut to the microsecond."""
     seconds, nanos = divmod(ns, NS_PER_SECOND)
     return meta.MicroTime(seconds=seconds, nanos=nanos // 1000 * 1000)
 
 
 def ns_of(time: meta.Time | meta.MicroTime) -> int:
-    """Units: nanoseconds since the epoch; 0 for an unset time."""
+    """Converts a time to nanoseconds since the epoch. An unset time gives 0."""
     return time.seconds * NS_PER_SECOND + time.nanos

@@ -79,7 +79,7 @@ class Kind:
 
     @cached_property
     def oneof(self) -> str:
-        """`config_map`: the kind's field in `api.Object`, and the name of its strategy's module."""
+        """The name of the kind's field in `api.Object` and of its strategy's module, such as `config_map`."""
         return re.sub("(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", self.kind).lower()
 
     @cached_property

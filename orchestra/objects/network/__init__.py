@@ -1,1 +1,1 @@
-"""The rules of the cluster's addresses: its ranges, and what Services and nodes get of them."""
+"""The rules of the cluster's addresses: its ranges, and how Services and nodes get their share."""

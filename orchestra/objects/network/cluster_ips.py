@@ -19,7 +19,10 @@ _MANAGED_BY: Final = "ipallocator.k8s.io"
 
 
 def addresses_of(service: core.Service | None) -> list[str]:
-    """The Service's cluster IPs, as the names of their IPAddresses. Version 0.3.0 stored any clusterIPs."""
+    """Returns the Service's cluster IPs, spelt as the names of their IPAddress objects.
+
+    It skips invalid ones and second ones of a family, because version 0.3.0 stored clusterIPs unchecked.
+    """
     if service is None or service.spec.type == "ExternalName" or service.spec.clusterIP == HEADLESS:
         return []
     by_family: dict[str, str] = {}
@@ -48,7 +51,7 @@ def set_families(found: Findings, service: core.Service, networks: Sequence[Netw
     named = [family_of(address) for address in addresses_of(service)]
     offered = [*(f"IPv{each.version}" for each in networks), *named]
     asked = list(dict.fromkeys((*named, *spec.ipFamilies)))
-    # Its hand-made endpoints may be of any family.
+    # A headless Service without a selector has hand-made endpoints, which may be of any family.
     is_free = spec.clusterIP == HEADLESS and not spec.selector
     if is_free:
         offered += FAMILIES
@@ -78,9 +81,9 @@ def refusal(service: core.Service, address: str, ranges: ClusterRanges) -> str:
 
 
 def bands(network: Network) -> tuple[range, range]:
-    """The offsets in a range to allocate from first, and those kept for manifests that name an address.
+    """Divides a range into two bands of offsets: one to allocate from first, and a reserved one.
 
-    Source: Kubernetes KEP-3070.
+    The reserved band is kept for manifests that name an address. Source: Kubernetes KEP-3070.
     """
     size = network.num_addresses
     kept = min(max(16, size // 16), 256) if size > 16 else 0

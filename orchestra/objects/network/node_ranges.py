@@ -6,12 +6,15 @@ from orchestra.objects.network.ranges import Network
 
 
 def node_prefix(cluster: Network) -> int:
-    """/24 or /64; longer where the cluster's range would have room for fewer than 8 or 256 nodes."""
+    """Returns the prefix length of one node's range, which is normally /24 (IPv4) or /64 (IPv6).
+
+    It is longer if the cluster's range would otherwise have room for fewer than 8 (IPv4) or 256 (IPv6) nodes.
+    """
     return max(24, cluster.prefixlen + 3) if cluster.version == 4 else max(64, cluster.prefixlen + 8)
 
 
 def wished_range(cluster: Network, taken: Sequence[Network], wished: Iterable[Network]) -> Network | None:
-    """The one of `wished` that a node can have of the cluster's range, None if there is none."""
+    """Returns the first range of `wished` that is a free node range within `cluster`, or None."""
     fitting = (each for each in wished if each[0] in cluster and each.prefixlen == node_prefix(cluster))
     return next((each for each in fitting if not any(map(each.overlaps, taken))), None)
 
@@ -23,7 +26,8 @@ def next_range(cluster: Network, taken: Sequence[Network], last: Iterable[Networ
     """
     prefix, base = node_prefix(cluster), int(cluster[0])
     size = 1 << (cluster.max_prefixlen - prefix)
-    # In numbers of node ranges. A range that was set by hand may cover several.
+    # The taken ranges are counted in units of one node's range. A range that was set by hand may cover
+    # several.
     used = sorted(
         ((int(each.network_address) - base) // size, (int(each.broadcast_address) - base) // size)
         for each in taken

@@ -52,14 +52,17 @@ _SPECIAL: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ClusterRanges:
-    """What all masters agree on, or what one master's flags ask for; there, empty means any.
+    """The cluster's address ranges and DNS domain.
 
-    pods, services: one range for each IP family, the primary one first. pool: see parse_pool.
+    It holds either what all masters have agreed on, or what one master's flags ask for. In the second case,
+    an empty field accepts any value.
     """
 
+    # The pods and the Services each have one range for each IP family, the primary family first.
     pods: tuple[Network, ...] = ()
     services: tuple[Network, ...] = ()
     domain: str = ""
+    # The addresses for LoadBalancer Services, as `parse_pool` reads them.
     pool: str = ""
 
     @property
@@ -68,7 +71,7 @@ class ClusterRanges:
         return self.services[0][1]
 
     def service_cidr(self) -> networking.ServiceCIDR:
-        """The object that stores them."""
+        """Builds the ServiceCIDR `kubernetes` that stores these ranges."""
         made = networking.ServiceCIDR()
         made.metadata.name = KUBERNETES
         made.metadata.annotations.update({POD_CIDRS: joined(self.pods), DOMAIN: self.domain})
@@ -79,7 +82,7 @@ class ClusterRanges:
 
 
 def ranges_of(default: networking.ServiceCIDR) -> ClusterRanges:
-    """What the ServiceCIDR `kubernetes` stores."""
+    """Reads the cluster's ranges from the ServiceCIDR `kubernetes`."""
     notes = default.metadata.annotations
     return ClusterRanges(
         tuple(map(ip_network, split(notes.get(POD_CIDRS, "")))),
@@ -96,27 +99,27 @@ def service_networks(cidrs: Iterable[networking.ServiceCIDR]) -> list[Network]:
 
 
 def split(text: str) -> list[str]:
-    """The items of a list with commas."""
+    """Splits a comma-separated list into its items."""
     return [word.strip() for word in text.split(",") if word.strip()]
 
 
 def joined(networks: Iterable[Network]) -> str:
-    """Ranges as a flag takes them."""
+    """Joins ranges with commas, the form in which a flag takes them."""
     return ",".join(map(str, networks))
 
 
 def special_use(network: Network) -> str:
-    """ "loopback", "link-local" and so on if the range has such addresses, else ""."""
+    """Returns the kind of special addresses that a range overlaps, such as "loopback", or ""."""
     return next((what for block, what in _SPECIAL.items() if block.overlaps(network)), "")
 
 
 def parse_pod_cidrs(words: Sequence[str]) -> tuple[Network, ...]:
-    """The ranges of all pods."""
+    """Parses the cluster's pod ranges: one range, or one of each IP family."""
     return _one_of_each_family(words, _POD_PREFIXES)
 
 
 def parse_service_cidrs(words: Sequence[str]) -> tuple[Network, ...]:
-    """The ranges of one ServiceCIDR."""
+    """Parses the ranges of one ServiceCIDR: one range, or one of each IP family."""
     return _one_of_each_family(words, _SERVICE_PREFIXES)
 
 
@@ -143,7 +146,7 @@ def _network(word: str) -> Network:
 
 
 def parse_domain(text: str) -> str:
-    """The cluster's DNS domain."""
+    """Checks the cluster's DNS domain, and returns it."""
     if len(text) > _DOMAIN_CHARS_MAX or any(map(names.dns_label, text.split("."))):
         raise ValueError(
             f"must be a DNS name in lower case of up to {_DOMAIN_CHARS_MAX} characters, such as "
@@ -153,7 +156,7 @@ def parse_domain(text: str) -> str:
 
 
 def parse_pool(text: str) -> list[Span]:
-    """The addresses of LoadBalancer Services: CIDRs, ranges FIRST-LAST and single addresses, with commas."""
+    """Parses the load balancer pool: CIDRs, ranges FIRST-LAST and single addresses, separated by commas."""
     return [_span(word) for word in split(text)]
 
 
@@ -161,7 +164,8 @@ def _span(word: str) -> Span:
     if "/" in word:
         block = _network(word)
         first, last = block[0], block[-1]
-        # A CIDR is a part of a LAN. Only these ends are likely to be the LAN's own or its broadcast address.
+        # The CIDR is only a part of a LAN. So an end of it is left out only if it looks like the LAN's
+        # network or broadcast address.
         if block.num_addresses > 2 and first.packed[-1] == 0 and (block.version == 4 or not first.packed[-2]):
             first += 1
         if block.num_addresses > 2 and last.packed[-1] == 0xFF and block.version == 4:

@@ -4,7 +4,7 @@ from typing import Final
 
 from orchestra.pb import core
 
-# False after a command that failed. The message begins with the id of the reboot then.
+# This condition is False after the reboot command has failed. Its message then begins with the reboot's id.
 CAN_REBOOT: Final = "CanReboot"
 REBOOT_REQUIRED: Final = "RebootRequired"
 REBOOT_CONDITIONS: Final = (CAN_REBOOT, REBOOT_REQUIRED)
@@ -23,7 +23,7 @@ def needs_reboot(node: core.Node) -> bool:
 
 
 def failure_message(reboot_id: str, why: str) -> str:
-    """The message that failure_of() reads."""
+    """Builds the message of the condition CanReboot for a failed reboot, which `failure_of` reads back."""
     return f"reboot {reboot_id}: {why}"
 
 

@@ -15,21 +15,24 @@ ENDED: Final = (DONE, FAILED, CANCELLED)
 
 @dataclass(frozen=True, slots=True)
 class Reboot:
-    """since: when the stage began, in seconds since the epoch. message: what it waits for, or why it ended.
-
-    cordoned: the cordon is the reboot's, and no person's. From before the drain: boot_id; masters, how many
-    ran; ready, the number of ready pods by the uid of each workload. A DaemonSet counts on this node only.
-    """
+    """The record of one reboot of a node."""
 
     id: str
     stage: str = WAITING
+    # When the present stage began, in seconds since the epoch.
     since: int = 0
+    # What the reboot waits for, or why it ended.
     message: str = ""
     force: bool = False
     automatic: bool = False
+    # Whether the reboot has cordoned the node. A cordon that a user has set does not count.
     cordoned: bool = False
+    # The node's boot id before the drain.
     boot_id: str = ""
+    # How many masters ran before the drain.
     masters: int = 0
+    # How many pods were ready before the drain, by the uid of each workload. For a DaemonSet, only the pod on
+    # this node counts.
     ready: dict[str, int] = field(default_factory=dict)
 
     def at(self, stage: str, now: int, message: str = "") -> "Reboot":
@@ -40,7 +43,10 @@ class Reboot:
 
 
 def reboot_of(node: core.Node) -> Reboot | None:
-    """None if the node has had none. A damaged record reads as a failure, so that a person looks at it."""
+    """Returns the node's latest reboot, or None if it has had none.
+
+    A damaged record reads as a failed reboot, so that a person looks at it.
+    """
     if ANNOTATION not in node.metadata.annotations:
         return None
     damaged = Reboot("", FAILED, message=f"its annotation {ANNOTATION} is damaged")

@@ -1,4 +1,4 @@
-"""Hours of the week in which something may happen: `sat,sun 02:00-05:00 Europe/Berlin`."""
+"""Parses weekly time windows for maintenance, such as `sat,sun 02:00-05:00 Europe/Berlin`."""
 
 import re
 from dataclasses import dataclass
@@ -12,19 +12,19 @@ _DAY_MINUTES = 24 * 60
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """Opens at the times of a schedule, for some seconds."""
+    """A recurring period that opens at each time of a schedule, and stays open for `seconds`."""
 
     opens: Schedule
     seconds: int
 
     def is_open(self, now: int) -> bool:
-        """now: seconds since the epoch."""
+        """Whether the window is open at `now`, in seconds since the epoch."""
         opening = self.opens.next_after(now - self.seconds)
         return opening is not None and opening <= now
 
 
 def parse_window(text: str) -> Window:
-    """Raises: ValueError with a message for the user."""
+    """Parses `[DAYS] HH:MM-HH:MM [ZONE]`. Raises: ValueError with a message for the user."""
     found = _WINDOW.fullmatch(text.strip())
     if found is None:
         raise ValueError('expected [DAYS] HH:MM-HH:MM [ZONE], such as "sat,sun 02:00-05:00 Europe/Berlin"')

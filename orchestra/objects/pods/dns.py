@@ -24,12 +24,12 @@ def full_name(pod: core.Pod, domain: str) -> str:
 
 
 def is_hostname(text: str) -> bool:
-    """Whether the kernel and DNS both take it."""
+    """Whether a text is valid both as the kernel's host name and as a DNS name."""
     return len(text) <= HOSTNAME_MAX and names.dns_subdomain(text) is None
 
 
 def hostname_of(pod: core.Pod, domain: str) -> str:
-    """What `hostname` prints in the pod. A name that the kernel would refuse gives way to the short one."""
+    """Returns what `hostname` prints in the pod: the short name, unless a valid other one is asked for."""
     wanted = pod.spec.hostnameOverride or (full_name(pod, domain) if pod.spec.setHostnameAsFQDN else "")
     return wanted if wanted and is_hostname(wanted) else short_name(pod)
 

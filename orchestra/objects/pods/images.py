@@ -9,7 +9,7 @@ PULL_FAILURES: Final = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull",
 
 
 def images_of(spec: core.PodSpec) -> list[str]:
-    """Those of its containers and volumes, as they are written."""
+    """Returns the images of a pod's containers and image volumes, as the spec spells them."""
     found = [each.image for each in spec.containers if each.image]
     if spec.initContainers:
         found += [each.image for each in spec.initContainers if each.image]
@@ -19,16 +19,16 @@ def images_of(spec: core.PodSpec) -> list[str]:
 
 
 def logins_of(secret: core.Secret) -> list[bytes]:
-    """The files of a pull secret."""
+    """Returns the Docker configuration files that a pull secret holds."""
     return [secret.data[key] for key in (".dockerconfigjson", ".dockercfg") if key in secret.data]
 
 
 def amount_pulled(arrived: int, total: int) -> str:
-    """The end of a line about a pull; "" while its size is not known."""
+    """Returns a pull's progress as the end of a message, or "" while its total size is unknown."""
     return f": {arrived / 1e6:.1f} of {total / 1e6:.1f} MB" if total else ""
 
 
 def megabytes_pulled(message: str) -> float:
-    """What has arrived, by the message of a waiting container; 0 for other messages."""
+    """Reads from a waiting container's message how many megabytes have arrived. Other messages give 0."""
     found = re.fullmatch(r'pulling image "[^"]*": (\d+\.\d) of \d+\.\d MB', message)
     return float(found[1]) if found else 0

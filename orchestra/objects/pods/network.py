@@ -1,13 +1,13 @@
-"""How a node says which network it gives to pods."""
+"""The labels and the condition with which a node says what network it gives its pods."""
 
 from typing import Final
 
-# What the node's agent can do. Agents of version 0.3.0 do not set it.
+# This label says which network the node's agent can give to pods. Agents of version 0.3.0 do not set it.
 NETWORK_LABEL: Final = "orchestra.dev/network"
-# Its values: pods have addresses of their own; the same, and other nodes reach them only by VXLAN; pods share
-# the node's network.
+# These are the label's values. With PODS, pods have addresses of their own. With VXLAN they have too, but
+# other nodes reach them only through VXLAN. With HOST, pods share the node's network.
 PODS, VXLAN, HOST = "pods", "vxlan", "host"
-# The node's condition: True while new pods get addresses of their own and the kernel serves Services.
+# This condition of a node is True while new pods get addresses of their own and the kernel serves Services.
 POD_NETWORK: Final = "PodNetwork"
 # The label that names a node's zone, for Services with a trafficDistribution.
 ZONE_LABEL: Final = "topology.kubernetes.io/zone"

@@ -1,4 +1,4 @@
-"""Which nodes a pod selects by their names and labels."""
+"""Decides whether a node's name and labels match a pod's node selector and node affinity."""
 
 from collections.abc import Iterable, Mapping
 from typing import Protocol

@@ -18,7 +18,7 @@ _BLOCK: Final = r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]*)-----END CERTIFI
 
 
 def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjection]:
-    """The projections in its volumes."""
+    """Yields the clusterTrustBundle projections in a pod's volumes."""
     for volume in pod.spec.volumes:
         for part in volume.volumeSource.projected.sources:
             if part.HasField("clusterTrustBundle"):
@@ -26,7 +26,7 @@ def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjecti
 
 
 def config_name(wanted: core.ClusterTrustBundleProjection) -> str:
-    """The name of a projection's ConfigMap. No stored one has a space in its name."""
+    """Returns the name of a projection's ConfigMap. It has a space, so no stored ConfigMap can have it."""
     selector = wanted.labelSelector
     terms = [f"{key}={value}" for key, value in sorted(selector.matchLabels.items())]
     terms += [" ".join((each.key, each.operator, *each.values)) for each in selector.matchExpressions]
@@ -35,6 +35,6 @@ def config_name(wanted: core.ClusterTrustBundleProjection) -> str:
 
 
 def certificates_in(pem: str) -> list[str]:
-    """The blocks, each in the one form that lets equal certificates be equal text."""
+    """Returns the certificate blocks of a PEM text, normalised so that equal certificates are equal text."""
     bodies = ("\n".join(re.findall(".{1,64}", "".join(body.split()))) for body in re.findall(_BLOCK, pem))
     return [f"-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n" for body in bodies]

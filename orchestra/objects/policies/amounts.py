@@ -1,4 +1,4 @@
-"""Exact amounts by resource."""
+"""Exact amounts of resources, by the resource's name, for the arithmetic of quotas and limit ranges."""
 
 from collections.abc import Mapping
 
@@ -20,7 +20,7 @@ def parsed(quantities: Mapping[str, meta.Quantity]) -> Amounts:
 
 
 def from_integers(amounts: Mapping[str, int]) -> Amounts:
-    """The amounts that `pods.resources` sums up."""
+    """Converts the integers that `pods.resources` sums up to quantities."""
     return {name: _quantity(name, amount) for name, amount in amounts.items()}
 
 

@@ -25,22 +25,22 @@ _DISRUPTION_TARGET: Final = "DisruptionTarget"
 
 
 class _Uncountable(Exception):
-    """Nothing says how many pods there should be."""
+    """Raised when a budget cannot tell how many pods there should be."""
 
 
 def selector_of(budget: policy.PodDisruptionBudget) -> Selector:
-    """No selector selects no pod, and an empty one every pod of the namespace."""
+    """Returns the budget's selector. A missing one selects no pod, and an empty one every pod."""
     return selector_from(budget.spec.selector if budget.spec.HasField("selector") else None)
 
 
 def selected(budget: policy.PodDisruptionBudget, pods: Iterable[core.Pod]) -> list[core.Pod]:
-    """The budget's own among the pods of its namespace."""
+    """Returns the pods that the budget selects. `pods` must be of the budget's namespace."""
     selector = selector_of(budget)
     return [pod for pod in pods if selector.matches(pod.metadata.labels)]
 
 
 def is_protected(pod: core.Pod) -> bool:
-    """Whether budgets have a say: a pod that has not started, has ended or is being deleted serves nobody."""
+    """Whether budgets protect the pod. They ignore one that has not started, has ended or is deleted."""
     return pod.status.phase not in ("Pending", *FINISHED) and not pod.metadata.HasField("deletionTimestamp")
 
 
@@ -63,7 +63,7 @@ def scalable_controller(obj: ApiObject) -> tuple[Kind, str] | None:
 
 
 def _replicas(pods: Iterable[core.Pod], lookup: Lookup) -> int:
-    """The sum over the pods' controllers. A Deployment stands for all its ReplicaSets."""
+    """Sums the replicas that the pods' controllers want. A Deployment stands for all its ReplicaSets."""
     replicas: dict[str, int] = {}
     for pod in pods:
         named = scalable_controller(pod)
@@ -93,7 +93,7 @@ def _expected_and_desired(
 def status_of(
     budget: policy.PodDisruptionBudget, pods: Sequence[core.Pod], lookup: Lookup, now_ns: int
 ) -> policy.PodDisruptionBudgetStatus:
-    """The budget's status. pods: those that it selects."""
+    """Computes the budget's status from the pods that it selects."""
     status = policy.PodDisruptionBudgetStatus(observedGeneration=budget.metadata.generation, currentHealthy=0)
     for pod in filter(is_protected, pods):
         since = budget.status.disruptedPods.get(pod.metadata.name)

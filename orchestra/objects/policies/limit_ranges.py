@@ -1,4 +1,4 @@
-"""Gives containers the defaults of LimitRanges, and holds pods and claims to their bounds.
+"""Gives containers the defaults of LimitRanges, and checks pods and claims against their bounds.
 
 Source: Kubernetes, "Limit Ranges".
 """
@@ -14,12 +14,12 @@ from orchestra.objects.quantity import NANO
 from orchestra.pb import core
 
 LIMITED = (POD, PERSISTENT_VOLUME_CLAIM)
-# Tells a pod's reader where the values come from that its manifest lacks.
+# This annotation tells the reader of a pod where the values come from that its manifest does not have.
 _ANNOTATION = "kubernetes.io/limit-ranger"
 
 
 def with_defaults(obj: ApiObject, ranges: Sequence[core.LimitRange]) -> ApiObject:
-    """The object with the requests and limits that it lacks. Of several ranges the first decides."""
+    """Returns a pod with the default requests and limits filled in. Of several ranges, the first wins."""
     if not ranges or kind_of(obj) is not POD:
         return obj
     pod = copy_of(obj)
@@ -61,7 +61,7 @@ def _subjects(obj: ApiObject, type_: str) -> Iterator[tuple[str, Amounts, Amount
     """The parts of the object that a type of limit is about, with their requests and limits."""
     if kind_of(obj) is not POD:
         if type_ == PERSISTENT_VOLUME_CLAIM.kind:
-            # A claim gets what it requests.
+            # A claim has no limits, so its request serves as both.
             yield "", parsed(obj.spec.resources.requests), parsed(obj.spec.resources.requests)
     elif type_ == "Pod":
         yield "", from_integers(pod_amounts(obj.spec)), from_integers(pod_limits(obj.spec))

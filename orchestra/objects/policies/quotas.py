@@ -27,7 +27,7 @@ from orchestra.pb import core
 _ONE: Final = quantity_of(1)
 _OF_CLASS: Final = ".storageclass.storage.k8s.io/"
 _COMPUTE: Final = ("cpu", "memory", "ephemeral-storage")
-# Kinds that are counted under their plural too.
+# A quota may count these kinds under their plain plural too, without `count/`.
 _PLAIN: Final = (
     "configmaps persistentvolumeclaims pods replicationcontrollers resourcequotas secrets services"
 )
@@ -57,7 +57,10 @@ def kinds_counted(quota: core.ResourceQuota) -> list[Kind]:
 
 
 def counts_until_ns(pod: core.Pod) -> int | None:
-    """The end of a deleted pod's grace period. A pod on a lost node must not keep its replacement out."""
+    """Returns when a deleted pod stops counting against quotas, or None if it is not deleted.
+
+    That is the end of its grace period, so that a pod on a lost node does not keep its replacement out.
+    """
     return ns_of(pod.metadata.deletionTimestamp) or None
 
 
@@ -132,7 +135,7 @@ def growth(quota: core.ResourceQuota, new: ApiObject, old: ApiObject | None, now
 
 
 def excess(quota: core.ResourceQuota, used: Amounts, more: Amounts) -> str:
-    """Why `more` does not fit, "" if it does."""
+    """Returns why `more` does not fit into the quota on top of `used`, or "" if it fits."""
     hard = parsed(quota.spec.hard)
     over = sorted(name for name, amount in more.items() if used[name] + amount > hard[name])
     if not over:

@@ -9,9 +9,10 @@ from orchestra.pb import core
 
 
 class Scope(NamedTuple):
-    """value: whether an object is in the scope; with has_names, the name of its class."""
+    """One scope of a ResourceQuota: the kind that it applies to, and how an object is tested."""
 
     kind: Kind
+    # Tells whether an object is in the scope. With `has_names`, it returns the name of the object's class.
     value: Callable[[ApiObject], bool | str]
     has_names: bool = False
 
@@ -38,7 +39,7 @@ SCOPES: Final[Mapping[str, Scope]] = {
 
 
 def requirements_of(quota: core.ResourceQuota) -> list[core.ScopedResourceSelectorRequirement]:
-    """spec.scopes and spec.scopeSelector in one form."""
+    """Returns spec.scopes and spec.scopeSelector as one list of requirements."""
     plain = (
         core.ScopedResourceSelectorRequirement(scopeName=s, operator="Exists") for s in quota.spec.scopes
     )

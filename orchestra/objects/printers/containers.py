@@ -103,7 +103,7 @@ def _state(out: Description, name: str, state: core.ContainerState) -> None:
 
 
 def describe_resources(out: Description, amounts: Mapping[str, meta.Quantity], level: int) -> None:
-    """`cpu:  100m`, by name."""
+    """Prints a line such as `cpu:  100m` for each resource, sorted by name."""
     for name in sorted(amounts):
         out.field(name, amounts[name].string, level)
 

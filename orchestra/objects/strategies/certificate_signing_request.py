@@ -15,7 +15,7 @@ from orchestra.objects.validation.findings import Findings
 from orchestra.pb.certificates import CertificateSigningRequest as Request
 from orchestra.pb.certificates import CertificateSigningRequestCondition as Condition
 
-# The signer that the masters are.
+# The name under which the masters sign requests.
 CLIENT_SIGNER: Final = "kubernetes.io/kube-apiserver-client"
 APPROVED: Final = "Approved"
 DENIED: Final = "Denied"
@@ -55,12 +55,12 @@ DOCS = {
 
 
 def has_condition(request: Request, *types: str) -> bool:
-    """Whether it has any of them."""
+    """Whether the request has a condition of any of these types."""
     return any(each.type in types for each in request.status.conditions)
 
 
 def add_condition(request: Request, type_: str, reason: str, message: str, now_ns: int) -> None:
-    """Adds a true one."""
+    """Adds a condition with the status True to the request."""
     now = time_from_ns(now_ns)
     request.status.conditions.add(
         type=type_, status="True", reason=reason, message=message, lastUpdateTime=now, lastTransitionTime=now
@@ -99,12 +99,12 @@ def _duration(request: Request) -> str:
 
 
 def _visible(texts: Iterable[str]) -> list[str]:
-    """An approver decides by this text, so control characters must not hide a part of it."""
+    """Escapes control characters, so that they cannot hide a part of the text from an approver."""
     return [text if text.isprintable() else ascii(text) for text in texts]
 
 
 class Approval(Subresource[Request]):
-    """The conditions, as an approver writes them."""
+    """The subresource `approval`, through which an approver writes the request's conditions."""
 
     def copy(self, target: Request, source: Request) -> None:
         target.status.ClearField("conditions")
@@ -118,7 +118,10 @@ SUBRESOURCES = {"approval": Approval()}
 
 
 class CertificateSigningRequestStrategy(Strategy[Request]):
-    """What reads PEM is imported late, because tables do not need it."""
+    """The rules of CertificateSigningRequests.
+
+    The code that reads PEM is imported only when it is needed, because printing a table does without it.
+    """
 
     name_syntax = "path_segment"
     has_generation = False

@@ -21,7 +21,7 @@ DOCS = {
 
 
 class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
-    """A bundle's name says whose it is."""
+    """The rules of ClusterTrustBundles. If a bundle has a signer, its name must begin with the signer's."""
 
     name_syntax = "path_segment"
     columns = ("NAME", "SIGNERNAME")

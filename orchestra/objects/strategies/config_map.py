@@ -21,7 +21,10 @@ DOCS = {
 
 
 class ConfigMapStrategy(Strategy[core.ConfigMap]):
-    """Source: Kubernetes' ValidateConfigMap and ValidateConfigMapUpdate."""
+    """The rules of ConfigMaps.
+
+    Source: Kubernetes' ValidateConfigMap and ValidateConfigMapUpdate.
+    """
 
     columns = ("NAME", "DATA", "AGE")
     docs = DOCS

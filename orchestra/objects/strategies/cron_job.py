@@ -42,7 +42,7 @@ DOCS = {
         "lastSuccessfulTime": "When a job last succeeded.",
     },
 }
-# The name of a Job has up to 11 characters more, and is the value of a label.
+# A Job's name is up to 11 characters longer than its CronJob's, and has to fit into a label's value.
 _NAME_LENGTH_MAX = 52
 
 
@@ -120,7 +120,7 @@ class CronJobStrategy(Strategy[batch.CronJob]):
 
 
 def _validate_name(found: Findings, name: str, job: batch.JobSpec) -> None:
-    """A name that its Jobs cannot have would fail only at the time of the first one."""
+    """Refuses a name from which no valid Job name follows. Otherwise only the first run would fail."""
     most = _NAME_LENGTH_MAX - (len(f"-{job.completions - 1}") if is_indexed(job) else 0)
     if len(name) > most:
         found.invalid("metadata.name", name, f"must be no more than {most} characters")

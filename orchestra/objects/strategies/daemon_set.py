@@ -55,13 +55,13 @@ DOCS = {
         "updatedNumberScheduled": "Nodes whose pod is of the current template.",
     },
 }
-# On a pod: the generation of its DaemonSet when it was created.
+# This label of a pod holds the generation that its DaemonSet had when the pod was created.
 GENERATION_LABEL = "pod-template-generation"
 _ROLLING = "spec.updateStrategy.rollingUpdate"
 
 
 class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
-    """Source: Kubernetes' SetDefaults_DaemonSet and ValidateDaemonSetSpec."""
+    """The rules of DaemonSets. Source: Kubernetes' SetDefaults_DaemonSet and ValidateDaemonSetSpec."""
 
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "UP-TO-DATE", "AVAILABLE", "NODE SELECTOR", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
@@ -156,7 +156,10 @@ def surges(obj: apps.DaemonSet) -> bool:
 
 
 def _validate_selected_labels(found: Findings, obj: apps.DaemonSet) -> None:
-    """A selector that new pods do not match would have them created without end."""
+    """Forbids a selector on the labels that the controller sets.
+
+    New pods might not match such a selector, and the controller would then create pods without end.
+    """
     from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 
     selector = obj.spec.selector

@@ -61,7 +61,10 @@ DOCS = {
 
 
 class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
-    """Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec."""
+    """The rules of Deployments.
+
+    Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec.
+    """
 
     columns = ("NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")

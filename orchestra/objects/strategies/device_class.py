@@ -21,7 +21,7 @@ DOCS = {
 
 
 class DeviceClassStrategy(Strategy[resource.DeviceClass]):
-    """Source: Kubernetes' ValidateDeviceClass."""
+    """The rules of DeviceClasses. Source: Kubernetes' ValidateDeviceClass."""
 
     docs = DOCS
 

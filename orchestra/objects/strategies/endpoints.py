@@ -42,7 +42,7 @@ DOCS = {
 
 
 class EndpointsStrategy(Strategy[core.Endpoints]):
-    """Its rules are as strict as those of the slices that mirror it."""
+    """The rules of Endpoints. They are as strict as those of the EndpointSlices that mirror them."""
 
     columns = ("NAME", "ENDPOINTS", "AGE")
     docs = DOCS

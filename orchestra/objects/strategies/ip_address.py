@@ -18,7 +18,7 @@ DOCS = {
 
 
 class IPAddressStrategy(Strategy[networking.IPAddress]):
-    """An address has one spelling, so that it has one key in the store."""
+    """The rules of IPAddresses. The name must be canonical, so that an address has one key in the store."""
 
     name_syntax = "path_segment"
     columns = ("NAME", "PARENTREF")
@@ -43,7 +43,7 @@ class IPAddressStrategy(Strategy[networking.IPAddress]):
 
 
 def parent_text(obj: networking.IPAddress) -> str:
-    """`services/default/web`."""
+    """Names the object that has the address, as in `services/default/web`."""
     parent = obj.spec.parentRef
     resource = ".".join(filter(None, (parent.resource, parent.group)))
     return "/".join(filter(None, (resource, parent.namespace, parent.name)))

@@ -135,7 +135,10 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
 
 
 def _generate_labels(job: batch.Job) -> None:
-    """Replaces those of another Job too: what `get -o yaml` prints can be created again."""
+    """Gives a Job its generated labels and selector, unless it has manualSelector.
+
+    Those of another Job are replaced, so that the output of `get -o yaml` can be created again.
+    """
     labels = job.spec.template.metadata.labels
     # A bad name is reported once, not for each label too.
     if (
@@ -170,7 +173,7 @@ def _duration(job: batch.Job, now_ns: int) -> str:
 
 
 def describe_job_spec(out: Description, spec: ApiObject) -> None:
-    """The counts and limits that are set."""
+    """Prints the counts and limits that a Job's spec sets."""
     for title, field in (
         ("Parallelism", "parallelism"),
         ("Completions", "completions"),

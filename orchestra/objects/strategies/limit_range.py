@@ -99,7 +99,8 @@ def _order(found: Findings, path: str, item: core.LimitRangeItem) -> None:
         given = [(field, amounts[name]) for field, amounts in fields.items() if name in amounts]
         for (field, amount), (above, most) in pairwise(given):
             if amount > most:
-                # Defaults are copies of max, which is what the author wrote.
+                # A default may be a mere copy of max. The message then names max, which is what the author
+                # wrote.
                 named = "max" if most == fields["max"].get(name) else above
                 found.invalid(f"{path}.{field}[{name}]", str(amount), f"must not be above {named}, {most}")
     for name, ratio in parsed(item.maxLimitRequestRatio).items():

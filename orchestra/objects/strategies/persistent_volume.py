@@ -50,7 +50,10 @@ _UNSET = "<unset>"
 
 
 class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
-    """Source: Kubernetes' ValidatePersistentVolume and ValidatePersistentVolumeUpdate."""
+    """The rules of PersistentVolumes.
+
+    Source: Kubernetes' ValidatePersistentVolume and ValidatePersistentVolumeUpdate.
+    """
 
     has_generation = False
     columns = (

@@ -31,7 +31,10 @@ _UNSET = "<unset>"
 
 
 class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
-    """Source: Kubernetes' ValidatePersistentVolumeClaim and ValidatePersistentVolumeClaimUpdate."""
+    """The rules of PersistentVolumeClaims.
+
+    Source: Kubernetes' ValidatePersistentVolumeClaim and ValidatePersistentVolumeClaimUpdate.
+    """
 
     has_generation = False
     columns = (

@@ -23,7 +23,10 @@ _RESERVED_MAX = 256
 
 
 class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
-    """Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate."""
+    """The rules of ResourceClaims.
+
+    Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate.
+    """
 
     has_generation = False
     columns = ("NAME", "STATE", "AGE")

@@ -50,7 +50,7 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
     docs = DOCS
 
     def prepare_update(self, new: core.ResourceQuota, old: core.ResourceQuota, now_ns: int) -> None:
-        """Nothing is charged to a resource without a bound, so its use becomes stale."""
+        """Drops the recorded use of resources that have lost their bound, since it would become stale."""
         for name in set(new.status.used) - set(new.spec.hard):
             del new.status.used[name]
 

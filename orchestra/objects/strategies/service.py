@@ -106,7 +106,10 @@ class ServiceStrategy(Strategy[core.Service]):
         normalize_addresses(obj.spec)
 
     def prepare_update(self, new: core.Service, old: core.Service, now_ns: int) -> None:
-        """Source: Kubernetes' patchAllocatedValues and dropTypeDependentFields."""
+        """Keeps the allocated values that an update leaves out, and drops those that its type cannot have.
+
+        Source: Kubernetes' patchAllocatedValues and dropTypeDependentFields.
+        """
         keep_addresses(new.spec, old.spec)
         _keep_load_balancer(new, old)
         _keep_node_ports(new.spec, old.spec)

@@ -26,7 +26,7 @@ _ANNOTATIONS: dict[str, Callable[[str], object]] = {
 
 
 class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
-    """The default one cannot be deleted, so its ranges can be changed."""
+    """The rules of ServiceCIDRs. Only the default one may change its ranges, since it cannot be deleted."""
 
     columns = ("NAME", "CIDRS", "AGE")
     docs = DOCS

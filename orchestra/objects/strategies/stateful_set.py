@@ -111,7 +111,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         for field in ("selector", "serviceName", "podManagementPolicy"):
             if getattr(new.spec, field) != getattr(old.spec, field):
                 found.immutable(f"spec.{field}", getattr(new.spec, field))
-        # In JSON, 1024Mi is 1Gi.
+        # The templates are compared as JSON, where equal quantities such as 1024Mi and 1Gi are spelt alike.
         if list(map(to_json, new.spec.volumeClaimTemplates)) != list(
             map(to_json, old.spec.volumeClaimTemplates)
         ):

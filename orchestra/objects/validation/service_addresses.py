@@ -92,7 +92,7 @@ def _validate_cluster_ips(found: Findings, addresses: list[str], families: list[
 
 
 def validate_addresses_update(found: Findings, new: core.ServiceSpec, old: core.ServiceSpec) -> None:
-    """A second address may come and go; no address changes."""
+    """Checks that an update changes no cluster IP. It may add or remove the second one."""
     if "ExternalName" in (new.type, old.type) or not old.clusterIP:
         return
     pairs = zip((new.clusterIP, *new.clusterIPs[1:]), (old.clusterIP, *old.clusterIPs[1:]), strict=False)

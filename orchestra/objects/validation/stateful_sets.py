@@ -34,7 +34,7 @@ def validate_stateful_set(found: Findings, obj: apps.StatefulSet) -> None:
 
 
 def _templates(found: Findings, spec: apps.StatefulSetSpec) -> None:
-    """Containers mount the claims, so the pod's template is checked with their volumes in it."""
+    """Checks the claim templates, and the pod template with their volumes added, since it mounts them."""
     whole = apps.StatefulSetSpec(selector=spec.selector, template=spec.template)
     seen: set[str] = set()
     for index, claim in enumerate(spec.volumeClaimTemplates):

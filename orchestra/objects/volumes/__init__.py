@@ -15,29 +15,33 @@ from orchestra.pb import core, meta, storage
 
 PROVISIONER: Final = "orchestra.dev/local"
 LOCAL_CLASS: Final = "local"
-# Parameter of a class: an absolute path that exists on the nodes, in the place of VOLUMES_FOLDER.
+# This parameter of a StorageClass names an absolute path on the nodes, to use in place of VOLUMES_FOLDER.
 FOLDER_PARAMETER: Final = "folder"
 VOLUMES_FOLDER: Final = "volumes"
 DATA_FOLDER: Final = "data"
 
-# Annotation of a class.
+# This annotation marks a StorageClass as the default.
 DEFAULT_CLASS: Final = "storageclass.kubernetes.io/is-default-class"
-# Annotation of a claim: the node that the scheduler has chosen for its first pod.
+# This annotation of a claim names the node that the scheduler has chosen for its first pod.
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 
-# Annotations of a volume.
+# The constants from here to ERASED_ON are annotations of a volume.
 PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
-# The size that its node has provided. Pods wait for it, and with it no agent makes the folder again.
+# The size that the volume's node has provided. Pods wait until it is set, and from then on no agent creates
+# the folder again.
 PROVIDED: Final = "orchestra.dev/provided"
-# `enforced` if the node's file system limits it to that size, else `none`.
+# This is `enforced` if the node's file system limits the volume to that size, and otherwise `none`.
 QUOTA: Final = "orchestra.dev/quota"
-# No pod is scheduled or started with the volume. The value says why: "it moves to n2". Running pods stay.
+# While this is set, no pod is scheduled or started with the volume, but running pods stay. The value gives
+# the reason, such as "it moves to n2".
 HOLD: Final = "orchestra.dev/hold"
-# Other nodes that have a copy in their HOME, with commas. They get the volume too, and erase their copies.
+# The other nodes that have a copy in their HOME, separated by commas. They are sent the volume too, so that
+# they can erase their copies.
 COPY_NODES: Final = "orchestra.dev/copy-nodes"
-# The volume's own uid: its holders erase it. An object that is made from a saved manifest has another uid.
+# If this holds the volume's own uid, its holders erase it. A volume that is made from a saved manifest has
+# another uid, and so is safe.
 ERASE: Final = "orchestra.dev/erase"
-# The holders that have done so, with commas.
+# The holders that have erased the volume, separated by commas.
 ERASED_ON: Final = "orchestra.dev/erased-on"
 
 CLAIM_PROTECTION: Final = "kubernetes.io/pvc-protection"
@@ -59,7 +63,7 @@ def is_provisioned(volume: storage.PersistentVolume) -> bool:
 
 
 def home_of(volume: storage.PersistentVolume) -> str:
-    """HOME of a provisioned volume. On a node it is `data_dir / home_of(volume)`."""
+    """Returns the HOME of a provisioned volume. On a node it is `data_dir / home_of(volume)`."""
     return volume.spec.persistentVolumeSource.local.path.removesuffix(f"/{DATA_FOLDER}")
 
 
@@ -73,7 +77,7 @@ def node_of(volume: storage.PersistentVolume) -> str:
 
 
 def set_node(volume: storage.PersistentVolume, node: str) -> None:
-    """Says that a provisioned volume's data is on a node. No agent copies or deletes anything for that."""
+    """Records that a provisioned volume's data is on a node. This alone copies or deletes nothing."""
     volume.spec.ClearField("nodeAffinity")
     term = volume.spec.nodeAffinity.required.nodeSelectorTerms.add()
     term.matchFields.add(key=_NODE_NAME, operator="In", values=[node])
@@ -91,7 +95,7 @@ def holders(volume: storage.PersistentVolume) -> list[str]:
 
 
 def is_to_erase(volume: storage.PersistentVolume) -> bool:
-    """Whether a person has asked for the end of the volume's data."""
+    """Whether the volume is marked for erasing, which happens after a user has deleted it or its claim."""
     return (
         is_provisioned(volume)
         and volume.spec.persistentVolumeReclaimPolicy == "Delete"

@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 COPIES: Final = "orchestra.dev/copies"
 REPLICATED_CLASS: Final = "replicated"
-# Parameters of a class. The first one makes its volumes replicated.
+# These are parameters of a StorageClass. A class with COPY_SECONDS has replicated volumes.
 COPY_SECONDS: Final = "copySeconds"
 FAILOVER_SECONDS: Final = "failoverSeconds"
 REPLICATED_PARAMETERS: Final = {COPY_SECONDS: "180", FAILOVER_SECONDS: "120"}
@@ -23,8 +23,8 @@ REPLICATED_PARAMETERS: Final = {COPY_SECONDS: "180", FAILOVER_SECONDS: "120"}
 REPLICA: Final = "replica"
 SNAPSHOTS_MAX: Final = 64
 
-# In a volume's HOME, beside its data: the last whole copy of it, a snapshot's copy that is to replace it, and
-# the snapshots.
+# These folders lie in a volume's HOME, beside its data. They hold the last whole copy of the data, the copy
+# of a snapshot that is being restored, and the snapshots.
 COPY_FOLDER: Final = "copy"
 RESTORED_FOLDER: Final = "restored"
 SNAPSHOTS_FOLDER: Final = "snapshots"
@@ -35,44 +35,50 @@ ASKED, COPYING, STOPPING, INSTALLING = "asked", "copying", "stopping", "installi
 
 @dataclass(slots=True)
 class Copy:
-    """A snapshot or the replica. time: seconds since the epoch. Data that was set aside has no checksum."""
+    """One copy of a volume's data on a node: a snapshot, or the replica."""
 
     name: str
     node: str
     folder: str
+    # When the copy was made, in seconds since the epoch.
     time: int
     size: int = 0
+    # This is empty for data that was set aside and not copied.
     checksum: str = ""
 
 
 @dataclass(slots=True)
 class Task:
-    """What is being done. node: where the result will be. name: of the snapshot.
-
-    force: pods without a controller may be deleted. pods: the uids of those that had the volume at the hold.
-    problem: why the last try failed. summary: what was copied.
-    """
+    """The move, snapshot, restore, removal or failover that is under way on a volume."""
 
     id: str
     verb: str
+    # The node on which the result will be.
     node: str = ""
+    # The name of the snapshot that is taken, restored or removed.
     name: str = ""
+    # Whether the task may delete pods that have no controller, and restore a snapshot whose files have
+    # changed.
     force: bool = False
     stage: str = ASKED
     cancelled: bool = False
+    # The uids of the pods that had the volume when the hold began.
     pods: list[str] = field(default_factory=list)
+    # Why the last attempt failed.
     problem: str = ""
+    # What was copied, for the message at the end.
     summary: str = ""
 
 
 @dataclass(slots=True)
 class Chore:
-    """What a node has yet to do: keep its outdated data as `keep`, or remove folders.
+    """The clean-up that a node has yet to do: keep its outdated data as `keep`, or remove folders.
 
-    With both, `keep` is what an interrupted install may have set aside. what: for the event.
+    If a chore has both, `keep` is the data that an interrupted install may have set aside.
     """
 
     node: str
+    # Describes the data, for the event.
     what: str
     remove: list[str] = field(default_factory=list)
     keep: Copy | None = None
@@ -89,13 +95,15 @@ class Ended:
 
 @dataclass(slots=True)
 class Copies:
-    """replica_node: where the next replica goes. problem: why the last one failed."""
+    """The whole record of one volume: its copies, its present task, and the chores of its nodes."""
 
     task: Task | None = None
     ended: Ended | None = None
     snapshots: list[Copy] = field(default_factory=list)
     replica: Copy | None = None
+    # The node to which the next replica is copied.
     replica_node: str = ""
+    # Why the last replica failed.
     problem: str = ""
     chores: list[Chore] = field(default_factory=list)
 
@@ -131,7 +139,7 @@ def _build(kind: type[T], fields: dict[str, Any]) -> T:
 
 
 def read_copies(volume: storage.PersistentVolume) -> Copies:
-    """A record that the caller may change. Raises: BadRequest if it was spoilt by hand."""
+    """Returns the volume's record, which the caller may change. Raises: BadRequest if it is damaged."""
     try:
         return _build(Copies, json.loads(volume.metadata.annotations.get(COPIES, "{}")))
     except (ValueError, TypeError, AttributeError, RecursionError) as error:
@@ -140,7 +148,7 @@ def read_copies(volume: storage.PersistentVolume) -> Copies:
 
 
 def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
-    """Also sets what follows from the record: the nodes with copies, and the hold."""
+    """Stores the record in the volume, and derives from it the hold and the list of nodes with copies."""
     annotations, was_held = volume.metadata.annotations, _hold(read_copies(volume).task)
     annotations[COPIES] = json.dumps({name: value for name, value in asdict(copies).items() if value})
     values = {volumes.COPY_NODES: ",".join(sorted(copies.nodes() - {volumes.node_of(volume)}))}
@@ -160,12 +168,12 @@ def _hold(task: Task | None) -> str:
 
 
 def title(task: Task) -> str:
-    """For example `move to n2`."""
+    """Names a task for messages, as in `move to n2`."""
     if task.verb in (MOVE, FAILOVER):
         return f"{task.verb} to {task.node}"
     return f"snapshot {task.name}" if task.verb == SNAPSHOT else f"{task.verb} of {task.name}"
 
 
 def seconds_of(text: str) -> int:
-    """The value of COPY_SECONDS or FAILOVER_SECONDS; 0 if it is none."""
+    """Parses the value of COPY_SECONDS or FAILOVER_SECONDS. An invalid one gives 0."""
     return int(text) if text.isascii() and text.isdigit() and len(text) < 10 else 0

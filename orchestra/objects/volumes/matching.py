@@ -1,4 +1,4 @@
-"""Which volume suits a claim, and where. The scheduler and the binder have to agree on that."""
+"""Decides which volumes suit a claim, and on which nodes. The scheduler and the binder must agree on it."""
 
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -15,23 +15,26 @@ UNBOUND: Final = "/"
 
 
 def claim_key(claim: storage.PersistentVolumeClaim) -> str:
-    """The claim's value in indexes."""
+    """Returns `namespace/name`, under which indexes file a claim."""
     return f"{claim.metadata.namespace}/{claim.metadata.name}"
 
 
 def claim_keys(pod: core.Pod) -> list[str]:
-    """Those of the claims that a pod uses. A node writes its mirror pods itself, so these get none."""
+    """Returns the keys of the claims that a pod uses. A mirror pod gets none: its node writes it itself."""
     return [f"{pod.metadata.namespace}/{name}" for name in volumes.claim_names(pod) if not mirrored(pod)]
 
 
 def reservation_key(volume: storage.PersistentVolume) -> str:
-    """That of the claim that a volume names, or UNBOUND."""
+    """Returns the key of the claim that a volume names, or UNBOUND."""
     reference = volume.spec.claimRef
     return f"{reference.namespace}/{reference.name}" if reference.name else UNBOUND
 
 
 def default_class(classes: Iterable[storage.StorageClass]) -> str:
-    """The newest default class, and any other before the built-in one; "" if there is none."""
+    """Returns the name of the default class, or "" if there is none.
+
+    Of several, the newest wins, but any other one wins over the built-in class.
+    """
     ranks = (
         (
             each.metadata.name != volumes.LOCAL_CLASS,
@@ -50,7 +53,7 @@ def lacks_class(claim: storage.PersistentVolumeClaim) -> bool:
 
 
 def waits_for_pod(storage_class: storage.StorageClass | None) -> bool:
-    """Whether claims are bound once a pod has a node. A folder on a node is never made before."""
+    """Whether claims of this class are bound only once a pod has a node, as Orchestra's own always are."""
     return storage_class is not None and (
         storage_class.volumeBindingMode == "WaitForFirstConsumer"
         or storage_class.provisioner == volumes.PROVISIONER

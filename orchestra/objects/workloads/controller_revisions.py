@@ -11,7 +11,8 @@ from orchestra.objects.codec import decode, to_json
 from orchestra.objects.kinds import ApiObject
 from orchestra.pb import apps, core, meta
 
-# On a revision: the hash that its name ends with. On a pod: which revision it was made from.
+# On a revision, this label holds the hash that its name ends with. On a pod, it says which revision the pod
+# was made from.
 REVISION_LABEL: Final = "controller-revision-hash"
 
 
@@ -31,7 +32,7 @@ def patch_in(revision: apps.ControllerRevision) -> dict[str, Any] | None:
 
 
 def template_in(revision: apps.ControllerRevision) -> core.PodTemplateSpec | None:
-    """The revision's template. None if it holds something else, as those of other programs may."""
+    """Returns the revision's pod template, or None if it holds other data, as another program's may."""
     spec = (patch_in(revision) or {}).get("spec")
     template = spec.get("template") if isinstance(spec, dict) else None
     if not isinstance(template, dict):

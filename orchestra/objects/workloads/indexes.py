@@ -8,7 +8,7 @@ _RANGE = re.compile(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
 
 
 class Indexes:
-    """A set of numbers that does not change."""
+    """An immutable set of numbers, stored as sorted ranges."""
 
     def __init__(self, ranges: Iterable[range] = ()) -> None:
         self._ranges: list[range] = []
@@ -20,12 +20,12 @@ class Indexes:
 
     @classmethod
     def of(cls, indexes: Iterable[int]) -> "Indexes":
-        """The set of single numbers."""
+        """Builds a set from single numbers."""
         return cls(range(index, index + 1) for index in indexes)
 
     @classmethod
     def parse(cls, text: str) -> "Indexes":
-        """Raises: ValueError with a message for the user."""
+        """Parses a text such as `1,3-5,7`. Raises: ValueError with a message for the user."""
         ranges: list[range] = []
         for part in text.split(",") if text else ():
             found = _RANGE.fullmatch(part)
@@ -57,7 +57,7 @@ class Indexes:
         return Indexes(range(each.start, min(each.stop, limit)) for each in self._ranges)
 
     def missing(self, limit: int) -> Iterator[int]:
-        """The numbers from 0 and less than a limit that are not in the set, rising."""
+        """Yields, in rising order, the numbers from 0 to `limit` - 1 that are not in the set."""
         start = 0
         for each in self._ranges:
             yield from range(start, min(each.start, limit))

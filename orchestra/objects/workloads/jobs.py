@@ -4,11 +4,11 @@ from typing import Final
 
 from orchestra.pb import batch
 
-# Keeps a pod until its Job has counted it.
+# This finalizer keeps a pod until its Job has counted it.
 TRACKING: Final = "batch.kubernetes.io/job-tracking"
 NAME_LABEL: Final = "batch.kubernetes.io/job-name"
 UID_LABEL: Final = "batch.kubernetes.io/controller-uid"
-# A label and an annotation.
+# A pod's completion index stands both in a label and in an annotation of this name.
 INDEX: Final = "batch.kubernetes.io/job-completion-index"
 INDEX_FAILURES: Final = "batch.kubernetes.io/job-index-failure-count"
 INDEX_IGNORED_FAILURES: Final = "batch.kubernetes.io/job-index-ignored-failure-count"
@@ -17,7 +17,7 @@ SCHEDULED_AT: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 COMPLETE: Final = "Complete"
 FAILED: Final = "Failed"
 SUSPENDED: Final = "Suspended"
-# The outcome is decided, and pods may still run.
+# These two conditions say that the outcome is decided, although pods may still run.
 SUCCESS_CRITERIA_MET: Final = "SuccessCriteriaMet"
 FAILURE_TARGET: Final = "FailureTarget"
 

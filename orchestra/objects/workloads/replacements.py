@@ -1,4 +1,4 @@
-"""How far a workload is with the replacement of evicted pods, for drains, reboots and rebalancing."""
+"""Tells how far a workload has come in replacing evicted pods, for drains, reboots and rebalancing."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -19,7 +19,7 @@ class Owner(NamedTuple):
 
 
 def owner_of(pod: core.Pod) -> Owner | None:
-    """None for a pod that nothing replaces."""
+    """Returns the pod's controller, or None if it has none and so would not be replaced."""
     for each in pod.metadata.ownerReferences:
         if each.controller:
             return Owner(each.kind, pod.metadata.namespace, each.name, each.uid)
@@ -41,9 +41,9 @@ def _why_unplaced(pod: core.Pod) -> str:
 
 
 class Workload:
-    """A controller with replicas, at one moment. pods: its own, and maybe others.
+    """A controller with replicas, and its pods, at one moment.
 
-    coming: what gives it another ready pod if one waits, for people. stuck: what keeps it from one.
+    `pods` may include the pods of other controllers, which are ignored.
     """
 
     def __init__(self, owner: ApiObject, pods: Iterable[core.Pod]) -> None:
@@ -56,12 +56,14 @@ class Workload:
         ]
         active = [pod for pod in self.pods if not pod.metadata.HasField("deletionTimestamp")]
         self.ready = [pod for pod in active if is_healthy(pod)]
+        # A message about a pod that cannot be scheduled, or "" if there is none.
         self.stuck: str = next(filter(None, map(_why_unplaced, active)), "")
+        # A message about a pod that is worth waiting for, because it is starting or yet to be created, or "".
         self.coming = ""
         if starting := [pod for pod in active if not is_healthy(pod) and not _why_unplaced(pod)]:
             self.coming = f"pod {name_of(starting[0])} is not ready yet"
         elif len(active) < self.replicas and not self.stuck:
-            # A back-off ends, and a quota has room again once the old pod is gone.
+            # Waiting helps here too: a back-off ends, and a quota has room again once the old pod is gone.
             self.coming = f"{name_of(owner)} has {len(active)} of {self.replicas} pods"
 
     @property
@@ -71,11 +73,11 @@ class Workload:
 
     @property
     def can_spare_one(self) -> bool:
-        """Whether a pod may go for no more than a better place."""
+        """Whether a pod may be evicted merely to give it a better node."""
         return self.is_settled and self.replicas > 1
 
     def lacks(self, ready_before: int) -> bool:
-        """Whether it is worse off than before. Pods that were broken already do not count."""
+        """Whether fewer pods are ready than before. Pods that were broken already do not count."""
         return len(self.ready) < min(ready_before, self.replicas)
 
     def why_kept(self, pod: core.Pod) -> str:

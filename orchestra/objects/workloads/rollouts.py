@@ -11,10 +11,11 @@ ROLLED_OUT: Final = (DEPLOYMENT, DAEMON_SET, STATEFUL_SET)
 
 
 class Progress(NamedTuple):
-    """complete: all wanted pods are available, and the controller has none left to replace."""
+    """How many of a workload's wanted pods are available."""
 
     available: int
     wanted: int
+    # Whether all wanted pods are available, and the controller has none left to replace.
     complete: bool
 
 
@@ -89,7 +90,7 @@ def _stateful_set_status(obj: apps.StatefulSet) -> tuple[str, bool]:
             return f"Waiting for partitioned roll out to finish: {counts}...", False
         return f"partitioned roll out complete: {updated} new pods have been updated...", True
     counts = f"{updated} pods at revision {status.updateRevision}..."
-    # Not by currentRevision: it equals updateRevision as soon as an unfinished update is undone.
+    # currentRevision cannot tell, because it equals updateRevision as soon as an unfinished update is undone.
     if updated < max(wanted, status.replicas):
         return f"waiting for statefulset rolling update to complete {counts}", False
     return f"statefulset rolling update complete {counts}", True

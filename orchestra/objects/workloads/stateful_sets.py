@@ -13,7 +13,7 @@ _NUMBERED: Final = re.compile(r"(.+)-(0|[1-9][0-9]{0,9})")
 
 
 def split_ordinal(name: str) -> tuple[str, int]:
-    """`db` and 2 for `db-2`; "" and -1 for a name without an ordinal."""
+    """Splits a name such as `db-2` into `db` and 2. A name without an ordinal gives "" and -1."""
     found = _NUMBERED.fullmatch(name)
     return (found[1], int(found[2])) if found else ("", -1)
 
@@ -24,7 +24,7 @@ def ordinals_of(owner: apps.StatefulSet) -> range:
 
 
 def claim_name(template: storage.PersistentVolumeClaim, pod_name: str) -> str:
-    """`data-db-2`."""
+    """Returns the name of a pod's claim from a template, such as `data-db-2`."""
     return f"{template.metadata.name}-{pod_name}"
 
 
