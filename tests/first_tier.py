@@ -19,7 +19,7 @@ from typing import Any, NoReturn
 import pytest
 import uvloop
 
-from orchestra.base.clock import NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from tests.virtual_loop import WALL_START_NS, VirtualLoop
 
 # The keys are Python's audit events: https://docs.python.org/3/library/audit_events.html

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 
 import pytest
 
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, ApiObject, Kind
-from orchestra.objects.lifecycle import copy_of
 from tests.contract.doors.door import Door
 
 # The name of an IPAddress is an address. The conformance tests run every verb on it.

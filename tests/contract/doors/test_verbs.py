@@ -6,8 +6,8 @@ import pytest
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, Invalid, NotFound, PreconditionFailed
 from orchestra.objects import kinds
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DEPLOYMENT, NAMESPACE, POD, Kind
-from orchestra.objects.lifecycle import copy_of
 from orchestra.store.kv.memory import MemoryStore
 from tests.contract.doors.door import Door
 from tests.contract.doors.steps import EVERY_KIND, annotated, names, own_labels, place, remove
