@@ -33,6 +33,8 @@ class Site:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
+        # The file with the contexts of commands.
+        self.config = Path("/nonexistent")
         self._within: list[str] = []
         self._running: dict[str, asyncio.subprocess.Process] = {}
 
@@ -67,7 +69,7 @@ class Site:
         return await asyncio.create_subprocess_exec(
             *self._within, sys.executable, "-c", ORCHESTRA, *words,
             stdin=asyncio.subprocess.DEVNULL, stdout=output, stderr=output, cwd=self.directory,
-            env={**os.environ, "PYTHONPATH": path, "ORCHESTRA_CONFIG": "/nonexistent"},
+            env={**os.environ, "PYTHONPATH": path, "ORCHESTRA_CONFIG": str(self.config)},
         )  # fmt: skip
 
     async def python(self, program: str, *words: str) -> asyncio.subprocess.Process:

@@ -9,11 +9,8 @@ import yaml
 
 from orchestra.cli.main import run
 
-# What was printed at the release, by `get` and by `rollout history`.
-KINDS = (
-    "namespaces,configmaps,secrets,services,deployments,replicasets,replicationcontrollers,priorityclasses,"
-    "runtimeclasses,leases,pvc,pods,nodes"
-)
+# Only the folder of a secure cluster has this file.
+KEYS = "backup.snapshot.keys"
 Objects = dict[tuple[str, str, str], Any]
 
 
@@ -36,6 +33,11 @@ def objects(text: str) -> Objects:
 def released_objects(release: Path) -> Objects:
     """What `get -A -o yaml` printed at the release."""
     return objects((release / "objects.yaml").read_text(encoding="utf-8"))
+
+
+def kinds(found: Objects) -> str:
+    """Returns the argument with which `get` lists the kinds of these objects."""
+    return ",".join(sorted({kind.lower() for kind, _, _ in found}))
 
 
 def lost(before: Any, now: Any, at: str = "") -> Iterator[str]:

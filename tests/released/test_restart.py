@@ -8,11 +8,21 @@ from tests.integration.access import load
 from tests.released.conftest import unpack
 from tests.released.group import MASTERS, SERVER, pods, reset_agent, start_agent, start_master
 from tests.released.site import Site
-from tests.released.stored import KINDS, lost, objects, released_objects
+from tests.released.stored import KEYS, kinds, lost, objects, released_objects
 
 # What changes when masters and their node come back: it says so, and its containers are started once more.
 # Services get their cluster IPs.
-MOVES = {"Service", "Node", "Pod", "Deployment", "ReplicaSet", "ReplicationController"}
+MOVES = {
+    "Service",
+    "Node",
+    "Pod",
+    "Deployment",
+    "ReplicaSet",
+    "ReplicationController",
+    "StatefulSet",
+    "DaemonSet",
+    "PodDisruptionBudget",
+}
 
 
 async def statuses(site: Site) -> list[list[str]]:
@@ -39,7 +49,7 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
             apps = "pods", "-n", "shop", "-l", "app", "--timeout=60s", "-s", SERVER
             await site.printed("wait", "--for=jsonpath={.status.containerStatuses[0].restartCount}=1", *apps)
             await site.printed("wait", "--for=condition=Ready", *apps)
-            now = objects(await site.printed("get", KINDS, "-A", "-o", "yaml", "-s", SERVER))
+            now = objects(await site.printed("get", kinds(before), "-A", "-o", "yaml", "-s", SERVER))
             assert now.keys() == {*before, ("Service", "default", "kubernetes")}
             assert all(each["spec"]["clusterIPs"] for key, each in now.items() if key[0] == "Service")
             for key, each in before.items():
@@ -52,9 +62,21 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
             await site.printed("rollout", "status", "-n", "shop", "deploy/front", "-s", SERVER)
             words = "exec", "-n", "shop", "deploy/front", "-s", SERVER, "--", "cat", "/etc/shop/greeting"
             assert await site.printed(*words) == "Grüße, 世界"
-            await close_under_load(site)
+            if (release / KEYS).exists():
+                await use_user_and_volume(site, release)
+            else:
+                await close_under_load(site)
         finally:
             await reset_agent(site, "n1")
+
+
+async def use_user_and_volume(site: Site, release: Path) -> None:
+    """The release's user logs in with its context, and finds the file that a pod of an image wrote to its volume."""
+    ada = "--context", "ada"
+    site.config = release / "user.yaml"
+    assert "ada" in await site.printed("auth", "whoami", *ada)
+    read = "exec", "-n", "shop", "db-0", *ada, "--", "cat", "/data/first"
+    assert await site.printed(*read) == (release / "volume.txt").read_text()
 
 
 async def close_under_load(site: Site) -> None:
@@ -81,3 +103,7 @@ async def test_a_backup_begins_a_new_cluster(release: Path, tmp_path: Path) -> N
         await site.start("m1", "master", "--data-dir", "restored", "--listen", "127.84.0.1:7170")
         history = ("rollout", "history", "-n", "shop", "deploy/front", "-s", "127.84.0.1:7170")
         assert await site.until_done(*history) == (release / "history.txt").read_text()
+        secret = objects(
+            await site.printed("get", "secrets", "-n", "shop", "-o", "yaml", "-s", "127.84.0.1:7170")
+        )
+        assert secret["Secret", "shop", "door"] == released_objects(release)["Secret", "shop", "door"]

@@ -4,6 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.security.access.backups import restored_keys
+from orchestra.security.access.keys import MasterKeys
+from orchestra.security.access.sealed_store import SealedStore
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Range
@@ -12,25 +15,25 @@ from orchestra.store.persistence.snapshots import read_chunks
 from orchestra.store.replication.datadir import read_machine
 from orchestra.store.replication.salvage import save_offline
 from tests.integration.api_master import serving
-from tests.released.stored import KINDS, lost, objects, printed, released_objects
-
-NODE = ("Node", "", "n1")
+from tests.released.stored import KEYS, kinds, lost, objects, printed, released_objects
 
 
 def machine_of(backup: Path) -> Machine:
     return read_machine(read_chunks(SystemDisk(), backup, None, ""), backup)[1]
 
 
-async def check(release: Path, backup: Path, *, but: tuple[str, str, str] | None = None) -> None:
-    """Every object is there as it was printed, all but one; so are the revisions and etcd's own keys."""
-    machine = machine_of(backup)
-    async with serving(MemoryStore(machine=machine)) as master:
-        now = objects(await printed(master.address, "get", KINDS, "-A", "-o", "yaml"))
+async def check(release: Path, backup: Path, *, but: tuple[str, ...] = ()) -> None:
+    """Every object is there as it was printed, but for some kinds; so are the revisions and etcd's own keys."""
+    machine, before = machine_of(backup), released_objects(release)
+    store = MemoryStore(machine=machine)
+    if keys := restored_keys(machine, release / KEYS):
+        store = SealedStore(store, MasterKeys("m1", None, (), keys))
+    async with serving(store) as master:
+        now = objects(await printed(master.address, "get", kinds(before), "-A", "-o", "yaml"))
         history = await printed(master.address, "rollout", "history", "-n", "shop", "deploy/front")
-    before = released_objects(release)
     assert now.keys() == before.keys()
     assert not [
-        (key, *lost(before[key], now[key])) for key in before if key != but and now[key] != before[key]
+        (key, *lost(before[key], now[key])) for key in before if key[0] not in but and now[key] != before[key]
     ]
     assert history == (release / "history.txt").read_text()
     greeting, leased = (machine.range(Range(key)).kvs[0] for key in (b"greeting", b"leased"))
@@ -49,6 +52,6 @@ async def test_a_backup_holds_what_was_printed(release: Path) -> None:
 async def test_a_data_directory_holds_what_was_printed(
     release: Path, masters: dict[str, Path], tmp_path: Path, name: str
 ) -> None:
-    """But for the node: its agent was stopped after the objects were printed, before the masters were."""
+    """The node and its DaemonSets differ: the agent was stopped after the objects were printed."""
     save_offline(masters[name], tmp_path / "backup")
-    await check(release, tmp_path / "backup", but=NODE)
+    await check(release, tmp_path / "backup", but=("Node", "DaemonSet"))

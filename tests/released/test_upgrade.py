@@ -1,14 +1,17 @@
-"""A cluster of 0.3.0 becomes one of today's version, process by process, while its pods run and are asked."""
+"""A released cluster becomes one of today's version, process by process, while its pods run and are asked."""
 
 import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.released.conftest import RELEASED
 from tests.released.group import MASTERS, SERVER, pods, reset_agent, start_agent, start_master
 from tests.released.site import ROOT, Site
 
-COMMITS = {"0.3.0": "cc5876a1"}
+COMMITS = {"0.3.0": "cc5876a1", "0.4.0": "59b1a1ee"}
+pytestmark = pytest.mark.long
 FIRST, SECOND = "127.84.0.11", "127.84.0.12"
 # A template whose pods' request follows from their limit.
 LIMITED = """
@@ -56,8 +59,8 @@ def old_code(version: str, to: Path) -> Path:
     return to
 
 
-async def test_pods_and_requests_go_on(tmp_path: Path) -> None:
-    old = old_code("0.3.0", tmp_path / "old")
+async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
+    old = old_code(release.name, tmp_path / "old")
     manifest = str(RELEASED / "0.3.0" / "many.yaml")
     async with Site(tmp_path) as site:
         for name in MASTERS:
@@ -90,11 +93,11 @@ async def test_pods_and_requests_go_on(tmp_path: Path) -> None:
                 )
                 assert f"upgraded={number}new" in said
                 if number == 0:
-                    # A master of today takes it, and one of 0.3.0 leads.
+                    # A master of today takes it, and a released one leads.
                     (tmp_path / "limited.yaml").write_text(LIMITED)
                     await site.printed("apply", "-f", "limited.yaml", "-s", address)
             exec_ = "exec", "-n", "shop", "-s", SERVER
-            # The agent of 0.3.0 under today's masters, and then today's in its place.
+            # The released agent under today's masters, and then today's in its place.
             for upgraded in (False, True):
                 if upgraded:
                     await site.stop("n1")
@@ -111,7 +114,7 @@ async def test_pods_and_requests_go_on(tmp_path: Path) -> None:
             assert not wrong, wrong.decode()
             assert int(answered) > 100
             assert await pods(site) == before
-            # Containers are started and ended by a spawner that was 0.3.0's.
+            # Containers are started and ended by a spawner that began as the released one.
             await site.printed("rollout", "restart", "-n", "shop", "deploy/front", "-s", SERVER)
             await site.printed(*status)
             assert not (await pods(site)).keys() & {name for name in before if name.startswith("front")}

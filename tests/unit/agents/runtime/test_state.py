@@ -1,6 +1,7 @@
 """The state that one version of the spawner hands to the next."""
 
 import json
+import os
 from pathlib import Path
 from typing import Any, Self
 
@@ -118,13 +119,14 @@ def is_covered(old: Any, new: Any) -> bool:
     return bool(old == new)
 
 
-def test_state_of_0_3_0_is_read_and_can_be_handed_back() -> None:
+@pytest.mark.parametrize("release", sorted(os.listdir(RELEASED)))
+def test_state_of_a_release_is_read_and_can_be_handed_back(release: str) -> None:
     """Class and attribute names of the released version hold in both directions: upgrade and rollback."""
-    text = (RELEASED / "0.3.0" / "spawner.json").read_text()
+    text = (RELEASED / release / "spawner.json").read_text()
     spawner = unpack(text, STATE_CLASSES)
     (process,) = (each for each in spawner._supervisor.processes.values() if not each.inside)
     assert (process.id, process.pid, process.pause_pid, process.filter) == ("p/c/1", 100, 99, b"\x01")
     old, new = (resolved(json.loads(each), []) for each in (text, pack(spawner)))
     # Whether to fork a process ahead, which each version decides itself.
-    del old["state"]["_unready"]
+    old["state"].pop("_unready", None)
     assert is_covered(old, new)

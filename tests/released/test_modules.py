@@ -1,0 +1,62 @@
+"""Every module of 0.4.0 can be imported under the path that it had, and the offered ones keep their names."""
+
+import importlib
+import subprocess
+import sys
+
+import pytest
+
+from orchestra.moved import MOVED, MOVED_NAMES, new_path
+from tests.released.conftest import RELEASED
+from tests.released.site import ROOT
+
+# Each line has a module, and after it the names that programs may take from it.
+MODULES = [line.split() for line in (RELEASED / "0.4.0" / "modules.txt").read_text().splitlines()]
+
+
+def test_an_old_path_yields_the_module_of_today() -> None:
+    assert len(MODULES) > 500
+    for path, *names in MODULES:
+        module = importlib.import_module(path)
+        assert module.__name__ == module.__spec__.name == (new_path(path) or path)
+        assert module is sys.modules[module.__name__]
+        assert [name for name in names if not hasattr(module, name)] == []
+
+
+def test_names_that_have_left_a_module_are_found_there() -> None:
+    for path, names in MOVED_NAMES.items():
+        module = importlib.import_module(f"orchestra.{path}")
+        assert [name for name in names if name in vars(module) or not hasattr(module, name)] == []
+        assert not hasattr(module, "nothing")
+
+
+def test_every_row_of_the_table_serves_a_released_module() -> None:
+    paths = [f"{path}." for path, *_ in MODULES]
+    rows = [f"orchestra.{old.rstrip('.')}." for old in MOVED]
+    assert [row for row in rows if not any(path.startswith(row) for path in paths)] == []
+
+
+@pytest.mark.parametrize("path", ["orchestra.raft.nothing", "orchestra.objects.kinds.nothing"])
+def test_a_module_that_never_was_is_not_found(path: str) -> None:
+    with pytest.raises(ModuleNotFoundError, match=path):
+        importlib.import_module(path)
+
+
+def test_a_new_process_imports_and_runs_modules_by_their_old_paths() -> None:
+    program = (
+        "from orchestra.cluster.member import Member as old; from orchestra import raft, store;"
+        "from orchestra.store.replication.member import Member; assert old is Member and raft is store.raft"
+    )
+    subprocess.run([sys.executable, "-W", "error", "-c", program], check=True)
+    # An agent of 0.4.0 starts this program, also after its files have been upgraded.
+    command = [sys.executable, "-m", "orchestra.cli.static_pods"]
+    asked = '{"node": "n1", "uids": {}}'
+    assert subprocess.run(command, input=asked, capture_output=True, text=True, check=True).stdout == "{}"
+
+
+def test_orchestra_itself_uses_no_old_path() -> None:
+    sources = [*ROOT.glob("orchestra/**/*.py"), *ROOT.glob("agents/**/*.py"), *ROOT.glob("scripts/**/*.py")]
+    lines = (line.split() for source in sources for line in source.read_text().splitlines())
+    imported = {words[1] for words in lines if words[:1] == ["from"] and words[2:3] == ["import"]}
+    assert len(imported) > 500
+    assert sorted(filter(new_path, imported)) == []
