@@ -17,6 +17,7 @@ from pathlib import Path, PurePosixPath
 
 from orchestra.hosts.local.addresses import free_port
 from orchestra.images.distribution.endpoints import Login
+from tests.needs import require
 
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
@@ -49,8 +50,8 @@ def layer(entries):
 
 def programs(*names):
     """Entries for programs of Debian, with their libraries."""
+    require(*names)
     paths = [shutil.which(name, path="/usr/sbin:/usr/bin:/bin") for name in names]
-    assert all(paths), f"{names}: ./scripts/install images; ./scripts/install programs"
     linked = subprocess.run(["ldd", *paths], capture_output=True, text=True, check=False).stdout
     return {path: Path(path) for path in (*paths, *re.findall(r"(/\S+) \(0x", linked))}
 
@@ -169,6 +170,7 @@ class Registry:
 @contextlib.contextmanager
 def registry(folder, *, private=False):
     """An empty Registry. private: only for the user ali, with the password sesame."""
+    require("docker-registry")
     address = f"127.0.0.1:{free_port()}"
     settings = {"version": 0.1, "storage": {"inmemory": {}}, "http": {"addr": address, "relativeurls": True}}
     if private:

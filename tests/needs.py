@@ -24,6 +24,10 @@ def needs(*programs: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(bool(why_not), reason=why_not)
 
 
+# Only root's agents make a pod network, and tests look at it with the same programs.
+needs_pod_network = needs("ip", "nft") if os.geteuid() == 0 else needs_root
+
+
 def require(*programs: str) -> None:
     """Leaves out the running test unless these programs are on PATH. Fixtures and helpers call it."""
     if why_not := _why_not(programs):

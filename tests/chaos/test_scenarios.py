@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from scripts.chaos_scenarios.network import sweep
+from tests.needs import needs_pod_network
 
 ROOT = Path(__file__).resolve().parents[2]
 NETNS = Path("/run/netns")
 
-# Root without ip and nft is no reason: ./scripts/install network brings them, and then it has to work.
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root"),
+    needs_pod_network,
     # Half a minute each; on a machine that is busy with something else, minutes.
     pytest.mark.timeout(900),
     pytest.mark.long,

@@ -1,15 +1,10 @@
 """Manifests of pods that run netexec.py, and of their Services."""
 
-import os
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.conformance.place import container, pod
 from tests.waiting import until_blocking
-
-needs_pod_network = pytest.mark.skipif(os.geteuid() != 0, reason="only root's agents make a pod network")
 
 _PROGRAM = Path(__file__).with_name("netexec.py").read_text()
 BOTH = [{"name": each.lower(), "port": 80, "targetPort": 8080, "protocol": each} for each in ("TCP", "UDP")]

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from orchestra.objects.kinds import POD
-from tests.conformance.networking import needs_pod_network
 from tests.conformance.place import is_ready, pod, shell
 from tests.images import PATH, busybox, layer, programs, registry
+from tests.needs import needs_pod_network, require
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
 
@@ -36,6 +36,7 @@ done
 
 
 def postgres_image():
+    require("pg_ctlcluster")
     home = max(Path("/usr/lib/postgresql").iterdir())
     tools = [f"{home}/bin/{name}" for name in ("postgres", "initdb", "psql", "pg_isready", "pg_dump")]
     files = [

@@ -9,6 +9,7 @@ import pytest
 
 from tests.conformance.place import pod
 from tests.images import busybox, registry
+from tests.needs import require
 from tests.unit.images.building.sources import folder, wheel
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.beyond]
@@ -46,6 +47,7 @@ async def output_after(place, line, name="p"):
 
 
 def skopeo(*words):
+    require("skopeo")
     subprocess.run(["skopeo", "copy", "-q", "--src-tls-verify=false", *words], check=True)
 
 

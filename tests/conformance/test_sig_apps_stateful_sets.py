@@ -10,7 +10,7 @@ from orchestra.objects.kinds import CONTROLLER_REVISION, DAEMON_SET, POD, STATEF
 from orchestra.objects.pods.fencing import is_pinned
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.pb import apps
-from tests.conformance.networking import needs_pod_network, service
+from tests.conformance.networking import service
 from tests.conformance.place import (
     SLEEP,
     Place,
@@ -34,6 +34,7 @@ from tests.conformance.test_sig_apps import (
     to_version,
 )
 from tests.conformance.test_sig_network_dns import full, glibc_finds
+from tests.needs import needs_pod_network
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

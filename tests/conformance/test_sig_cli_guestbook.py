@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.conformance.networking import needs_pod_network
 from tests.conformance.place import Place
+from tests.needs import needs_pod_network
 from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]

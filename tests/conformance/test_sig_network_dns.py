@@ -12,8 +12,9 @@ import pytest_asyncio
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import POD, SERVICE
 from scripts.benchmarks.dns import run_unbound
-from tests.conformance.networking import needs_pod_network, service
+from tests.conformance.networking import service
 from tests.conformance.place import Manifest, Place, is_ready, pod, shell
+from tests.needs import needs_pod_network
 from tests.waiting import until
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]

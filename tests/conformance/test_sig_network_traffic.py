@@ -7,8 +7,9 @@ import pytest
 
 from orchestra.objects.kinds import NODE, POD, SERVICE
 from tests.conformance.netexec import SECONDS, ask, dial, pods_in
-from tests.conformance.networking import BOTH, becomes, needs_pod_network, netexec, service
+from tests.conformance.networking import BOTH, becomes, netexec, service
 from tests.conformance.place import is_over, is_ready, pod, server, shell
+from tests.needs import needs_pod_network
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
 

@@ -9,10 +9,11 @@ import pytest
 
 from orchestra.cli.readiness import wait_for_nodes
 from orchestra.objects.kinds import EVENT, POD
-from tests.conformance.networking import becomes, needs_pod_network
+from tests.conformance.networking import becomes
 from tests.conformance.place import config_map, is_over, is_ready, is_running, pod, restarts
 from tests.conformance.traffic import get
 from tests.images import PATH, Link, busybox, layer, registry, usual_images
+from tests.needs import needs_pod_network
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
 

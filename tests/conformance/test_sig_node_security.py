@@ -9,11 +9,12 @@ import pytest
 
 from orchestra.objects.kinds import EVENT, POD
 from tests.conformance.place import Place, is_over, message, pod, shell
+from tests.needs import needs_root
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
     # Only root's agent can give these; CI is root.
-    pytest.mark.skipif(os.geteuid() != 0, reason="other users and namespaces need root's agent"),
+    needs_root,
 ]
 
 

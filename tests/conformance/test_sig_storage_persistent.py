@@ -1,6 +1,5 @@
 """sig-storage: persistent volumes on the nodes' own disks."""
 
-import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,9 +12,9 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from tests.conformance.claims import claim, storage_class, user, volume
 from tests.conformance.place import Place, condition, is_deleting, is_over, is_running
+from tests.needs import needs_root
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
-as_root = pytest.mark.skipif(os.geteuid() != 0, reason="changes owners or mounts")
 
 PV, PVC = PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 
@@ -158,7 +157,7 @@ async def test_declared_folder(place: Place, tmp_path: Path) -> None:
     assert (tmp_path / "file").exists()
 
 
-@as_root
+@needs_root
 async def test_group_sub_path_and_read_only(place: Place) -> None:
     """fsGroup, subPath and readOnly of a claim"""
     await place.create(claim())
@@ -182,7 +181,7 @@ def device(tmp_path: Path) -> Iterator[str]:
     subprocess.run(["losetup", "--detach", path], check=True)
 
 
-@as_root
+@needs_root
 async def test_device_with_a_file_system(place: Place, device: str) -> None:
     """A blank device is formatted once, and mounted while a pod runs"""
     await place.create(
@@ -195,7 +194,7 @@ async def test_device_with_a_file_system(place: Place, device: str) -> None:
     assert await place.output(user("reader", "cat a/file; ls")) == "kept\na\nlost+found\n"
 
 
-@as_root
+@needs_root
 async def test_raw_device(place: Place, device: str) -> None:
     """volumeMode Block gives a container the device itself"""
     declared = volume(place.namespace, "n1", local={"path": device}, volumeMode="Block")

@@ -5,6 +5,7 @@ import urllib.request
 from pathlib import Path
 
 from orchestra.hosts.local.addresses import free_ports
+from tests.needs import require
 from tests.waiting import until_blocking
 
 
@@ -23,6 +24,7 @@ class EtcdServer:
         cluster: str = "",
         certificates: Path | None = None,
     ) -> None:
+        require("etcd", "etcdctl")
         self.client_port, self.peer_port, health_port = free_ports(3)
         self.certificates = certificates
         # Serves health checks.

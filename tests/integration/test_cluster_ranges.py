@@ -1,7 +1,6 @@
 """Masters settle the cluster's ranges, and the Service kubernetes leads to them."""
 
 import asyncio
-import os
 import ssl
 import subprocess
 from contextlib import AsyncExitStack
@@ -13,6 +12,7 @@ from orchestra.master import machine_networks
 from orchestra.objects.network.ranges import joined, ranges_of
 from orchestra_agent.kernel import netns
 from tests.integration.access.secure_master import secure_master
+from tests.needs import needs_pod_network
 from tests.waiting import until
 
 
@@ -74,7 +74,7 @@ async def test_clusters_that_start_together_get_different_ranges(tmp_path):
         assert len({block for each in found for block in (*each.pods, *each.services)}) == 4
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="makes a network namespace")
+@needs_pod_network
 def test_routes_are_read_from_the_kernel():
     commands = """link add eth0 type veth peer name orch0
         link set eth0 up

@@ -16,6 +16,7 @@ from orchestra.aio.rpc.http2.server import Http2Server
 from tests.integration.api_master import Master, serving
 from tests.integration.interop import METHODS
 from tests.integration.judges import program
+from tests.needs import needs
 from tests.unit.aio.certificates import Authority
 from tests.waiting import DEADLINE_SECONDS
 
@@ -87,6 +88,7 @@ async def url(request: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
 CURL = ("curl", "--silent", "--show-error", "--http2-prior-knowledge", "--include")
 
 
+@needs("curl")
 async def test_curl_makes_a_grpc_call(url: str) -> None:
     headers = "--header", "content-type: application/grpc", "--header", "te: trailers"
     empty_message = "--data-binary", "@-"
@@ -97,6 +99,7 @@ async def test_curl_makes_a_grpc_call(url: str) -> None:
     assert answer.rstrip("\r\n").endswith("grpc-status: 0")
 
 
+@needs("curl")
 async def test_curl_is_told_that_this_is_a_grpc_server(url: str) -> None:
     got = await run(*CURL, url)
     assert got.startswith("HTTP/2 405")

@@ -16,8 +16,9 @@ from orchestra_agent.runtime.contract import ContainerSpec, RuntimeFailure, Secu
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import privilege, syscalls
 from tests.integration.machine import PATH, Machine
+from tests.needs import needs_root
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="without root test_ordinary_user.py is this test")
+pytestmark = needs_root
 
 
 @pytest.fixture

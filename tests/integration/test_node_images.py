@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import json
-import os
 import random
 
 import pytest
@@ -24,11 +23,12 @@ from tests.images import busybox, layer
 from tests.integration.access.secure_master import Callers
 from tests.integration.clusters import PATIENT
 from tests.integration.scripted_agent import agent_of
+from tests.needs import needs_root
 from tests.waiting import until
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
-    pytest.mark.skipif(os.geteuid() != 0, reason="images need namespaces"),
+    needs_root,
 ]
 
 

@@ -11,8 +11,9 @@ import pytest
 from orchestra_agent.runtime.spawner.node_port_sockets import HOLD_S
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import Asking, NetnsCluster, until
+from tests.needs import needs_pod_network
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = needs_pod_network
 WEB = """
 apiVersion: v1
 kind: Pod

@@ -7,7 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-import pytest
+from tests.needs import needs_root
 
 ROOT = Path(__file__).parents[2]
 NO_NODE = 65534
@@ -90,7 +90,7 @@ def runs_for_nobody(program: str) -> bool:
         return False
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="for an ordinary user test_runtime.py is this test")
+@needs_root
 def test_containers_of_an_ordinary_user_have_namespaces(tmp_path: Path) -> None:
     python = next(filter(runs_for_nobody, (sys.executable, "/usr/bin/python3")))
     temporary = Path(tempfile.gettempdir()).resolve()

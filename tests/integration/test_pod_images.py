@@ -1,7 +1,6 @@
 """Pods with images, where the registry or the agent is set up in a special way."""
 
 import asyncio
-import os
 from contextlib import asynccontextmanager
 
 import pytest
@@ -11,8 +10,9 @@ from tests.conformance.networking import becomes
 from tests.conformance.place import Place, container, is_over, pod
 from tests.images import busybox, registry
 from tests.integration.clusters import cluster_of
+from tests.needs import needs_root
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="not every kernel lets users make namespaces")
+pytestmark = needs_root
 
 SYSTEM = container("grep", "^ID=", "/etc/os-release", image="busybox:1")
 

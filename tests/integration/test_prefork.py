@@ -13,9 +13,10 @@ from orchestra_agent.runtime.contract import RuntimeFailure, VolumeMount
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from tests.integration.machine import SLEEP, Machine, comm, helpers
+from tests.needs import needs_root
 from tests.waiting import until
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can use preforked processes")
+pytestmark = needs_root
 
 STARTS, AT_ONCE = 100, 10
 # Prints its namespaces, host name, open files, and how many files of other containers it sees.

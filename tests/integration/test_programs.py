@@ -17,6 +17,7 @@ from scripts.load import ask
 from tests.conformance.place import Manifest, Place, container, is_over, is_ready, pod, restarts, shell
 from tests.integration.clusters import cluster_of
 from tests.integration.machine import processes_with
+from tests.needs import needs
 from tests.waiting import until
 
 
@@ -27,7 +28,7 @@ async def place() -> AsyncIterator[Place]:
         yield Place(client, cluster, "default")
 
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs("redis-server", "redis-cli", "nginx")]
 
 
 def address_of(found: object) -> tuple[str, int]:

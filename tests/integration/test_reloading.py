@@ -19,10 +19,10 @@ from orchestra_agent.main import stop_leftovers
 from tests.integration.access.secure_master import Callers
 from tests.integration.api_master import serving
 from tests.integration.test_agent import is_running, main_of, pod, said, seen
+from tests.needs import needs_root
 from tests.waiting import until
 
 ORCHESTRA = (sys.executable, "-m", "orchestra.cli.main")
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="it mounts")
 
 
 class Daemon:

@@ -1,6 +1,5 @@
 """Each kind of root file system: as root and as an ordinary user, with overlayfs and without."""
 
-import os
 import subprocess
 import sys
 import tempfile
@@ -9,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.images import busybox, layer
+from tests.needs import needs_root
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="it changes the user")
+pytestmark = needs_root
 
 AS_NOBODY = (sys.executable, str(Path(__file__).parent / "network/as_nobody.py"))
 # Starts a container as the spawner does, but can do without an overlayfs that the kernel has.

@@ -25,6 +25,7 @@ from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import process_tags
 from orchestra_agent.runtime.spawner.forker import Forker
 from tests.integration.machine import PATH, SLEEP, Machine, exists, open_files
+from tests.needs import needs_root
 from tests.waiting import until
 
 IS_ROOT = os.geteuid() == 0
@@ -150,7 +151,7 @@ async def test_two_containers_share_a_volume(machine: Machine) -> None:
     assert not any(Path(place).exists() for place in places), "a mount point was left on the host"
 
 
-@pytest.mark.skipif(not IS_ROOT, reason="without privilege there are no namespaces to test")
+@needs_root
 class TestNamespaces:
     async def test_the_host_name_is_the_pods_and_shared(self, isolated: Machine) -> None:
         await isolated.pod("p")

@@ -13,8 +13,9 @@ from orchestra.pb import core
 from orchestra_agent.main import run_agent
 from tests.integration.api_master import Master, serving
 from tests.integration.test_agent import main_of, pod, seen, settings
+from tests.needs import needs_root
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="an ordinary user's containers are nobody else")
+pytestmark = needs_root
 
 
 @pytest.fixture

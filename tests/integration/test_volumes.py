@@ -24,6 +24,7 @@ from tests.integration.test_agent import (
     settings,
 )
 from tests.integration.test_surviving import rebooted
+from tests.needs import needs_root
 from tests.waiting import until
 
 __all__ = ["master"]
@@ -126,7 +127,7 @@ async def test_volumes_are_provided_after_a_reboot_without_a_master(tmp_path: Pa
         await until(marks.read_text, lambda found: found == "onesesame" * 2)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts")
+@needs_root
 async def test_host_to_container_propagation(master: Master, tmp_path: Path) -> None:
     shared = tmp_path / "shared"
     (shared / "later").mkdir(parents=True)

@@ -9,6 +9,7 @@ import pytest
 from orchestra.pb import core
 from tests.integration.api_master import Master, serving
 from tests.integration.test_agent import ISOLATIONS, main_of, pod, running, seen, settings
+from tests.needs import needs_root
 
 IS_ROOT = os.geteuid() == 0
 
@@ -46,7 +47,7 @@ async def test_one_in_a_volume_is_made_there(master: Master, tmp_path: Path, iso
         assert said[1] == "deep"
 
 
-@pytest.mark.skipif(not IS_ROOT, reason="an ordinary user's containers are nobody else")
+@needs_root
 async def test_it_belongs_to_whom_the_container_runs_as_and_not_to_the_node(
     master: Master, tmp_path: Path
 ) -> None:

@@ -1,7 +1,6 @@
 """Machines in network namespaces: joining, refusals, and a cluster's life under load."""
 
 import contextlib
-import os
 import signal
 import subprocess
 import sys
@@ -16,8 +15,9 @@ from tests.integration.access import load
 from tests.integration.access.secure_master import files_with
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import ORCHESTRA, NetnsCluster, until
+from tests.needs import needs_pod_network, require
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = needs_pod_network
 
 POD = """
 apiVersion: v1
@@ -152,6 +152,7 @@ def test_each_refusal_has_its_sentence_on_both_sides(hosts):
 
 def faketime_library(folder):
     """A copy of libfaketime that leaves clock_nanosleep to libc: with that of 0.9.10, time.sleep hangs."""
+    require("faketime")
     (found,) = Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")
     copy = folder / found.name
     copy.write_bytes(found.read_bytes().replace(b"clock_nanosleep\0", b"spare_nanosleep\0"))

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import json
-import os
 import sys
 
 import pytest
@@ -17,12 +16,13 @@ from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from tests.integration.access.secure_master import Callers
 from tests.integration.clusters import PATIENT, patient_client
+from tests.needs import needs_root
 from tests.unit.store import samples
 from tests.waiting import until
 
 pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
-    pytest.mark.skipif(os.geteuid() != 0, reason="mounts and other users need root"),
+    needs_root,
 ]
 
 WHOAMI = """

@@ -21,6 +21,7 @@ from typing import Self
 from orchestra_agent.kernel import netns
 from orchestra_agent.runtime.spawner import cgroupfs
 from tests.integration.fleet import machine_boot, machine_files
+from tests.needs import require
 
 _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
 _NAMESPACES = ("--mount", "--pid", "--uts", "--ipc", "--cgroup")
@@ -188,6 +189,7 @@ class Machines:
         self.own_address = f"192.168.{self._lan}.1"
 
     def __enter__(self) -> Self:
+        require("ip", "nft", "ssh", "sshd", "sudo", "tcsh")
         self._folder.mkdir(0o700, parents=True)
         self._install()
         with ExitStack() as undo:

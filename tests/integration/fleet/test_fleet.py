@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from scripts.load import Load
-from tests.conformance.networking import needs_pod_network
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.wheels import wheel_of
+from tests.needs import needs_pod_network
 
-pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
+pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
 
 ROOT = Path(__file__).parents[3]
 PODS = "orchestra get pods --no-headers -o custom-columns=:.metadata.uid,:.status.containerStatuses[0].restartCount"

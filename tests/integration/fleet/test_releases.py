@@ -1,6 +1,5 @@
 """Releases on a machine, over ssh."""
 
-import os
 import sys
 from dataclasses import replace
 
@@ -14,8 +13,9 @@ from orchestra.hosts.fleet.inventory.files import Host
 from orchestra.hosts.fleet.ssh.shell import Ssh
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.wheels import wheel_of
+from tests.needs import needs_root
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="machines need root")
+pytestmark = [needs_root, pytest.mark.long]
 
 # Makes `orchestra linger` wait for a line, and then start a child as agents do.
 LINGERS = """

@@ -1,15 +1,13 @@
 """`orchestra service` over ssh, on a machine without an init system."""
 
-import os
 import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.integration.fleet.machines import Machines
+from tests.needs import needs_root
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="machines are namespaces, which need root")
+pytestmark = needs_root
 
 SETUP = f"""set -e
 ln -sf {Path(sys.executable).with_name("orchestra")} /usr/local/bin/orchestra

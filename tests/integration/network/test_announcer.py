@@ -16,9 +16,10 @@ from orchestra_agent.load_balancer import packets
 from orchestra_agent.load_balancer.announcer import Announcer
 from orchestra_agent.services.catalog import ServiceCatalog
 from orchestra_agent.services.routes import SERVICE_NAME_LABEL
+from tests.needs import needs_pod_network
 from tests.waiting import until
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="packet sockets need root")
+pytestmark = needs_pod_network
 V4, V6, MAC = "10.78.0.200", "fd78::200", "02:00:00:00:00:01"
 
 

@@ -1,6 +1,5 @@
 """Nodes without a pod network: `a` and `b` of an ordinary user, `h` of root. The node `r` has one."""
 
-import os
 import re
 import signal
 from collections.abc import Iterator
@@ -10,9 +9,10 @@ import pytest
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import until
 from tests.integration.network.lan import Lan, pod, service
+from tests.needs import needs_pod_network
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root"),
+    needs_pod_network,
 ]
 NODES = ("a", "b", "h", "r")
 _ASK = """

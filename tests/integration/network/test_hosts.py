@@ -8,9 +8,10 @@ import pytest
 
 from orchestra.base.addresses import host_port
 from tests.conformance.netexec import ask, dial, pods_in
-from tests.conformance.networking import becomes, needs_pod_network, netexec, service
+from tests.conformance.networking import becomes, netexec, service
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import NetnsCluster, until
+from tests.needs import needs_pod_network
 
 pytestmark = needs_pod_network
 

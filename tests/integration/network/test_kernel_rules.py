@@ -23,7 +23,8 @@ from orchestra_agent.network.peers import PeerRoutes
 from orchestra_agent.network.ruleset import Ruleset
 from orchestra_agent.services.catalog import ServiceCatalog
 from orchestra_agent.services.routes import Address
-from tests.conformance.networking import becomes, needs_pod_network
+from tests.conformance.networking import becomes
+from tests.needs import needs_pod_network
 from tests.unit.agents.network.samples import LAYOUT, random_targets
 
 pytestmark = needs_pod_network

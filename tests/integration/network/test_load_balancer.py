@@ -1,6 +1,5 @@
 """LoadBalancer Services on three hosts, as a client on their network sees them."""
 
-import os
 import select
 import socket
 from collections.abc import Iterator
@@ -14,8 +13,9 @@ from scripts.chaos_scenarios.network import CENTRE
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import until
 from tests.integration.network.lan import Lan, pod, service
+from tests.needs import needs_pod_network
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = needs_pod_network
 NODES = ("a", "b", "c")
 V4, V6 = "10.77.0.200", "fd77::200"
 

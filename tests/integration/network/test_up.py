@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 import shutil
 import signal
 import sys
@@ -19,9 +18,10 @@ from tests.integration.clusters import PATIENT
 from tests.integration.examples import EXAMPLES
 from tests.integration.netns_cluster import ORCHESTRA
 from tests.integration.network import as_nobody
+from tests.needs import needs_pod_network
 from tests.waiting import until_heard
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="a pod network and a change of user need root")
+pytestmark = needs_pod_network
 
 # Node ports at which not every node accepts TCP connections.
 OTHERS = {

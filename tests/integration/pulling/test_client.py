@@ -20,6 +20,7 @@ from orchestra.security.pki.keys import new_key, public_key_of
 from orchestra_agent.images.contract import ImageFailure
 from tests.faulty_registry import refusal
 from tests.integration.pulling.node import BASE, HALF, TEXT, files, secret
+from tests.needs import require
 from tests.waiting import until
 
 ALI = Login("ali", "sesame")
@@ -105,6 +106,7 @@ def private(tmp_path):
         "auth": {"htpasswd": {"realm": "test", "path": "users"}},
     }
     (tmp_path / "settings").write_text(json.dumps(settings))
+    require("docker-registry")
     words = ["docker-registry", "serve", "settings"]
     with (
         (tmp_path / "log").open("w") as log,

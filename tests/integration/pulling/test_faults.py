@@ -15,6 +15,7 @@ from orchestra_agent.images.contract import ImageFailure
 from tests.faulty_registry import FaultyRegistry
 from tests.images import layer
 from tests.integration.pulling.node import BASE, HALF, TEXT, files
+from tests.needs import needs_root
 from tests.waiting import until
 
 NAME = "r.test/a:1"
@@ -114,7 +115,7 @@ def small_disk(tmp_path):
     subprocess.run(["umount", "--lazy", folder], check=True)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root mounts")
+@needs_root
 async def test_a_full_disk_loses_nothing_and_gets_its_space_back(small_disk, node, registry):
     registry.push("a:1", [BASE])
     registry.push("b:1", [BASE, layer({"fits": "1"}), layer({"b": TEXT * 3}), layer({"c": "c" * 3_000_000})])

@@ -18,6 +18,7 @@ from orchestra.images.registry.uploads import IDLE_SECONDS_MAX, Uploads
 from orchestra.store.image_records import REMOVALS
 from tests.integration.access.secure_master import secure_master
 from tests.integration.registry.calls import ask, manifest_of, pull, push
+from tests.needs import needs_root
 
 
 @pytest.fixture
@@ -93,7 +94,7 @@ def small_disk(tmp_path):
     subprocess.run(["umount", "--lazy", tmp_path], check=True)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+@needs_root
 async def test_uploads_leave_the_reserve_and_give_their_space_back(small_disk, tmp_path_factory):
     folder = tmp_path_factory.mktemp("reserve") / "m1"
     async with secure_master(folder) as master:

@@ -1,7 +1,6 @@
 """systemd's own verdict on the units, and what a process tells it."""
 
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -11,13 +10,14 @@ import pytest
 
 from orchestra.hosts.services.definitions import systemd_unit
 from orchestra.hosts.services.layout import ROLES, Layout
+from tests.needs import require
 
 ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
 
 
 @pytest.mark.parametrize("mistake", ["", "WatchdogSecs=1\n"])
 def test_systemd_verifies_the_units(tmp_path: Path, mistake: str) -> None:
-    assert shutil.which("systemd-analyze"), "./scripts/install systemd"
+    require("systemd-analyze")
     for layout in map(Layout, ROLES):
         (tmp_path / layout.unit.name).write_text(systemd_unit(layout, ORCHESTRA) + mistake)
     done = subprocess.run(
