@@ -12,6 +12,7 @@ from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.security.access.sealed_store import key_number
 from orchestra.store.mvcc.model import Range
 from tests.integration.access.secure_master import files_with, secure_master, typed
+from tests.needs import needs
 from tests.waiting import until
 
 CREATE = "create secret generic s --from-literal=k=correct-horse"
@@ -133,6 +134,7 @@ async def test_closing_a_cluster_without_the_peer_rule_keeps_its_owner_in(tmp_pa
         assert "admin-" in await master.good("auth whoami")
 
 
+@needs("etcdctl")
 async def test_etcdctl_calls_with_a_certificate_or_a_password(master, tmp_path):
     await master.good("create clusterrole app --verb * --resource keys.orchestra.dev --resource-name app/")
     await master.good("create clusterrolebinding app --clusterrole app --user app")

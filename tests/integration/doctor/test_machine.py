@@ -7,6 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.needs import needs_pod_network
+
+pytestmark = needs_pod_network
+
 # Whatever the doctor reads or fixes is the machine's own. Without /run/systemd it leaves the real NTP alone.
 HEALTHY = """
 set -e

@@ -10,6 +10,9 @@ from orchestra.hosts.fleet.checks import Candidate, examine, gather
 from orchestra.hosts.fleet.inventory.files import parse_hosts
 from orchestra.hosts.fleet.ssh.shell import Ssh
 from tests.integration.fleet.machines import Machines
+from tests.needs import needs_pod_network
+
+pytestmark = needs_pod_network
 
 ROLES = frozenset(("master", "agent"))
 FILTER = "nft 'table inet mine { chain in { type filter hook input priority 0; %s; }; }'"

@@ -4,6 +4,9 @@ from pathlib import Path
 
 from tests.integration.fleet.machines import Machines
 from tests.integration.netns_cluster import until
+from tests.needs import needs_pod_network
+
+pytestmark = needs_pod_network
 
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 

@@ -9,7 +9,10 @@ from pathlib import Path
 from orchestra.cli.main import run
 from tests.integration.clusters import PATIENT, PATIENT_COMMAND
 from tests.integration.fleet.machines import Machines
+from tests.needs import needs_pod_network
 from tests.waiting import DEADLINE_SECONDS, until
+
+pytestmark = needs_pod_network
 
 PROGRAM = Path(sys.executable).with_name("orchestra")
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
