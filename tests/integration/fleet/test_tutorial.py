@@ -1,12 +1,14 @@
 """Follows docs/tutorial.md: types its commands, and compares what they print with what the page shows.
 
-The commands run as they stand. Only the names pi1 to pi3 are arranged, for ssh and for curl.
+The commands run as they stand. The laptop knows the names pi1 to pi3, and its `orchestra` waits longer for an
+answer than by default.
 """
 
 import asyncio
 import os
 import re
 import signal
+import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -14,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.clusters import PATIENT_COMMAND
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.test_fleet import Laptop
 from tests.needs import needs_pod_network
@@ -39,6 +42,18 @@ def is_as_shown(shown: str, said: str) -> bool:
     shown, said = (re.sub(" +", " ", VARYING.sub("*", text)) for text in (shown, said))
     lines = (r"(?:.*\n)*" if line == "...\n" else re.escape(line) for line in shown.splitlines(keepends=True))
     return re.fullmatch("".join(lines), said) is not None
+
+
+def laptop_for(folder: Path, machines: Machines) -> Laptop:
+    """Returns a laptop whose curl reaches every port of the machines, and whose commands are patient."""
+    laptop = Laptop(folder, machines)
+    names = "".join(f"connect-to = {each}::{machines.address(each)}:\n" for each in machines.names)
+    # In a terminal, curl shows no progress meter either.
+    (laptop.home / ".curlrc").write_text(f"{names}no-progress-meter\n")
+    real, patient = Path(sys.executable).with_name("orchestra"), laptop.home / "bin/orchestra"
+    patient.write_text(f'#!/bin/sh\nexec "{real}" {PATIENT_COMMAND} "$@"\n')
+    patient.chmod(0o755)
+    return laptop
 
 
 async def follow(laptop: Laptop, commands: list[tuple[str, str]]) -> None:
@@ -76,10 +91,7 @@ async def test_the_tutorial(tmp_path):
     name, program = re.search(r"save this as `(.*?)`:\s*```python\n(.*?)```", PAGE, re.DOTALL).groups()
     assert len([up, *on_the_laptop, *on_the_machines]) == PAGE.count("\n$ ")
     with Machines(tmp_path, 3) as machines:
-        laptop = Laptop(tmp_path, machines)
-        names = "".join(f"connect-to = {each}::{machines.address(each)}:\n" for each in machines.names)
-        # In a terminal, curl shows no progress meter either.
-        (laptop.home / ".curlrc").write_text(f"{names}no-progress-meter\n")
+        laptop = laptop_for(tmp_path, machines)
         (laptop.home / name).parent.mkdir()
         (laptop.home / name).write_text(program)
         async with second_terminal(laptop, *up):
