@@ -71,7 +71,8 @@ async def service_costs() -> list[Figure]:
             # `kubernetes` is the third.
             for have, count in zip((3, *SERVICES), SERVICES, strict=False):
                 last = await _add_services(client, range(have, count), servers)
-                await _until_served(Caller(last, PORT, network=network))
+                for address in (last, steady, moving):
+                    await _until_served(Caller(address, PORT, network=network))
                 found = await _ratios(client, urls)
                 change = await _endpoint_changes(client, Caller(moving, PORT, network=network), servers)
                 change.notes["agent_mb"] = round(sum(map(resident_mb, own_processes(cluster, "n1"))), 1)

@@ -270,9 +270,7 @@ async def _failovers(store: "contextlib.AbstractAsyncContextManager[Running]") -
                 began = loop.time()
                 await _first_write([stub(channel, _KV) for channel in channels])
                 taken.append((loop.time() - began) * 1000)
-            running.processes[leader].wait(10)
-            running.restart(leader)
-            await _all_follow(running)
+            await running.restart(leader)
     return taken
 
 
@@ -299,14 +297,3 @@ async def _first_write(members: "Sequence[KVAsyncStub]") -> None:
         for each in writes:
             each.cancel()
         await asyncio.gather(*writes, return_exceptions=True)
-
-
-async def _all_follow(running: Running) -> None:
-    """Waits until every member answers and has applied nearly all entries."""
-    async with asyncio.timeout(stores.START_SECONDS):
-        while True:
-            answers = [await stores.status(address) for address in running.addresses]
-            indices = [each.raftAppliedIndex for each in answers if each is not None and each.leader]
-            if len(indices) == len(answers) and max(indices) - min(indices) < 10:
-                return
-            await asyncio.sleep(stores.POLL_SECONDS)

@@ -29,9 +29,33 @@ class Running:
     processes: list[subprocess.Popen[bytes]]
     commands: list[list[str]] = field(default_factory=list)
 
-    def restart(self, at: int) -> None:
-        """Starts a killed member again."""
+    async def restart(self, at: int) -> None:
+        """Starts a killed member again, and waits until it has caught up."""
+        self.processes[at].wait(10)
         self.processes[at] = _spawn(self.commands[at])
+        await self.wait_for_all()
+
+    async def wait_for_all(self) -> None:
+        """Waits until every member answers, knows a leader and has applied nearly all entries.
+
+        A leader alone does not tell that: a majority elects it, and the others may open their ports later.
+        Raises: RuntimeError if a member has ended, TimeoutError.
+        """
+        loop = asyncio.get_running_loop()
+        end = loop.time() + START_SECONDS
+        while True:
+            applied = {}
+            for address, process in zip(self.addresses, self.processes, strict=True):
+                if process.poll() is not None:
+                    raise RuntimeError(f"the member at {address} has ended with status {process.returncode}")
+                answer = await status(address)
+                if answer is not None and answer.leader:
+                    applied[address] = answer.raftAppliedIndex
+            if len(applied) == len(self.addresses) and max(applied.values()) - min(applied.values()) < 10:
+                return
+            if loop.time() > end:
+                raise TimeoutError(f"not all of {self.addresses} follow a leader; applied entries: {applied}")
+            await asyncio.sleep(POLL_SECONDS)
 
     async def leader(self, seconds: float = START_SECONDS) -> int:
         """Waits for a leader and returns its index. Raises: TimeoutError."""
@@ -118,7 +142,7 @@ async def _start(commands: list[list[str]], addresses: list[str]) -> AsyncIterat
     processes = [_spawn(command) for command in commands]
     running = Running(addresses, processes, commands)
     try:
-        await running.leader()
+        await running.wait_for_all()
         yield running
     finally:
         for process in running.processes:
