@@ -1,5 +1,7 @@
-"""Serves metrics to Prometheus, in its text format. Imported only if a metrics address is configured.
+"""Serves metrics to Prometheus, in its text format. It is imported only if a metrics address is configured.
 
+The library prometheus-client is not used because it adds 3 to 4 MB to an agent that idles at 42 MB and may
+take 45.
 Source: Prometheus, "Exposition formats", text format 0.0.4.
 """
 
@@ -19,7 +21,7 @@ _CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _REQUEST_BYTES_MAX = 16 << 10
 _REQUEST_S, _ANSWER_S = 5.0, 10.0
 _SCRAPES_MAX = 8
-# A client that sends nothing or too much, or disconnects.
+# A client causes these errors when it sends nothing, sends too much, or disconnects.
 _CLIENT_ERRORS = (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError)
 _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
 
@@ -46,7 +48,7 @@ class Metrics:
         lines.append(f"{name}{{{pairs}}} {value}" if pairs else f"{name} {value}")
 
     def text(self) -> str:
-        """All samples, in the text format."""
+        """Returns all samples in the text format."""
         return "".join(f"{line}\n" for lines in self._families.values() for line in lines)
 
 
@@ -71,7 +73,7 @@ def add_process_metrics(metrics: Metrics) -> None:
 async def serve_metrics(listen: str, read: Callable[[], Awaitable[Metrics]]) -> AsyncIterator[int]:
     """Serves GET /metrics at HOST:PORT while the block runs; yields the port.
 
-    read: collects the metrics, once for each scrape.
+    `read` collects the metrics, and is called once for each scrape.
     Bound: 8 scrapes at once, each with a small request and ten seconds.
     Raises: OrchestraError if it cannot listen on the address, UsageError for an invalid one.
     """
