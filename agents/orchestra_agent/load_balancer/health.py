@@ -23,7 +23,11 @@ _CLIENT_ERRORS: Final = (OSError, TimeoutError, asyncio.IncompleteReadError, asy
 
 
 class HealthChecks:
-    """on_port: called with a Service whose port cannot be listened on, and why; with "" once it can."""
+    """Answers HTTP requests on each Service's health check port with the number of its endpoints here.
+
+    `on_port` is called with a Service, its port and the reason when the port cannot be listened on, and with
+    "" as the reason once it can.
+    """
 
     def __init__(self, catalog: ServiceCatalog, node: str, on_port: Callable[[Key, int, str], None]) -> None:
         self._catalog = catalog
@@ -32,12 +36,12 @@ class HealthChecks:
         self.ports: dict[Key, int] = {}
         self._keys: dict[Place, Key] = {}
         self._changed = False
-        # The oldest first.
+        # The open connections are kept in order, the oldest first.
         self._clients: dict[asyncio.StreamWriter, None] = {}
         self._listeners = NodePortListeners("", self._accept, self._report, random.Random())
 
     def set(self, key: Key, service: core.Service | None) -> None:
-        """Notes a Service's port. `sync` follows."""
+        """Notes a Service's health check port, or that it has none. The next `sync` acts on it."""
         port = service.spec.healthCheckNodePort if service is not None else 0
         self._changed |= self.ports.pop(key, 0) != port
         if port:
@@ -72,6 +76,8 @@ class HealthChecks:
             oldest.close()
         self._clients[writer] = None
         try:
+            # Every request gets the same answer, so none is parsed. h11 would refuse some that load balancers
+            # send, such as HTTP/1.1 without a Host header.
             async with asyncio.timeout(_REQUEST_S):
                 request = await reader.readuntil(b"\r\n\r\n")
             if not writer.is_closing():
@@ -83,18 +89,20 @@ class HealthChecks:
             writer.close()
 
     def _response(self, key: Key, *, with_body: bool) -> bytes:
+        # Imported here, so that an agent whose health check ports nobody asks does not load it.
+        import h11
+
         service = self._catalog.service(key)
         count = 0 if service is None else local_endpoints(service, self._catalog.slices(key), self._node)
         name = {"namespace": key[0], "name": key[1]}
         body = json.dumps({"service": name, "localEndpoints": count, "serviceProxyHealthy": True})
-        lines = (
-            f"HTTP/1.1 {'200 OK' if count else '503 Service Unavailable'}",
-            "Content-Type: application/json",
-            "X-Content-Type-Options: nosniff",
-            f"X-Load-Balancing-Endpoint-Weight: {count}",
-            f"Content-Length: {len(body)}",
-            "Connection: close",
-            "",
-            body if with_body else "",
-        )
-        return "\r\n".join(lines).encode()
+        headers = [
+            ("Content-Type", "application/json"),
+            ("X-Content-Type-Options", "nosniff"),
+            ("X-Load-Balancing-Endpoint-Weight", str(count)),
+            ("Content-Length", str(len(body))),
+            ("Connection", "close"),
+        ]
+        code, reason = (200, "OK") if count else (503, "Service Unavailable")
+        head = h11.Connection(h11.SERVER).send(h11.Response(status_code=code, reason=reason, headers=headers))
+        return head + body.encode() if with_body else head

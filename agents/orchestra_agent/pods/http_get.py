@@ -1,5 +1,6 @@
-"""A minimal HTTP GET for probes and hooks: returns the status code, with limits on everything.
+"""Sends the HTTP GET of a probe or a hook, and returns the status code. Everything that it reads is bounded.
 
+h11 parses the responses. It is imported at the first request, so an agent without HTTP probes does without.
 Source: Kubernetes' pkg/probe/http, also for the messages.
 """
 
@@ -16,25 +17,27 @@ from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
 
 _HEAD_BYTES_MAX = 64 << 10
-# Bodies are read up to here, so that servers can finish a short response.
+# So much of a body is read, so that a server can finish a short response before the connection closes.
 _BODY_BYTES_MAX = 10 << 10
 _REDIRECTS_MAX = 10
 _PIECE = 16 << 10
 _UNSAFE = re.compile(r"[^!-~]")
-_LINE_END = re.compile(rb"\r?\n\r?\n")
+_HEAD_END = re.compile(rb"\r?\n\r?\n")
+_LOCATION = re.compile(rb"^[ \t]*location[ \t]*:(.*)", re.IGNORECASE | re.MULTILINE)
 
 
 class HttpFailure(OrchestraError):
-    """There was no response, or no valid one."""
+    """The server could not be reached, or it sent no valid response."""
 
 
 @dataclass(frozen=True, slots=True)
 class Url:
-    """A URL. path: with its query."""
+    """The URL that a probe or a hook asks for."""
 
     scheme: str
     host: str
     port: int
+    # The path includes the query.
     path: str
 
     def __str__(self) -> str:
@@ -42,11 +45,11 @@ class Url:
 
     @property
     def authority(self) -> str:
-        """host:port."""
+        """The host and the port, as the Host header has them."""
         return host_port(self.host, self.port)
 
     def join(self, location: str) -> "Url":
-        """The target of a redirect. Raises: ValueError."""
+        """Returns the URL to which a redirect from this one leads. Raises: ValueError."""
         from urllib.parse import urljoin, urlsplit
 
         found = urlsplit(urljoin(str(self), location))
@@ -56,62 +59,81 @@ class Url:
 
 
 class _Response:
-    """Parses a response piece by piece. code: 0 until the header is complete."""
+    """A response that arrives piece by piece. Only its status code and its Location header are kept."""
 
     def __init__(self) -> None:
         self._head = bytearray()
-        self._length = -1
-        self._chunked = False
-        self._read = 0
+        self._body_bytes = 0
+        # The code is 0 until the head of the final response has arrived.
         self.code = 0
-        self.location = ""
+        self.location = b""
 
     def feed(self, data: bytes) -> bool:
-        """Whether the response is complete. data: b"" when the connection ends. Raises: HttpFailure."""
+        """Takes the next piece, or b"" at the connection's end. Returns whether enough has been read.
+
+        Once the code is known, it stands, even if the body is malformed or cut short.
+        Raises: HttpFailure.
+        """
+        import h11
+
         if not data:
             if not self.code:
                 raise HttpFailure("EOF")
             return True
+        # h11 gets each head whole, so that one which it refuses can still be read.
         while not self.code:
             self._head += data
-            end = _LINE_END.search(self._head)
+            end = _HEAD_END.search(self._head)
             if end is None:
                 if len(self._head) > _HEAD_BYTES_MAX:
                     raise HttpFailure(f"server response headers exceeded {_HEAD_BYTES_MAX} bytes; aborted")
                 return False
-            head, data = bytes(self._head[: end.start()]), bytes(self._head[end.end() :])
+            head, data = bytes(self._head[: end.end()]), bytes(self._head[end.end() :])
             self._head.clear()
             self._take_head(head)
-        self._read += len(data)
-        last = self._chunked and data.endswith(b"0\r\n\r\n")
-        return last or self._read >= _BODY_BYTES_MAX or 0 <= self._length <= self._read
+        self._body_bytes += len(data)
+        if data:
+            self._http.receive_data(data)
+        try:
+            while isinstance(event := self._http.next_event(), h11.Data):
+                pass
+        except h11.RemoteProtocolError:
+            return True
+        return event is not h11.NEED_DATA or self._body_bytes >= _BODY_BYTES_MAX
 
     def _take_head(self, head: bytes) -> None:
-        lines = head.decode("latin-1").splitlines() or [""]
-        words = lines[0].split(None, 2)
+        import h11
+
+        self._http = h11.Connection(h11.CLIENT)
+        # h11 needs only the method. It would refuse some of the headers that a manifest may give.
+        self._http.send(h11.Request(method="GET", target="/", headers=[("Host", "")]))
+        self._http.receive_data(head)
+        try:
+            event = self._http.next_event()
+        except h11.RemoteProtocolError:
+            self._take_sloppy_head(head)
+        else:
+            if isinstance(event, h11.Response):
+                self.code, self.location = event.status_code, dict(event.headers).get(b"location", b"")
+
+    def _take_sloppy_head(self, head: bytes) -> None:
+        """Reads a head that h11 refuses, for instance for a space in a header's name.
+
+        Go's client accepts many of these, so such a server passes its probes in Kubernetes.
+        """
+        line = head.decode("latin-1").splitlines()[0]
+        words = line.split(None, 2)
         if len(words) < 2 or not words[0].startswith("HTTP/") or not words[1].isdigit():
-            raise HttpFailure(f'malformed HTTP response "{lines[0][:80]}"')
-        code = int(words[1])
-        if 100 <= code < 200:
-            # An interim response.
-            return
-        self.code = code
-        for line in lines[1:]:
-            name, _, value = line.partition(":")
-            match name.strip().lower():
-                case "content-length":
-                    self._length = int(value) if value.strip().isdigit() else -1
-                case "transfer-encoding":
-                    self._chunked = "chunked" in value.lower()
-                case "location":
-                    self.location = value.strip()
-        if code in (204, 304):
-            self._length = 0
+            raise HttpFailure(f'malformed HTTP response "{line[:80]}"')
+        # The codes from 100 to 199 belong to interim responses.
+        if not 100 <= int(words[1]) < 200:
+            self.code = int(words[1])
+            self.location = b"".join(_LOCATION.findall(head)[-1:]).strip()
 
 
 @lru_cache(maxsize=1)
 def _any_certificate() -> ssl.SSLContext:
-    """Probes accept any certificate, as in Kubernetes."""
+    """Returns TLS settings that accept any certificate, as Kubernetes' probes do."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -119,7 +141,7 @@ def _any_certificate() -> ssl.SSLContext:
 
 
 async def connect(host: str, port: int) -> socket.socket:
-    """Connects. A plain socket, because asyncio's transports cost more than the whole probe.
+    """Returns a connected plain socket, because asyncio's transports cost more than the whole probe.
 
     Raises: HttpFailure.
     """
@@ -137,7 +159,7 @@ async def connect(host: str, port: int) -> socket.socket:
 
 
 def _reason(error: OSError) -> str:
-    """The error without numbers and addresses: `connection refused`."""
+    """Returns the error's text without numbers and addresses, such as `connection refused`."""
     return (os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)).lower()
 
 
@@ -198,7 +220,7 @@ async def get(url: Url, headers: Sequence[tuple[str, str]]) -> int:
             response = await _exchange(current, _request(current, headers))
             if response.code not in (301, 302, 303, 307, 308) or not response.location:
                 break
-            following = current.join(response.location)
+            following = current.join(response.location.decode("latin-1"))
         except ValueError:
             raise HttpFailure(f'Get "{current}": failed to parse Location header') from None
         except HttpFailure as error:
