@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import ssl
 import subprocess
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -19,7 +20,7 @@ Serve = Callable[[bytes, asyncio.StreamWriter], Awaitable[None]]
 async def serving(
     answer: bytes | Serve, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[tuple[Url, list[bytes]]]:
-    """A server that gives everybody the same answer, then keeps silent; what it was asked."""
+    """Runs a server that gives every client the same answer and stays connected. Yields its requests too."""
     asked: list[bytes] = []
     writers: list[asyncio.StreamWriter] = []
 
@@ -57,6 +58,14 @@ async def code(answer: bytes | Serve, tls: ssl.SSLContext | None = None) -> int:
         (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", 200),
         (b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n", 503),
         (b"HTTP/1.1 302 Found\r\nContent-Length: 0\r\n\r\n", 302),
+        (b"HTTP/1.1 200\r\nContent-Length: 0\r\n\r\n", 200),
+        (b"HTTP/1.1 200 OK\r\nX: a\r\n b\r\nY: \xff\r\nContent-Length: 0\r\n\r\n", 200),
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2;a=b\r\nok\r\n0\r\nX: 1\r\n\r\n", 200),
+        # h11 refuses the heads from here on.
+        (b"HTTP/1.1  200  OK\r\nContent-Length: 0\r\n\r\n", 200),
+        (b"HTTP/1.1 500 No\r\nSpace in name : 1\r\nContent-Length: 0\r\n\r\n", 500),
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: identity\r\nContent-Length: 2\r\n\r\nok", 200),
+        (b"HTTP/1.1 103 Hints\r\nno colon\r\n\r\nHTTP/1.1 204 None\r\n\r\n", 204),
     ],
 )  # fmt: skip
 async def test_response_is_read_to_its_end(answer: bytes, expected: int) -> None:
@@ -68,6 +77,17 @@ async def test_body_without_a_length_ends_with_the_connection() -> None:
         writer.write(b"HTTP/1.0 200 OK\r\n\r\nsome")
         await writer.drain()
         writer.write(b"thing")
+        writer.close()
+
+    assert await code(serve) == 200
+
+
+@pytest.mark.parametrize(
+    "rest", [b"Content-Length: 9\r\n\r\nok", b"Transfer-Encoding: chunked\r\n\r\n9\r\nok"]
+)
+async def test_the_code_stands_when_the_body_is_cut_short(rest: bytes) -> None:
+    async def serve(_: bytes, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"HTTP/1.1 200 OK\r\n" + rest)
         writer.close()
 
     assert await code(serve) == 200
@@ -106,16 +126,19 @@ async def test_connection_errors_name_the_url() -> None:
         await get(Url("http", "127.0.0.1", 1, "/"), [])
 
 
-async def test_only_redirects_to_the_same_host_are_followed() -> None:
+@pytest.mark.parametrize("more", [b"", b"Space in name: 1\r\n"])
+async def test_only_redirects_to_the_same_host_are_followed(more: bytes) -> None:
     async def serve(request: bytes, writer: asyncio.StreamWriter) -> None:
         if b"GET /end" in request:
             writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
         else:
-            writer.write(b"HTTP/1.1 301 Moved\r\nLocation: /end?x=1\r\nContent-Length: 0\r\n\r\n")
+            writer.write(b"HTTP/1.1 301 Moved\r\nLocation: /end?x=1\r\n%bContent-Length: 0\r\n\r\n" % more)
 
     assert await code(serve) == 200
     assert await code(b"HTTP/1.1 307 x\r\nLocation: http://example.com/\r\nContent-Length: 0\r\n\r\n") == 307
-    assert await code(b"HTTP/1.1 307 x\r\nLocation: /again\r\nContent-Length: 0\r\n\r\n") == 307, "for ever"
+    assert await code(b"HTTP/1.1 307 x\r\nLocation: /again\r\nContent-Length: 0\r\n\r\n") == 307, (
+        "an endless redirect"
+    )
 
 
 async def test_headers_of_the_manifest_override_defaults() -> None:
@@ -153,3 +176,11 @@ def own_certificate(tmp_path: Path) -> ssl.SSLContext:
 
 async def test_any_certificate_is_accepted(own_certificate: ssl.SSLContext) -> None:
     assert await code(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", own_certificate) == 200
+
+
+def test_an_agent_without_http_probes_or_health_checks_does_not_load_h11() -> None:
+    modules = "orchestra_agent.main, orchestra_agent.pods.http_get, orchestra_agent.load_balancer.health"
+    script = f"import sys, {modules}; print('h11' in sys.modules)"
+    assert (
+        subprocess.run([sys.executable, "-c", script], check=True, capture_output=True).stdout == b"False\n"
+    )
