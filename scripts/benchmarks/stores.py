@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import shutil
 import subprocess
 import sys
@@ -23,23 +24,26 @@ _ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
 
 @dataclass(slots=True)
 class Running:
-    """A running store. addresses: of the members' etcd APIs. processes, commands: in the same order."""
+    """A running store. The lists have one entry for each member, in the same order."""
 
+    # These are the addresses of the members' etcd APIs.
     addresses: list[str]
     processes: list[subprocess.Popen[bytes]]
     commands: list[list[str]] = field(default_factory=list)
+    # All members write their logs to this file.
+    log: Path = Path(os.devnull)
 
     async def restart(self, at: int) -> None:
         """Starts a killed member again, and waits until it has caught up."""
         self.processes[at].wait(10)
-        self.processes[at] = _spawn(self.commands[at])
+        self.processes[at] = _spawn(self.commands[at], self.log)
         await self.wait_for_all()
 
     async def wait_for_all(self) -> None:
         """Waits until every member answers, knows a leader and has applied nearly all entries.
 
         A leader alone does not tell that: a majority elects it, and the others may open their ports later.
-        Raises: RuntimeError if a member has ended, TimeoutError.
+        Raises: RuntimeError if a member has ended, or after START_SECONDS.
         """
         loop = asyncio.get_running_loop()
         end = loop.time() + START_SECONDS
@@ -47,15 +51,20 @@ class Running:
             applied = {}
             for address, process in zip(self.addresses, self.processes, strict=True):
                 if process.poll() is not None:
-                    raise RuntimeError(f"the member at {address} has ended with status {process.returncode}")
+                    raise self._failure(f"the member at {address} has ended with status {process.returncode}")
                 answer = await status(address)
                 if answer is not None and answer.leader:
                     applied[address] = answer.raftAppliedIndex
             if len(applied) == len(self.addresses) and max(applied.values()) - min(applied.values()) < 10:
                 return
             if loop.time() > end:
-                raise TimeoutError(f"not all of {self.addresses} follow a leader; applied entries: {applied}")
+                raise self._failure(f"not all members follow a leader; they have applied {applied}")
             await asyncio.sleep(POLL_SECONDS)
+
+    def _failure(self, what: str) -> RuntimeError:
+        return RuntimeError(
+            f"{what}; the members' log ends with\n{self.log.read_text(errors='replace')[-2000:]}"
+        )
 
     async def leader(self, seconds: float = START_SECONDS) -> int:
         """Waits for a leader and returns its index. Raises: TimeoutError."""
@@ -71,10 +80,9 @@ class Running:
         raise TimeoutError("no member leads")
 
 
-def _spawn(command: Sequence[str]) -> subprocess.Popen[bytes]:
-    return subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-    )
+def _spawn(command: Sequence[str], log: Path = Path(os.devnull)) -> subprocess.Popen[bytes]:
+    with log.open("ab") as errors:
+        return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=errors)
 
 
 async def status(address: str) -> cluster_pb.StatusResponse | None:
@@ -112,7 +120,7 @@ async def orchestra(members: int) -> AsyncIterator[Running]:
                 command += ["--peer-listen", peers[at], "--initial-cluster", initial]
             commands.append(command)
             addresses.append(etcd)
-        async with _start(commands, addresses) as running:
+        async with _start(commands, addresses, Path(folder, "log")) as running:
             yield running
 
 
@@ -133,14 +141,14 @@ async def etcd(members: int) -> AsyncIterator[Running]:
             command += ["--listen-peer-urls", peers[at], "--initial-advertise-peer-urls", peers[at]]
             commands.append([*command, "--initial-cluster", initial])
             addresses.append(address)
-        async with _start(commands, addresses) as running:
+        async with _start(commands, addresses, Path(folder, "log")) as running:
             yield running
 
 
 @contextlib.asynccontextmanager
-async def _start(commands: list[list[str]], addresses: list[str]) -> AsyncIterator[Running]:
-    processes = [_spawn(command) for command in commands]
-    running = Running(addresses, processes, commands)
+async def _start(commands: list[list[str]], addresses: list[str], log: Path) -> AsyncIterator[Running]:
+    processes = [_spawn(command, log) for command in commands]
+    running = Running(addresses, processes, commands, log)
     try:
         await running.wait_for_all()
         yield running
