@@ -5,10 +5,12 @@ runs,
 
 - every new event loop is a `VirtualLoop`, that of pytest-asyncio as well as that of `asyncio.run`;
 - `time.time` and `time.monotonic`, and with them `SystemClock`, show the time of the loop that was made last;
+- `random` starts from one seed, and so does each `random.Random()` that is given none;
 - whatever would let the machine decide fails the test: a socket, a process, a thread or a real sleep.
 """
 
 import asyncio
+import random
 import sys
 import threading
 import time
@@ -16,6 +18,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
+import grpc.aio
 import pytest
 import uvloop
 
@@ -36,6 +39,20 @@ _DEEDS = {
     "os.posix_spawn": "starts a process",
     "os.system": "starts a process",
 }
+# These raise no audit event, so the guard replaces them.
+_UNAUDITED = (
+    (time, "sleep", "sleeps on the system's clock"),
+    (uvloop, "Loop", "runs a loop on the system's clock"),
+    (threading.Thread, "start", "starts a thread"),
+    (grpc.aio, "server", "binds a socket"),
+    (grpc.aio, "insecure_channel", "connects a socket"),
+    (grpc.aio, "secure_channel", "connects a socket"),
+    (VirtualLoop, "sock_connect", "connects a socket"),
+    (VirtualLoop, "subprocess_exec", "starts a process"),
+    (VirtualLoop, "subprocess_shell", "starts a process"),
+    (VirtualLoop, "add_reader", "waits for a descriptor"),
+    (VirtualLoop, "add_writer", "waits for a descriptor"),
+)
 # Each open `guarded` block has a list of what it has refused. The innermost block is the last.
 _refused: list[list[str]] = []
 
@@ -82,6 +99,13 @@ class _VirtualTime:
         return self.time_ns() / NS_PER_SECOND
 
 
+class _SeededRandom(random.Random):
+    """A generator that takes its seed from the module `random` instead of the system, unless it is given one."""
+
+    def __init__(self, seed: Any = None) -> None:
+        super().__init__(random.getrandbits(64) if seed is None else seed)
+
+
 @contextmanager
 def guarded() -> Iterator[None]:
     """Holds the rule within the block. A refusal that was caught, or lost in a task, fails at its end."""
@@ -91,14 +115,16 @@ def guarded() -> Iterator[None]:
             patch.setattr(module, "new_event_loop", virtual.new_loop)
         for name in ("monotonic", "monotonic_ns", "time", "time_ns"):
             patch.setattr(time, name, getattr(virtual, name))
-        patch.setattr(time, "sleep", lambda seconds: _refuse("sleeps on the system's clock"))
-        patch.setattr(uvloop, "Loop", lambda: _refuse("runs a loop on the system's clock"))
-        patch.setattr(threading.Thread, "start", lambda thread: _refuse("starts a thread"))
+        for owner, name, deed in _UNAUDITED:
+            patch.setattr(owner, name, lambda *_, deed=deed, **__: _refuse(deed))
+        patch.setattr(random, "Random", _SeededRandom)
+        random.seed(0)
         _refused.append([])
         try:
             yield
         finally:
             refused = _refused.pop()
+            random.seed()
     if refused:
         pytest.fail(refused[0], pytrace=False)
 

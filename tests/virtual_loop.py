@@ -30,6 +30,18 @@ class Livelock(AssertionError):
     """Time stands still though work goes on."""
 
 
+def carry_out(job: Callable[[], T], done: asyncio.Future[T]) -> None:
+    """Runs a job as a thread would: its outcome goes to `done`, unless nobody waits for that any more."""
+    try:
+        result = job()
+    except BaseException as error:  # noqa: BLE001 - it is raised where the job is awaited
+        if not done.cancelled():
+            done.set_exception(error)
+    else:
+        if not done.cancelled():
+            done.set_result(result)
+
+
 class _Task(asyncio.Task[Any]):
     """A task that hashes by its number."""
 
@@ -84,27 +96,18 @@ class VirtualLoop(asyncio.BaseEventLoop):
         It must not raise NotImplementedError: grpc.aio would take that for a sign to poll in a thread of its
         own, in every later loop of the process too.
         """
-        raise AssertionError(
-            "a virtual loop cannot wait for a descriptor: the test belongs in tests/integration"
-        )
+        raise AssertionError("a simulated program opens a real connection")
 
-    add_writer = add_reader
+    def add_signal_handler(self, sig: int, callback: Any, *args: Any) -> None:
+        """Does nothing, because no signal arrives in virtual time."""
+
+    def remove_signal_handler(self, sig: int) -> bool:
+        return False
 
     def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
         """Runs the job in the loop's next turn instead of a thread, even if its caller is cancelled before."""
         done: asyncio.Future[T] = self.create_future()
-
-        def work() -> None:
-            try:
-                result = func(*args)
-            except BaseException as error:  # noqa: BLE001 - it is raised where the job is awaited
-                if not done.cancelled():
-                    done.set_exception(error)
-            else:
-                if not done.cancelled():
-                    done.set_result(result)
-
-        self.call_soon(work)
+        self.call_soon(carry_out, lambda: func(*args), done)
         return done
 
     def pass_time(self, timeout: float | None) -> None:

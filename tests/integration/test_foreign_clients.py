@@ -16,8 +16,8 @@ from orchestra.aio.rpc.http2.server import Http2Server
 from tests.integration.api_master import Master, serving
 from tests.integration.interop import METHODS
 from tests.integration.judges import program
+from tests.integration.rpc.certificates import Authority
 from tests.needs import needs
-from tests.unit.aio.certificates import Authority
 from tests.waiting import DEADLINE_SECONDS
 
 ROOT = Path(__file__).parents[2]

@@ -16,7 +16,7 @@ from orchestra.aio.rpc.http2 import client_connection
 from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.http2.server import Http2Server
 from tests.integration.judges import program
-from tests.unit.aio.certificates import Authority
+from tests.integration.rpc.certificates import Authority
 from tests.waiting import DEADLINE_SECONDS
 
 # Header blocks of several times this length are to exceed the largest frame that the server takes.

@@ -1,6 +1,7 @@
 """The virtual loop itself: time that jumps, and the two ways in which nothing goes on."""
 
 import asyncio
+import threading
 
 import pytest
 
@@ -41,3 +42,16 @@ def test_work_that_goes_round_in_circles_is_noticed(monkeypatch: pytest.MonkeyPa
 
     with pytest.raises(Livelock, match="time stands still"):
         run(main)
+
+
+async def test_a_job_for_a_thread_runs_in_the_loop_and_hands_back_its_result_or_its_error() -> None:
+    assert await asyncio.to_thread(threading.get_ident) == threading.get_ident()
+    with pytest.raises(ValueError, match="invalid literal"):
+        await asyncio.to_thread(int, "x")
+
+
+async def test_a_job_for_a_thread_is_done_even_if_nobody_waits_for_it_any_more() -> None:
+    done: list[str] = []
+    asyncio.get_running_loop().run_in_executor(None, done.append, "written").cancel()
+    await asyncio.sleep(0)
+    assert done == ["written"]

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from orchestra.aio.racing import first_to_work
+from tests.waiting import until
 
 SECONDS = 30
 FAILURES = (ConnectionRefusedError,)
@@ -82,8 +83,7 @@ async def test_a_late_success_is_discarded() -> None:
     attempts = [ways.silent("one"), ways.silent("two")]
     racing = asyncio.ensure_future(first_to_work(attempts, FAILURES, ways.discard, stagger_seconds=0.001))
     async with asyncio.timeout(SECONDS):
-        while len(ways.begun) < 2:  # noqa: ASYNC110 - only the ways know
-            await asyncio.sleep(0.001)
+        await until(lambda: len(ways.begun) == 2)
         ways.late.set()
         assert await racing == (0, "one")
     assert ways.discarded == ["two"]

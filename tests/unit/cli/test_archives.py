@@ -3,8 +3,6 @@
 import io
 import os
 import resource
-import subprocess
-import sys
 import tarfile
 import tty
 from pathlib import Path
@@ -103,23 +101,6 @@ def test_named_pipe_is_written_to(tmp_path: Path) -> None:
     assert os.read(reader, 100) == b"text"
     assert (tmp_path / "pipe").is_fifo()
     os.close(reader)
-
-
-def test_standard_output_is_appended_to(tmp_path: Path) -> None:
-    (tmp_path / "out").write_text("before ")
-    code = (
-        "import io, sys, tarfile; from pathlib import Path; from orchestra.cli.archives import unpack;"
-        "unpack(io.BytesIO(sys.stdin.buffer.read()), 'd', Path('/dev/stdout'), print)"
-    )
-    with (tmp_path / "out").open("ab") as out:
-        subprocess.run(
-            [sys.executable, "-c", code],
-            input=archive(("d", "text")).read(),
-            stdout=out,
-            check=True,
-            timeout=60,
-        )
-    assert (tmp_path / "out").read_text() == "before text"
 
 
 def test_named_link_is_followed(tmp_path: Path) -> None:

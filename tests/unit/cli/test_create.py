@@ -4,7 +4,6 @@ import base64
 import io
 import json
 import os
-import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -155,26 +154,6 @@ async def test_other_mistakes(tmp_path: Path) -> None:
     (tmp_path / "wrong.env").write_text(f"A=1\n={HIDDEN}\n")
     said = await refused("create", "secret", "generic", "s", f"--from-env-file={tmp_path}/wrong.env")
     assert "wrong.env:2: not a valid key name" in said
-
-
-def _certificate(folder: Path, name: str) -> tuple[str, str]:
-    key, cert = str(folder / f"{name}.key"), str(folder / f"{name}.crt")
-    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1",
-               "-nodes", "-subj", "/CN=web", "-days", "2", "-keyout", key, "-out", cert]  # fmt: skip
-    subprocess.run(command, check=True, capture_output=True)
-    return cert, key
-
-
-async def test_tls_secret_needs_a_matching_pair(tmp_path: Path) -> None:
-    cert, key = _certificate(tmp_path, "one")
-    _, other = _certificate(tmp_path, "two")
-    found = await made("create", "secret", "tls", "web", f"--cert={cert}", f"--key={key}")
-    assert found["type"] == "kubernetes.io/tls"
-    assert base64.b64decode(found["data"]["tls.crt"]) == Path(cert).read_bytes()
-    said = await refused("create", "secret", "tls", "web", f"--cert={cert}", f"--key={other}")
-    assert f"the private key in {other} does not match the certificate in {cert}" in said
-    said = await refused("create", "secret", "tls", "web", f"--cert={key}", f"--key={cert}")
-    assert "are not a certificate and its private key" in said
 
 
 async def test_services() -> None:

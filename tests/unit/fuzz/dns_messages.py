@@ -9,7 +9,7 @@ from orchestra_agent.dns import messages
 from orchestra_agent.dns.cache import Cache
 from orchestra_agent.dns.exchange import reply_to
 from orchestra_agent.dns.zone import Zone
-from tests.unit.agents.dns.stage import NETWORK, OWN, WEB, reply_with, shop
+from tests.unit.agents.dns.samples import NETWORK, OWN, WEB, reply_with, shop
 
 ZONE = Zone(shop(), NETWORK, OWN)
 ASKED = dns.message.make_query("a.example", "A", id=1, use_edns=0)

@@ -8,7 +8,7 @@ from orchestra.base.errors import Unavailable
 from orchestra.master.hello import HelloResponder
 from orchestra.master.joining import has_run
 from orchestra.store.replication.bootstrap import several_members
-from orchestra.store.replication.member import Member
+from tests.unit.store.replication.members import open_member
 
 _CLUSTER = {"m1": ["127.0.0.1:1"], "m2": ["127.0.0.1:2"], "m3": ["127.0.0.1:3"]}
 
@@ -19,7 +19,7 @@ async def test_a_master_that_opens_its_store_gives_no_empty_answer(tmp_path: Pat
     assert not has_run(data_dir)
     new = HelloResponder(is_new=True)
     assert not new.hello().cluster
-    async with await Member.open(data_dir, "m2", bootstrap=several_members(_CLUSTER, "m2")) as member:
+    async with await open_member(data_dir, "m2", bootstrap=several_members(_CLUSTER, "m2")) as member:
         new.member = member
         assert new.hello().cluster == member.cluster_id
     assert has_run(data_dir)

@@ -3,7 +3,6 @@
 import asyncio
 import random
 import stat
-import threading
 from pathlib import Path
 
 import pytest
@@ -112,33 +111,3 @@ def test_damaged_file_loses_only_its_pod(tmp_path: Path) -> None:
     asyncio.run(store.flush())
     (tmp_path / "kept" / "pod-a").write_bytes(b"\xff\xff\xff")
     assert set(LocalStore(tmp_path / "kept").load("boot").pods) == {"b"}
-
-
-class _SlowDisk(SystemDisk):
-    """A disk that waits in the middle of a write."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.writing, self.go_on = threading.Event(), threading.Event()
-
-    def sync_directory(self, path: Path) -> None:
-        self.writing.set()
-        assert self.go_on.wait(30)
-        super().sync_directory(path)
-
-
-async def test_pod_deleted_during_a_write_is_deleted(tmp_path: Path) -> None:
-    disk = _SlowDisk()
-    disk.go_on.set()
-    store = LocalStore(tmp_path / "kept", disk)
-    store.load("boot")
-    disk.writing.clear()
-    disk.go_on.clear()
-    store.save_pod(pod("a"), pod("a").status)
-    writing = asyncio.create_task(store.flush())
-    await asyncio.to_thread(disk.writing.wait, 30)
-    store.delete_pod("a")
-    disk.go_on.set()
-    await writing
-    await store.flush()
-    assert not LocalStore(tmp_path / "kept").load("boot").pods

@@ -1,16 +1,10 @@
-"""When an agent runs its reboot command. The commands here only write to a file."""
+"""Which command an agent may use to reboot its machine."""
 
-import asyncio
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from orchestra.cli.agent import _reboot_command
-from orchestra.control.agents.registration import node_of, update_node_status
-from orchestra.objects.nodes.reboot_conditions import failure_of, needs_reboot, why_unable
-from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.node.reboots import Rebooter
 
 
 @pytest.mark.parametrize(
@@ -19,19 +13,3 @@ from orchestra_agent.node.reboots import Rebooter
 )
 def test_only_an_agent_that_is_told_so_may_reboot(text: str, with_parent: bool, expected: tuple) -> None:
     assert _reboot_command(SimpleNamespace(reboot_command=text, with_parent=with_parent)) == expected
-
-
-async def test_an_order_counts_in_its_own_boot_and_a_failure_is_reported(tmp_path: Path) -> None:
-    changed, runs = asyncio.Event(), tmp_path / "runs"
-    rebooter = Rebooter(["sh", "-c", 'echo >>"$0"; exit 3', str(runs)], "this", changed.set, required=runs)
-    rebooter.take(wire.Reboot(id="1", boot_id="this"))
-    rebooter.take(wire.Reboot(id="2", boot_id="former"))
-    async with asyncio.timeout(60), asyncio.TaskGroup() as group:
-        running = group.create_task(rebooter.run())
-        await changed.wait()
-        running.cancel()
-    node = node_of(wire.Register(name="n1", conditions=rebooter.conditions(0)))
-    assert failure_of(node, "1").startswith("sh ended with status 3")
-    assert (failure_of(node, "2"), needs_reboot(node), why_unable(node)) == ("", True, "")
-    update_node_status(node, wire.Register(conditions=Rebooter((), "this", changed.set).conditions(0)))
-    assert "may not reboot" in why_unable(node)

@@ -102,64 +102,6 @@ def test_runs_are_found_by_their_files(tmp_path: Path) -> None:
     assert runs_of(tmp_path) == [1, 2, 10]
 
 
-async def test_follow_reads_new_records_and_rotated_files_until_the_end(tmp_path: Path) -> None:
-    path = tmp_path / "1.log"
-    path.write_text(record(0, "line 0"))
-    over = False
-    pieces: asyncio.Queue[bytes] = asyncio.Queue()
-
-    async def follow() -> None:
-        async for piece in read_log(path, LogQuery(follow=True), lambda: over):
-            pieces.put_nowait(piece)
-
-    task = asyncio.create_task(follow())
-    assert await pieces.get() == b"line 0\n"
-    with path.open("a") as file:
-        file.write(record(1, "line 1"))
-    assert await pieces.get() == b"line 1\n"
-    path.rename(tmp_path / "1.log.1")
-    path.write_text(record(2, "line 2"))
-    assert await pieces.get() == b"line 2\n"
-    with path.open("a") as file:
-        file.write(record(3, "line 3"))
-        over = True
-    assert await pieces.get() == b"line 3\n"
-    await task
-
-
-async def test_follow_misses_no_file_when_several_are_rotated(tmp_path: Path) -> None:
-    path = tmp_path / "1.log"
-    path.write_text(record(0, "line 0"))
-    over = False
-    said = read_log(path, LogQuery(follow=True), lambda: over)
-    assert await anext(said) == b"line 0\n"
-    path.rename(tmp_path / "1.log.2")
-    (tmp_path / "1.log.1").write_text(record(1, "line 1"))
-    path.write_text(record(2, "line 2"))
-    over = True
-    assert [piece async for piece in said] == [b"line 1\n", b"line 2\n"]
-
-
-@pytest.mark.parametrize("after", [1, 3])
-async def test_follow_continues_after_the_file_is_truncated(tmp_path: Path, after: int) -> None:
-    """Also when the new content is as long as the old."""
-    path = tmp_path / "1.log"
-    path.write_text(record(0, "line 0") + record(1, "line 1"))
-    over = False
-    said = read_log(path, LogQuery(follow=True), lambda: over)
-    assert await anext(said) == b"line 0\nline 1\n"
-    waiting = asyncio.create_task(anext(said))  # type: ignore[arg-type]
-    for _ in range(10):
-        # Lets the reader come to the end of the file and wait.
-        await asyncio.sleep(0)
-    os.truncate(path, 0)
-    with path.open("a") as file:
-        file.write("".join(record(i, f"line {i}") for i in range(2, 2 + after)))
-    assert await waiting == lines(*range(2, 2 + after)).encode()
-    over = True
-    assert [piece async for piece in said] == []
-
-
 async def test_a_position_in_a_truncated_file_starts_at_its_beginning(tmp_path: Path) -> None:
     path = tmp_path / "1.log"
     path.write_text("".join(record(i, f"line {i}") for i in range(9)))

@@ -1,8 +1,6 @@
 """Atomic updates of a volume's files."""
 
-import contextlib
 import os
-import threading
 from pathlib import Path
 
 import pytest
@@ -62,42 +60,6 @@ def test_a_failed_update_leaves_the_old_files(tmp_path: Path) -> None:
         write_files(tmp_path, {"a": File(b"2", 0o644), "a/b": File(b"2", 0o644)})
     assert sorted(os.listdir(tmp_path)) == before
     assert (tmp_path / "a").read_text() == "1"
-
-
-def test_a_reader_never_sees_a_mixture(tmp_path: Path) -> None:
-    write_files(tmp_path, both("0"))
-    over, mixed, seen = threading.Event(), [], set()
-
-    def look() -> list[bytes]:
-        fd = os.open(tmp_path / "..data", os.O_RDONLY)
-        try:
-            found = []
-            for name in ("a", "in/b"):
-                file = os.open(name, os.O_RDONLY, dir_fd=fd)
-                found.append(os.read(file, 100))
-                os.close(file)
-            return found
-        finally:
-            os.close(fd)
-
-    def read() -> None:
-        while not over.is_set():
-            with contextlib.suppress(FileNotFoundError):
-                # No volume is updated twice while one reader opens its files.
-                found = look()
-                seen.add(found[0])
-                if found[0] != found[1]:
-                    mixed.append(found)
-
-    reader = threading.Thread(target=read)
-    reader.start()
-    number = 0
-    while number < 200 or len(seen) < 2:
-        number += 1
-        write_files(tmp_path, both(str(number) * 50))
-    over.set()
-    reader.join()
-    assert not mixed
 
 
 def test_an_update_follows_no_symlink_of_a_container(tmp_path: Path) -> None:

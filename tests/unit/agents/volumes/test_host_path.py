@@ -1,6 +1,7 @@
 """hostPath's types."""
 
-import socket
+import os
+import stat
 from pathlib import Path
 
 import pytest
@@ -41,7 +42,6 @@ def test_a_path_of_another_type_is_refused(tmp_path: Path, name: str, kind: str,
 
 
 def test_an_existing_path_is_used(tmp_path: Path) -> None:
-    with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(tmp_path / "s"))
-        assert provide(tmp_path / "s", "Socket") == tmp_path / "s"
+    os.mknod(tmp_path / "s", stat.S_IFSOCK)
+    assert provide(tmp_path / "s", "Socket") == tmp_path / "s"
     assert provide(Path("/dev/null"), "CharDevice") == Path("/dev/null")

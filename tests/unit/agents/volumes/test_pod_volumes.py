@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -13,6 +12,7 @@ from orchestra_agent.life.configs import Configs
 from orchestra_agent.life.environment import NodeFacts
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.pod_volumes import PodVolumes
+from tests.waiting import until
 
 NODE = NodeFacts("n1", "127.77.0.10", 4000, 8 << 30, {})
 SECONDS = 60
@@ -40,12 +40,6 @@ def volumes_of(tmp_path: Path, found: core.Pod, configs: Configs) -> tuple[PodVo
     place.make(found, work=False)
     volumes = PodVolumes(found, place, NODE, configs)
     return volumes, place.volume("v") / "text"
-
-
-async def until(holds: Callable[[], bool]) -> None:
-    async with asyncio.timeout(SECONDS):
-        while not holds():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
 
 
 async def test_prepare_waits_for_the_master_and_then_for_missing_objects(tmp_path: Path) -> None:

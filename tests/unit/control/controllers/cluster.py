@@ -19,8 +19,7 @@ from orchestra.pb import apps, core, meta
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-
-PATIENCE_SECONDS = 60.0
+from tests.waiting import until
 
 
 class RecordedEvents:
@@ -159,25 +158,12 @@ class World:
         return cache.get(namespace, name)
 
     async def until_all(self, holds: Callable[[], bool], what: str = "") -> None:
-        """Waits until `holds` is true. Checks it after each change of an object, and every 50 ms."""
-        changed = asyncio.Event()
-        ends = [
-            self.informers.of(kind).subscribe(lambda old, new: changed.set())
-            for kind in list(self.informers._informers)
-        ]
+        """Waits until `holds` is true. A failure shows the cluster."""
         try:
-            async with asyncio.timeout(PATIENCE_SECONDS):
-                while not holds():
-                    changed.clear()
-                    # The state of a controller may change without a change of an object.
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(0.05):
-                            await changed.wait()
-        except TimeoutError:
-            raise AssertionError(f"not within {PATIENCE_SECONDS:g} s: {what}\n{self.describe()}") from None
-        finally:
-            for end in ends:
-                end()
+            await until(holds, what=what)
+        except AssertionError as error:
+            error.add_note(self.describe())
+            raise
 
     def describe(self) -> str:
         """The pods, sets and deployments, one line each."""
@@ -201,14 +187,17 @@ class World:
 
         idle: False to ignore busy controllers.
         """
-        quiet = 0
-        revision = self.store.revision
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            while quiet < 5:
+
+        async def stays_quiet() -> bool:
+            revision = self.store.revision
+            for _ in range(5):
                 await asyncio.sleep(0.02)
-                quiet = quiet + 1 if self.store.revision == revision and not (idle and self.is_busy()) else 0
-                revision = self.store.revision
-        return revision
+                if self.store.revision != revision or (idle and self.is_busy()):
+                    return False
+            return True
+
+        await until(stays_quiet, what="the controllers to settle")
+        return self.store.revision
 
     def active(self, **labels: str) -> list[core.Pod]:
         """The pods with the labels that are not being deleted."""

@@ -155,9 +155,7 @@ async def test_no_node_is_lost_before_agents_can_connect(settings: ControllerSet
     await world.objects.ensure_namespaces()
     await world.objects.create(known("n1"))
     await world.start()
-    waited = asyncio.get_running_loop().create_future()
-    asyncio.get_running_loop().call_later(settings.startup_grace_ms * 2.5 / 1000, waited.set_result, None)
-    await waited
+    await asyncio.sleep(settings.startup_grace_ms * 2.5 / 1000)
     assert is_node_ready(await world.objects.get(NODE, "", "n1"))
     opened = world.liveness.opened_ns = world.clock.monotonic_ns()
     await world.until(NODE, "", "n1", lambda n: not is_node_ready(n), "the node is lost")
@@ -166,7 +164,6 @@ async def test_no_node_is_lost_before_agents_can_connect(settings: ControllerSet
 
 
 async def test_each_new_agent_extends_the_grace_of_the_others() -> None:
-    # Long, so that a busy machine does not use it up before the agents arrive.
     settings = ControllerSettings(startup_grace_ms=4000)
     world = World(settings)
     world.liveness.opened_ns = None

@@ -1,6 +1,5 @@
 """The scheduler on a store in memory."""
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -13,6 +12,7 @@ from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.waiting import until
 
 
 @asynccontextmanager
@@ -23,7 +23,7 @@ async def scheduling() -> AsyncIterator[tuple[ObjectStore, Scheduler]]:
     informers = Informers(objects)
     recorder = EventRecorder(objects, "scheduler")
     scheduler = Scheduler(objects, informers, recorder, clock)
-    async with asyncio.timeout(20), Supervisor("test") as supervisor:
+    async with Supervisor("test") as supervisor:
         supervisor.start("informers", informers.run)
         supervisor.start("events", recorder.run)
         scheduler.start(supervisor)
@@ -51,28 +51,22 @@ async def add_pod(objects: ObjectStore, name: str, cpu: str = "600m") -> None:
     await objects.create(pod)
 
 
-async def until(objects: ObjectStore, name: str, condition: str) -> ApiObject:
-    watch = objects.watch(POD, "default")
-    try:
-        async for batch in watch:
-            for event in batch.events:
-                pod = event.obj
-                if pod.metadata.name != name:
-                    continue
-                if condition == "bound" and pod.spec.nodeName:
-                    return pod
-                if condition == "refused" and any(c.reason == "Unschedulable" for c in pod.status.conditions):
-                    return pod
-    finally:
-        watch.close()
-    raise AssertionError("the watch ended")
+async def bound(objects: ObjectStore, name: str) -> ApiObject:
+    return await until(lambda: objects.get(POD, "default", name), lambda pod: pod.spec.nodeName)
+
+
+async def refused(objects: ObjectStore, name: str) -> ApiObject:
+    return await until(
+        lambda: objects.get(POD, "default", name),
+        lambda pod: any(c.reason == "Unschedulable" for c in pod.status.conditions),
+    )
 
 
 async def test_pods_that_fit_are_bound() -> None:
     async with scheduling() as (objects, _):
         await add_pod(objects, "early")
         await add_node(objects, "a")
-        pod = await until(objects, "early", "bound")
+        pod = await bound(objects, "early")
         assert pod.spec.nodeName == "a"
         assert any(c.type == "PodScheduled" and c.status == "True" for c in pod.status.conditions)
 
@@ -82,11 +76,11 @@ async def test_an_unschedulable_pod_has_the_reason_and_is_bound_when_there_is_ro
         for name in ("a", "b", "c"):
             await add_node(objects, name, cpu="100m")
         await add_pod(objects, "large")
-        pod = await until(objects, "large", "refused")
+        pod = await refused(objects, "large")
         condition = next(c for c in pod.status.conditions if c.type == "PodScheduled")
         assert condition.message == "0/3 nodes are available: 3 Insufficient cpu."
         await add_node(objects, "d")
-        assert (await until(objects, "large", "bound")).spec.nodeName == "d"
+        assert (await bound(objects, "large")).spec.nodeName == "d"
         watch = objects.watch(EVENT, "default")
         reasons = set()
         async for batch in watch:
@@ -100,22 +94,22 @@ async def test_resources_are_never_given_twice_and_a_deleted_pod_frees_its_own()
     async with scheduling() as (objects, _):
         await add_node(objects, "a")
         await add_pod(objects, "first")
-        await until(objects, "first", "bound")
+        await bound(objects, "first")
         await add_pod(objects, "second")
-        await until(objects, "second", "refused")
+        await refused(objects, "second")
         await objects.delete(POD, "default", "first")
         pod = await objects.get(POD, "default", "first")
         assert pod.metadata.HasField("deletionTimestamp"), "still stopping: its room is taken"
         await objects.delete(POD, "default", "first", meta.DeleteOptions(gracePeriodSeconds=0))
-        assert (await until(objects, "second", "bound")).spec.nodeName == "a"
+        assert (await bound(objects, "second")).spec.nodeName == "a"
 
 
 async def test_a_restarted_scheduler_binds_waiting_pods() -> None:
     async with scheduling() as (objects, scheduler):
         await add_node(objects, "a")
         await add_pod(objects, "one")
-        await until(objects, "one", "bound")
+        await bound(objects, "one")
         # Poison what is waiting: a key that is no key breaks the run, and the next run starts afresh.
         scheduler._queue.add("not-a-key")
         await add_pod(objects, "two", cpu="300m")
-        assert (await until(objects, "two", "bound")).spec.nodeName == "a"
+        assert (await bound(objects, "two")).spec.nodeName == "a"

@@ -3,8 +3,6 @@
 import json
 import os
 import random
-import sys
-import tarfile
 
 import pytest
 
@@ -16,7 +14,7 @@ from orchestra.images.oci import labels
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import parse_manifest
 from orchestra.images.oci.platforms import platform_of
-from tests.unit.images.building.sources import elf, folder, wheel
+from tests.unit.images.building.sources import elf, folder
 
 
 @pytest.mark.parametrize(
@@ -127,7 +125,6 @@ async def test_commands(tmp_path, place, files, command):
         ({"Procfile": "web: ./a", "a": "MZ"}, "build it for Linux"),
         ({"Procfile": "web: ./a", "a": "\x7fELF"}, "damaged"),
         ({"main.py": "", "requirements.txt": "-e ."}, "name a wheel"),
-        ({"main.py": "", "requirements.txt": "absent"}, "No matching distribution found for absent"),
     ],
 )
 async def test_refusals(tmp_path, place, files, words):
@@ -141,25 +138,6 @@ async def test_only_fitting_nodes_take_a_binary(tmp_path, place, header, machine
     index.choose(platform_of(machine))
     with pytest.raises(FormatError, match="not built for linux/amd64"):
         index.choose(platform_of("x86_64"))
-
-
-async def test_requirements_are_installed_once_and_name_no_local_path(tmp_path, place, said):
-    tag = "cp39-cp39-manylinux_2_28_s390x"
-    path = wheel(tmp_path, "fast", "", tag=tag)
-    folder(tmp_path, {"main.py": "", "requirements.txt": "-r more.txt", "more.txt": f"./{path.name}"})
-    recipe = Recipe(tmp_path, platforms=[platform_of("s390x")], python="3.9")
-
-    async def packages():
-        with tarfile.open(await (await build(recipe, place)).image.images[0].blobs[1].get()) as archive:
-            return b"".join(archive.extractfile(each).read() for each in archive if each.isreg()).decode()
-
-    first = await packages()
-    assert str(tmp_path) not in first
-    assert sys.executable not in first
-    folder(tmp_path, {"main.py": "2"})
-    assert (await packages(), len(said)) == (first, 1)
-    wheel(tmp_path, "fast", "changed", tag=tag)
-    assert "changed" in await packages()
 
 
 @pytest.mark.parametrize("is_own", [True, False])

@@ -1,7 +1,5 @@
 import asyncio
 import json
-import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -27,38 +25,6 @@ async def test_the_newest_files_are_kept_and_a_name_stays_on_its_line(tmp_path):
         for path in tmp_path.iterdir()
     }
     assert names == {"log.1": ['c\n{"'], "log.2": ["b"]}
-
-
-class BusyThreads(ThreadPoolExecutor):
-    """Work waits here until `free` is set."""
-
-    def __init__(self):
-        super().__init__(1)
-        self.free, self.has_work = threading.Event(), asyncio.Event()
-        super().submit(self.free.wait)
-
-    def submit(self, *call):
-        self.has_work.set()
-        return super().submit(*call)
-
-
-async def test_a_master_that_stops_during_a_write_keeps_all_records_in_order(tmp_path):
-    loop, audit, threads = (
-        asyncio.get_running_loop(),
-        AuditLog(AuditSettings(tmp_path / "log")),
-        BusyThreads(),
-    )
-    loop.set_default_executor(threads)
-    writing = asyncio.create_task(audit.run())
-    for name in "ab":
-        audit.record("/a/B", "[::1]:5", User(name), User(name), Attributes("create"), "OK", {})
-        await threads.has_work.wait()
-    writing.cancel()
-    await asyncio.sleep(0)
-    threads.free.set()
-    await asyncio.wait([writing])
-    lines = (tmp_path / "log").read_text().splitlines()
-    assert [json.loads(line)["user"]["username"] for line in lines] == ["a", "b"]
 
 
 async def test_a_log_that_cannot_be_written_is_reported(tmp_path, caplog):

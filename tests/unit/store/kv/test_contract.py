@@ -11,8 +11,8 @@ import pytest
 
 from orchestra.store.kv.contract import Store
 from orchestra.store.kv.memory import MemoryStore
-from orchestra.store.replication.member import Member
 from tests.unit.store.replication.group import QUICK, Group
+from tests.unit.store.replication.members import open_member
 
 pytest.register_assert_rewrite("tests.contract.store_contract")
 
@@ -28,7 +28,7 @@ async def in_memory(_: Path) -> AsyncIterator[Store]:
 
 @asynccontextmanager
 async def on_a_log(path: Path) -> AsyncIterator[Store]:
-    async with await Member.open(path / "data") as member:
+    async with await open_member(path / "data") as member:
         yield member.store
 
 

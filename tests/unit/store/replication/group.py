@@ -1,7 +1,6 @@
 """Groups of members in one process, on real disks."""
 
 import asyncio
-from collections.abc import Callable
 from pathlib import Path
 
 from orchestra.base.clock import Clock
@@ -13,6 +12,8 @@ from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import CannotLead, encode
 from orchestra.store.replication.settings import MemberSettings
 from tests.unit.store.replication.links import Network
+from tests.unit.store.replication.members import LoopIo, open_member
+from tests.waiting import until
 
 WAIT_SECONDS = 60
 SETTINGS = MemberSettings(tick_ms=10, resend_ms=60, propose_timeout_ms=8000)
@@ -22,13 +23,6 @@ QUICK = MemberSettings(tick_ms=10, election_ticks=3, heartbeat_ticks=1)
 
 def address(name: str) -> str:
     return f"10.0.0.{name.removeprefix('m')}:7071"
-
-
-async def until(holds: Callable[[], object]) -> None:
-    """Waits until a condition holds."""
-    async with asyncio.timeout(WAIT_SECONDS):
-        while not holds():  # noqa: ASYNC110 - many things, each without an event of its own
-            await asyncio.sleep(0.005)
 
 
 class Group:
@@ -41,6 +35,7 @@ class Group:
         self.names = [f"m{number}" for number in range(1, size + 1)]
         self.members: dict[str, Member] = {}
         self.disks: dict[str, Disk] = {}
+        self.log_ios: dict[str, LoopIo] = {}
         self.clocks: dict[str, Clock] = {}
         self.bootstraps: dict[str, Bootstrap] = {}
 
@@ -61,9 +56,10 @@ class Group:
         if bootstrap is not None:
             self.bootstraps[name] = bootstrap
         bootstrap = self.bootstraps[name]
-        member = await Member.open(
+        member = await open_member(
             self.path / name,
             name,
+            log_io=self.log_ios.get(name),
             clock=self.clocks.get(name),
             disk=self.disks.get(name),
             settings=self.settings,
@@ -85,8 +81,7 @@ class Group:
 
     async def leader(self) -> Member:
         """Waits for a leader that serves requests; returns it."""
-        await until(self._leaders)
-        return self._leaders()[0]
+        return (await until(self._leaders, what="a leader"))[0]
 
     def _leaders(self) -> list[Member]:
         led = [
@@ -105,12 +100,13 @@ class Group:
     async def hand_over(self, to: Member) -> None:
         """Makes a member lead. Retries while it is behind or slow."""
         other = next(each for each in self.members.values() if each is not to)
-        async with asyncio.timeout(WAIT_SECONDS):
-            while not leads(to):
-                try:
-                    await other.move_leader(id_of(to))
-                except (CannotLead, StoreUnavailable):
-                    await asyncio.sleep(0.02)
+
+        async def move() -> bool:
+            if not leads(to):
+                await other.move_leader(id_of(to))
+            return leads(to)
+
+        await until(move, what=f"{to.name} to lead", retry_on=(CannotLead, StoreUnavailable))
 
     async def equal(self) -> None:
         """Waits until all members have applied the same entries."""

@@ -7,7 +7,8 @@ import pytest
 
 from orchestra.base.clock import ManualClock
 from orchestra.store.replication.confirmation import SHARED_NS, Confirmation
-from tests.unit.store.replication.group import Group, id_of, until
+from tests.unit.store.replication.group import Group, id_of
+from tests.waiting import until
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,8 @@ from orchestra.store.mvcc.model import Compare, Event, Put, Range, Result, Targe
 from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.replication.member import Member
 from tests.unit.store.persistence.disks import FaultyDisk
-from tests.unit.store.replication.group import SETTINGS, WAIT_SECONDS, Group, id_of, leads, until
+from tests.unit.store.replication.group import SETTINGS, WAIT_SECONDS, Group, id_of, leads
+from tests.waiting import until
 
 
 async def put(store: Store, key: bytes, value: bytes = b"", lease: int = 0) -> int:

@@ -10,7 +10,8 @@ from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.persistence.disk import File
 from orchestra.store.replication.settings import MemberSettings
 from tests.unit.store.persistence.disks import FaultyDisk
-from tests.unit.store.replication.group import Group, until
+from tests.unit.store.replication.group import Group
+from tests.waiting import until
 
 SETTINGS = MemberSettings(
     tick_ms=10,

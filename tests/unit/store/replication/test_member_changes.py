@@ -21,7 +21,8 @@ from orchestra.store.replication.membership import (
     TooManyLearners,
     UnhealthyCluster,
 )
-from tests.unit.store.replication.group import SETTINGS, WAIT_SECONDS, Group, address, id_of, leads, until
+from tests.unit.store.replication.group import SETTINGS, WAIT_SECONDS, Group, address, id_of, leads
+from tests.waiting import until
 
 # Few entries stay in memory, so a new member needs a snapshot.
 SHORT = replace(
@@ -44,13 +45,7 @@ async def group(tmp_path: Path) -> AsyncIterator[Group]:
 
 
 async def promoted(group: Group, member: Member) -> None:
-    async with asyncio.timeout(WAIT_SECONDS):
-        while True:
-            try:
-                await member.promote_member(id_of(member))
-                return
-            except LearnerNotReady:
-                await asyncio.sleep(0.02)
+    await until(lambda: member.promote_member(id_of(member)), lambda _: True, retry_on=LearnerNotReady)
 
 
 async def test_a_learner_catches_up_by_snapshot_and_is_promoted(group: Group) -> None:

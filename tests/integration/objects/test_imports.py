@@ -1,0 +1,30 @@
+"""What a fresh interpreter imports when it loads the kinds."""
+
+import subprocess
+import sys
+
+
+def loaded_by(code: str) -> set[str]:
+    """The modules that a new process has loaded after it has run the code."""
+    answer = subprocess.run(
+        [sys.executable, "-c", f"import sys\n{code}\nprint(*sys.modules)"],
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=60,
+    )
+    return set(answer.stdout.split())
+
+
+def test_names_load_no_messages() -> None:
+    loaded = loaded_by("from orchestra.objects.kinds import kind_named\nkind_named('deploy')")
+    assert not [name for name in loaded if name.startswith(("google.protobuf", "orchestra.pb."))]
+
+
+def test_tables_load_no_rules_of_pods() -> None:
+    code = (
+        "from orchestra.objects.kinds import KINDS\nfrom orchestra.objects.strategies.strategy import strategy_of\n"
+        "for kind in KINDS: strategy_of(kind).row(kind.new(), 0)"
+    )
+    loaded = loaded_by(code)
+    assert not loaded & {"orchestra.objects.codec", "orchestra.objects.validation.containers"}

@@ -1,0 +1,135 @@
+"""Calls on a blocking socket, against gRPC's own server and against servers that misbehave."""
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from threading import Thread
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from google.protobuf.wrappers_pb2 import StringValue
+
+from orchestra.aio.rpc import blocking
+from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
+from orchestra.aio.rpc.metadata import MASTER_TIME
+from orchestra.aio.rpc.server import RpcServer
+from orchestra.base.errors import NotFound
+from tests.integration.rpc.services import service
+
+SERVICE = service("orchestra.test.Blocking", unary="Call")
+
+
+@asynccontextmanager
+async def serving(answer: Any) -> AsyncIterator[str]:
+    """The address of a server with one method, `Call`."""
+
+    async def call(request: StringValue, context: Any) -> StringValue:
+        return StringValue(value=answer(request.value))
+
+    server = RpcServer(wall_ns=lambda: 7)
+    server.add(SERVICE, SimpleNamespace(Call=call))
+    port = await server.start("127.0.0.1:0")
+    try:
+        yield f"127.0.0.1:{port}"
+    finally:
+        await server.stop(0)
+
+
+def calls(address: str, *texts: str) -> list[str]:
+    """The answers to several calls on one connection."""
+    channel = BlockingChannel(address)
+    try:
+        answers = []
+        for text in texts:
+            data, trailers = channel.unary(
+                f"/{SERVICE.full_name}/Call", StringValue(value=text).SerializeToString()
+            )
+            assert dict(trailers)[MASTER_TIME] == "7"
+            answers.append(StringValue.FromString(data).value)
+        return answers
+    finally:
+        channel.close()
+
+
+async def test_several_calls_on_one_connection() -> None:
+    """Also with answers larger than a frame and than HTTP/2's initial window."""
+    async with serving(lambda text: text * 300_000) as address:
+        answers = await asyncio.to_thread(calls, address, "a", "bcdefghij" * 2, "")
+        assert answers == ["a" * 300_000, "bcdefghij" * 600_000, ""]
+
+
+async def test_an_error_is_left_to_the_real_channel() -> None:
+    def refuse(text: str) -> str:
+        raise NotFound(f"no {text}")
+
+    async with serving(refuse) as address:
+        with pytest.raises(Unanswered, match="no pod"):
+            await asyncio.to_thread(calls, address, "pod")
+
+
+async def test_a_request_larger_than_the_first_window() -> None:
+    async with serving(lambda text: str(len(text))) as address:
+        assert await asyncio.to_thread(calls, address, "a" * 300_000) == ["300000"]
+
+
+@contextmanager
+def listening(reply: bytes | None) -> Iterator[str]:
+    """The address of a server that sends fixed bytes and closes; None: it sends nothing and stays."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+
+        def serve() -> None:
+            connection, _ = server.accept()
+            with connection:
+                connection.recv(65_536)
+                if reply is None:
+                    connection.recv(1)
+                else:
+                    connection.sendall(reply)
+
+        thread = Thread(target=serve)
+        thread.start()
+        yield f"127.0.0.1:{server.getsockname()[1]}"
+        thread.join()
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [
+        b"",
+        b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n",
+        # GOAWAY.
+        b"\0\0\x08\x07\0\0\0\0\0" + bytes(8),
+        # Trailers whose length field is longer than the block.
+        b"\0\0\x03\x01\x05\0\0\0\x01" + b"\0\x7f\xff",
+        # Status 404.
+        b"\0\0\x01\x01\x05\0\0\0\x01" + b"\x8d",
+        # Headers that refer to a table which this end does not keep.
+        b"\0\0\x01\x01\x05\0\0\0\x01" + b"\xbe",
+        # grpc-status 0 without a message.
+        b"\0\0\x0f\x01\x05\0\0\0\x01" + b"\0\x0bgrpc-status\x010",
+    ],
+)
+def test_an_answer_that_is_no_grpc(reply: bytes) -> None:
+    with listening(reply) as address, pytest.raises(Unanswered):
+        calls(address, "a")
+
+
+def test_a_silent_server(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(blocking, "ANSWER_SECONDS", 0.05)
+    with listening(None) as address, pytest.raises(Unanswered):
+        calls(address, "a")
+
+
+def test_nothing_listens() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+    with pytest.raises(ConnectionRefusedError):
+        BlockingChannel(f"127.0.0.1:{port}")
+
+
+@pytest.mark.parametrize("address", ["unix:/run/master", "127.0.0.1", ":7070", "a:b", "127.0.0.1:99999999"])
+def test_an_address_for_the_real_channel(address: str) -> None:
+    with pytest.raises(Unanswered):
+        BlockingChannel(address)
