@@ -215,8 +215,15 @@ class World:
             await self.objects.get(kind, namespace, name)
 
     async def rolled_out(self, name: str) -> apps.Deployment:
-        """Waits until the Deployment is rolled out, and returns it."""
-        await self.until(DEPLOYMENT, "default", name, is_rolled_out, f"{name} rolled out")
+        """Waits until the Deployment, as it is stored now, is rolled out. Returns it."""
+        wanted = (await self.objects.get(DEPLOYMENT, "default", name)).metadata.generation
+        await self.until(
+            DEPLOYMENT,
+            "default",
+            name,
+            lambda found: found.metadata.generation >= wanted and is_rolled_out(found),
+            f"{name} rolled out",
+        )
         return await self.objects.get(DEPLOYMENT, "default", name)
 
     def sets(self) -> list[apps.ReplicaSet]:

@@ -71,12 +71,10 @@ async def test_a_rolling_update_keeps_pods_available_and_undo_reuses_the_set(wor
     await world.rolled_out("web")
     counts = PodCounts(world, "web")
     await edit(world, "web", version="2", cause="second")
-    await world.until(DEPLOYMENT, "default", "web", lambda d: not is_rolled_out(d))
     await world.rolled_out("web")
     assert counts.least >= 3
     assert counts.most <= 5
     await edit(world, "web", version="1")
-    await world.until(DEPLOYMENT, "default", "web", lambda d: not is_rolled_out(d))
     live = await world.rolled_out("web")
     assert [version(s) for s in world.sets()] == ["2", "1"]
     assert world.sets()[0].metadata.annotations[revisions.CHANGE_CAUSE] == "second"
@@ -97,7 +95,6 @@ async def test_recreate_waits_until_the_old_pods_are_gone(world: World) -> None:
         )
     )
     await edit(world, "web", version="2")
-    await world.until(DEPLOYMENT, "default", "web", lambda d: not is_rolled_out(d))
     await world.rolled_out("web")
     assert frozenset({"1", "2"}) not in versions
 
@@ -178,22 +175,13 @@ async def test_requests_that_equal_limits_start_no_rollout(world: World, verb: s
     await world.rolled_out("web")
     before = world.sets()
 
-    async def settled() -> None:
-        wanted = (await world.objects.get(DEPLOYMENT, "default", "web")).metadata.resourceVersion
-        await world.until(
-            DEPLOYMENT,
-            "default",
-            "web",
-            lambda d: int(d.metadata.resourceVersion) >= int(wanted) and is_rolled_out(d),
-        )
-
     await getattr(world.objects, verb)(made)
-    await settled()
+    await world.rolled_out("web")
     assert [found.metadata.uid for found in world.sets()] == [found.metadata.uid for found in before]
 
     made.spec.template.spec.containers[0].resources.limits["cpu"].string = "500m"
     await world.objects.apply(made)
-    await settled()
+    await world.rolled_out("web")
     requests = {pod.spec.containers[0].resources.requests["cpu"].string for pod in world.active(app="web")}
     assert requests == {"500m"}
 
@@ -230,7 +218,6 @@ async def test_strategies(world: World, surge: int | str, unavailable: int | str
     await world.rolled_out("web")
     counts = PodCounts(world, "web")
     await edit(world, "web", version="2")
-    await world.until(DEPLOYMENT, "default", "web", lambda d: not is_rolled_out(d))
     await world.rolled_out("web")
     assert counts.least >= 4 - intstr.resolve(intstr.of(unavailable), 4, False)
     assert counts.most <= 4 + intstr.resolve(intstr.of(surge), 4, True)

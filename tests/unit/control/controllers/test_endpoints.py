@@ -5,6 +5,7 @@ from orchestra.objects import intstr
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, REPLICA_SET, SERVICE
 from orchestra.pb import core, discovery, meta
 from tests.unit.control.controllers.cluster import World, replica_set, set_ready
+from tests.waiting import until
 
 
 def service() -> core.Service:
@@ -79,7 +80,10 @@ async def test_a_changed_slice_is_repaired_and_another_owners_slice_is_kept(worl
     def empty(live: discovery.EndpointSlice) -> None:
         del live.endpoints[:]
 
+    seen: list[int] = []
+    world.informers.of(ENDPOINT_SLICE).subscribe(lambda old, new: seen.append(len(endpoints(world))))
     await world.objects.mutate(ENDPOINT_SLICE, "default", ours.metadata.name, empty)
-    await world.until_all(lambda: not endpoints(world), "emptied")
-    await world.until_all(lambda: len(endpoints(world)) == 1, "repaired")
+    await until(
+        lambda: seen, lambda counts: counts[-2:] == [0, 1], what="the slice to be emptied and repaired"
+    )
     assert len(slices(world)) == 2
