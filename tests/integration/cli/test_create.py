@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.needs import needs
 from tests.unit.cli.test_create import made, refused
 
 
@@ -26,6 +27,7 @@ def _certificate(folder: Path, name: str) -> tuple[str, str]:
     return cert, key
 
 
+@needs("openssl")
 async def test_tls_secret_needs_a_matching_pair(tmp_path: Path) -> None:
     cert, key = _certificate(tmp_path, "one")
     _, other = _certificate(tmp_path, "two")

@@ -4,6 +4,8 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.needs import require
+
 _KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
 
 
@@ -36,4 +38,5 @@ class Authority:
 
 def openssl(*arguments: str) -> None:
     """Runs an openssl command."""
+    require("openssl")
     subprocess.run(["openssl", *arguments], check=True, capture_output=True, timeout=60)

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.images.puller import stacks
+from tests.needs import needs_root
 from tests.unit.agents.images.archives import archive, directory, entry, hard_link, symlink, unpacked
 
 if sys.version_info >= (3, 14):
@@ -21,7 +22,6 @@ if sys.version_info >= (3, 14):
 else:
     from backports import zstd
 
-as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away and mounts")
 LONG = "ü" * 40 + "/" + "n" * 90
 CONTENTS = random.Random(1).randbytes(3000) + bytes(700_000) + b"x" + bytes(700_000)
 LISTING = r"find . -mindepth 1 -printf '%P %y %m %U %l\n' -type f -printf '%P has %s\n' | sort"
@@ -43,7 +43,7 @@ def test_every_format_gives_the_same_files(tmp_path, format, compress):
     assert os.readlink(root / "c") == "/a"
 
 
-@as_root
+@needs_root
 def test_root_keeps_owners_modes_times_and_capabilities_and_no_mark_of_overlayfs(tmp_path):
     capability = struct.pack("<5I", 0x02000001, 1 << 13, 0, 0, 0)
     marks = dict.fromkeys(
@@ -72,7 +72,7 @@ def test_root_keeps_owners_modes_times_and_capabilities_and_no_mark_of_overlayfs
     assert os.listdir(root / "dev") == []
 
 
-@as_root
+@needs_root
 def test_the_kernel_and_a_flat_copy_show_what_the_layers_mean(tmp_path):
     base = [
         directory("tmp", 0o1777),
@@ -132,7 +132,7 @@ def test_an_ordinary_user_unpacks_and_removes_read_only_directories():
         assert os.listdir(folder) == []
 
 
-@as_root
+@needs_root
 def test_a_data_directory_on_overlayfs_is_explained(tmp_path):
     Path(tmp_path, "try.py").write_text(
         "import pathlib\nfrom tests.unit.agents.images.archives import *\n"

@@ -1,18 +1,16 @@
 """The node's address, on a network made by the test."""
 
 import asyncio
-import os
 import subprocess
 import threading
 from collections.abc import Awaitable, Callable
 
-import pytest
-
 from orchestra_agent.node.address import LOOPBACK, NodeAddress, is_assigned, source_address
 from orchestra_agent.runtime.spawner import syscalls
+from tests.needs import needs, needs_root
 from tests.waiting import DEADLINE_SECONDS
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = [needs_root, needs("ip")]
 _CLONE_NEWNET = 0x40000000
 MASTERS = ("10.0.0.1:7070",)
 

@@ -8,7 +8,7 @@ from orchestra.objects.kinds import POD
 from orchestra.pb import core, meta, policy
 from tests.conformance.place import SLEEP, container, is_deleting, message, names, pod
 from tests.conformance.policies import budget
-from tests.unit.control.scheduling.test_scheduler import add_node, scheduling, until
+from tests.unit.control.scheduling.test_scheduler import add_node, bound, refused, scheduling
 from tests.unit.store.objects.test_admission import priority_class
 
 ALLOWS_ONE = policy.PodDisruptionBudget(metadata={"uid": "1"}, status={"disruptionsAllowed": 1})
@@ -53,7 +53,7 @@ async def add(objects, name, cpu, priority, outcome, policy="PreemptLowerPriorit
     await objects.create(class_)
     main = container(*SLEEP, resources={"requests": {"cpu": cpu}})
     await objects.create(message(pod(name, main, labels={"app": name}, priorityClassName=name, **spec)))
-    return await until(objects, name, outcome)
+    return await outcome(objects, name)
 
 
 async def ending(objects):
@@ -67,17 +67,17 @@ async def end(objects, name):
 async def test_the_room_is_kept_for_the_highest_priority():
     async with scheduling() as (objects, _):
         await add_node(objects, "a")
-        await add(objects, "low", "600m", 0, "bound")
-        await add(objects, "equal", 1, 0, "refused")
-        await add(objects, "patient", 1, 1, "refused", "Never")
-        await add(objects, "elsewhere", 1, 9, "refused", nodeSelector={"no": "such"})
+        await add(objects, "low", "600m", 0, bound)
+        await add(objects, "equal", 1, 0, refused)
+        await add(objects, "patient", 1, 1, refused, "Never")
+        await add(objects, "elsewhere", 1, 9, refused, nodeSelector={"no": "such"})
         assert not await ending(objects)
-        assert (await add(objects, "high", 1, 2, "refused")).status.nominatedNodeName == "a"
-        await add(objects, "small", "100m", 0, "refused")
-        await add(objects, "highest", 1, 3, "refused")
+        assert (await add(objects, "high", 1, 2, refused)).status.nominatedNodeName == "a"
+        await add(objects, "small", "100m", 0, refused)
+        await add(objects, "highest", 1, 3, refused)
         assert await ending(objects) == {"low"}
         await end(objects, "low")
-        await until(objects, "highest", "bound")
+        await bound(objects, "highest")
 
 
 async def test_a_budget_is_broken_last():
@@ -88,10 +88,10 @@ async def test_a_budget_is_broken_last():
     async with scheduling() as (objects, _):
         await objects.create(message(budget(minAvailable=1)))
         await add_node(objects, "a", "2")
-        await add(objects, "web", 1, 0, "bound")
+        await add(objects, "web", 1, 0, bound)
         await objects.mutate(POD, "default", "web", ready, subresource="status")
-        await add(objects, "other", 1, 1, "bound")
-        await add(objects, "first", 1, 2, "refused")
+        await add(objects, "other", 1, 1, bound)
+        await add(objects, "first", 1, 2, refused)
         assert await ending(objects) == {"other"}
-        await add(objects, "second", 1, 2, "refused")
+        await add(objects, "second", 1, 2, refused)
         assert await ending(objects) == {"other", "web"}
