@@ -28,7 +28,7 @@ async def test_beside_a_bare_false_it_shows_the_variables_of_the_condition() -> 
 
 
 async def test_a_look_that_hangs_ends_at_the_deadline_too() -> None:
-    with pytest.raises(AssertionError, match="the first look did not return"):
+    with pytest.raises(AssertionError, match="last saw: 'nothing at all'"):
         await until(asyncio.Event().wait)
 
 

@@ -4,7 +4,6 @@ import json
 from collections.abc import Iterable
 
 import pytest
-from orchestra.objects.lifecycle import copy_of
 
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, ApiObject, Kind

@@ -3,7 +3,6 @@
 import json
 
 import pytest
-from orchestra.objects.lifecycle import copy_of
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, Invalid, NotFound, PreconditionFailed
 from orchestra.objects import kinds
