@@ -125,6 +125,7 @@ def until_blocking(
     __tracebackhide__ = True
     wait, end = Wait(holds, what, seconds, look), time.monotonic() + seconds
     for pause in _pauses():
+        began = time.monotonic()
         try:
             if wait.is_over(seen := look()):
                 return seen
@@ -132,7 +133,8 @@ def until_blocking(
             wait.last = error
         if time.monotonic() >= end:
             break
-        time.sleep(pause)
+        # A look that starts a process is dear, and repeating it at once would starve what it waits for.
+        time.sleep(max(pause, min(time.monotonic() - began, 2 * _LONGEST_PAUSE_SECONDS)))
     raise wait.in_vain()
 
 

@@ -10,6 +10,7 @@ from orchestra.objects.kinds import POD
 from tests.conformance.place import is_ready, pod, shell
 from tests.images import PATH, busybox, layer, programs, registry
 from tests.needs import needs_pod_network, require
+from tests.waiting import until_read
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
 
@@ -70,12 +71,17 @@ async def sql(place, statement):
 async def acknowledged(place):
     """Waits for a row whose insert starts after this call. Returns all rows up to it."""
     before = len((await place.log("writer")).splitlines())
-    said = ""
-    async for data in place.client.logs(place.namespace, "writer", follow=True):
-        said += data.decode()
-        if len(rows := re.findall(r"row (\d+)\.", said)) > before + 2:
-            return set(rows)
-    raise AssertionError(f"the writer has ended: {said}")
+    said = bytearray()
+
+    def rows() -> list[str]:
+        return re.findall(r"row (\d+)\.", said.decode())
+
+    def has_a_later_row(piece: bytes) -> bool:
+        said.extend(piece)
+        return len(rows()) > before + 2
+
+    await until_read(place.client.logs(place.namespace, "writer", follow=True), has_a_later_row)
+    return set(rows())
 
 
 async def database_is(place, holds):

@@ -71,7 +71,7 @@ async def killed(given: AgentSettings, body: Callable[[Agent], Any]) -> None:
     """Runs an agent and ends it without a word, as kill -9 does."""
     agent = Agent(given)
     task = asyncio.create_task(agent.run(asyncio.Event()))
-    await agent.ready.wait()
+    await until(agent.ready.is_set)
     try:
         await body(agent)
     finally:

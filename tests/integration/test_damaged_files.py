@@ -11,7 +11,7 @@ from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.volumes.removal import remove_tree
 from tests.integration.api_master import Master, serving
 from tests.integration.test_agent import main_of, pod, running, seen, settings
-from tests.waiting import until
+from tests.waiting import until, until_read
 
 
 @pytest.fixture
@@ -89,9 +89,7 @@ async def test_something_else_may_be_in_the_place_of_a_directory(
         await master.client.create(pod("new", ["sleep", "1000"]))
         await seen(master, "new", lambda found: main_of(found).started)
         async with master.client.watch("events", "default") as watch:
-            async for event in watch:
-                if event.obj.reason == "DamagedFile":
-                    break
+            event = await until_read(watch, lambda event: event.obj.reason == "DamagedFile")
         assert str(path) in event.obj.message
         assert event.obj.involvedObject.kind == "Node"
     aside = given.data_dir / f"{name}.damaged"

@@ -1,7 +1,7 @@
 """Upgrades of the spawner's code under running containers."""
 
-import asyncio
 import os
+import select
 import shutil
 import signal
 import sys
@@ -15,6 +15,7 @@ from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import process_tags
 from tests.integration.machine import exists, open_files
+from tests.waiting import until, until_read
 
 ISOLATIONS = ["host", "namespaces"] if os.geteuid() == 0 else ["host"]
 LINES = 60_000
@@ -57,10 +58,12 @@ def said(directory: Path, pod: str) -> list[str]:
 async def ends(runtime: LocalRuntime, *pods: str) -> dict[str, Exit]:
     """The exits of these pods' containers."""
     found: dict[str, Exit] = {}
-    async for each in runtime.exits():
-        found[each.pod] = each
-        if set(pods) <= set(found):
-            break
+
+    def have_all_ended(ended: Exit) -> bool:
+        found[ended.pod] = ended
+        return set(pods) <= set(found)
+
+    await until_read(runtime.exits(), have_all_ended)
     return found
 
 
@@ -178,9 +181,6 @@ async def test_after_sigterm_the_spawner_ends_with_the_last_container(tmp_path: 
     await runtime.close(stop=False)
     os.kill(spawner, signal.SIGTERM)
     os.kill(pid, signal.SIGTERM)
-    over = asyncio.Event()
-    asyncio.get_running_loop().add_reader(ended, over.set)
-    await over.wait()
-    asyncio.get_running_loop().remove_reader(ended)
+    await until(lambda: select.select([ended], [], [], 0)[0], what="the end of the spawner")
     os.close(ended)
     assert process_tags.leftovers(int((tmp_path / "spawner.tag").read_text())) == []

@@ -1,6 +1,5 @@
 """Static pods: what a node runs because of the files in its own folder."""
 
-import asyncio
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -12,7 +11,7 @@ from orchestra_agent.pods import static
 from tests.integration.api_master import Master, serving
 from tests.integration.test_agent import is_running, main_of, running, said, seen, settings
 from tests.integration.test_surviving import rebooted
-from tests.waiting import DEADLINE_SECONDS, until
+from tests.waiting import until, until_read
 
 MANIFEST = """
 apiVersion: v1
@@ -114,12 +113,10 @@ async def test_a_file_that_is_written_while_it_is_read_starts_its_pod_once(
 
 async def node_event(master: Master) -> core.Event:
     """What is said of the node's folder."""
-    async with asyncio.timeout(DEADLINE_SECONDS), master.client.watch("events", "default") as watch:
-        async for event in watch:
-            if event.obj.reason == "FailedStaticPod":
-                assert event.obj.involvedObject.kind == "Node"
-                return event.obj
-    raise AssertionError
+    async with master.client.watch("events", "default") as watch:
+        event = await until_read(watch, lambda event: event.obj.reason == "FailedStaticPod")
+    assert event.obj.involvedObject.kind == "Node"
+    return event.obj
 
 
 async def test_a_restart_of_the_agent_changes_nothing_about_them(tmp_path: Path) -> None:
@@ -134,7 +131,7 @@ async def test_a_restart_of_the_agent_changes_nothing_about_them(tmp_path: Path)
         good = (folder / "web.yaml").read_text()
         write(folder / "web.yaml", "half a fi")
         async with running(settings(master, tmp_path, manifest_dir=folder)) as agent:
-            await agent._session.synced.wait()
+            await until(agent._session.synced.is_set)
             await said(master, "web-n1", b"\n")
             write(folder / "web.yaml", good)
             assert (await master.client.get("pods", "default", "web-n1")).metadata.uid == mirror.metadata.uid

@@ -17,7 +17,7 @@ from orchestra.cli import main
 from orchestra.hosts.local.cluster import free_port
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, patient_client
 from tests.integration.test_pod_streams import over, run, run_echo
-from tests.waiting import DEADLINE_SECONDS, until
+from tests.waiting import DEADLINE_SECONDS, until, until_read
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -198,7 +198,5 @@ async def test_log_of_the_previous_run(server: str) -> None:
     async with patient_client(server) as client, asyncio.timeout(DEADLINE_SECONDS):
         await run(client, "twice", ["sh", "-c", script], pod={"restartPolicy": "OnFailure"})
         async with client.watch("pods", "default", fields="metadata.name=twice") as watch:
-            async for event in watch:
-                if event.obj.status.containerStatuses[0].restartCount:
-                    break
+            await until_read(watch, lambda event: event.obj.status.containerStatuses[0].restartCount)
         assert await printed(server, "logs", "twice", "--previous") == ["first"]

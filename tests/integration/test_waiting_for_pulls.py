@@ -14,6 +14,7 @@ from orchestra.objects.pods.images import amount_pulled
 from tests.conformance.place import keeper, message, shell
 from tests.integration.api_master import serving
 from tests.unit.store.samples import pod
+from tests.waiting import until
 
 
 def waits(made, reason, text):
@@ -49,7 +50,7 @@ async def test_rollout_status_tells_the_cause_while_it_waits():
         words = ["--server", master.address, "rollout", "status", "deploy/web"]
         err = SimpleNamespace(write=lines.put_nowait, flush=lambda: None)
         command = asyncio.create_task(run(words, out=io.StringIO(), err=err))
-        assert await lines.get() == "pod/web-1: ErrImagePull: denied\n"
+        assert await until(lines.get) == "pod/web-1: ErrImagePull: denied\n"
         await master.client.delete("deployments", "default", "web")
         assert await command == 1
 

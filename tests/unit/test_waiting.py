@@ -3,10 +3,11 @@
 import asyncio
 import itertools
 import time
+from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.waiting import DEADLINE_SECONDS, until, until_blocking
+from tests.waiting import DEADLINE_SECONDS, until, until_blocking, until_heard
 
 
 async def test_it_returns_the_first_answer_that_holds() -> None:
@@ -48,3 +49,20 @@ def test_the_blocking_form_returns_and_reports_alike() -> None:
     assert until_blocking(lambda: "Running") == "Running"
     with pytest.raises(AssertionError, match="last saw: 'Pending'"):
         until_blocking(lambda: "Pending", lambda phase: phase == "Running", seconds=0)
+
+
+async def pieces(*said: bytes, ends: bool) -> AsyncIterator[bytes]:
+    for piece in said:
+        yield piece
+    if not ends:
+        await asyncio.Event().wait()
+
+
+async def test_a_text_may_come_in_pieces() -> None:
+    assert await until_heard(pieces(b"ser", b"ving", b" on", ends=True), b"serving") == b"serving"
+
+
+@pytest.mark.parametrize(("ends", "how"), [(True, "read to the end"), (False, "waited 120 s")])
+async def test_a_stream_without_the_text_is_shown_whole(ends: bool, how: str) -> None:
+    with pytest.raises(AssertionError, match=rf"(?s){how}.*no room"):
+        await until_heard(pieces(b"no ", b"room", ends=ends), b"serving")

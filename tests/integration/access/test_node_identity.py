@@ -13,6 +13,7 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 from tests.integration.access.secure_master import secure_master
 from tests.unit.store import samples
+from tests.waiting import until
 
 
 async def dial(identity, master):
@@ -78,7 +79,7 @@ async def test_a_pods_token_is_renewed_after_half_an_hour(master, tmp_path, monk
         pytest.fail,
     )
     tokens.start()
-    await tokens.tried.wait()
+    await until(tokens.tried.is_set)
     seen, clock = [], time.clock_gettime_ns
     for minutes in (0, 20, 31):
         monkeypatch.setattr(

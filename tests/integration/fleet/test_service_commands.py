@@ -6,6 +6,7 @@ from pathlib import Path
 
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs_root
+from tests.waiting import until_blocking
 
 pytestmark = needs_root
 
@@ -15,7 +16,6 @@ mkdir -p /etc/orchestra
 echo '{{listen: "127.0.0.1:7070", data-dir: /var/lib/m}}' >/etc/orchestra/master.yaml
 echo '{{master: "127.0.0.1:7070", data-dir: /var/lib/a, network: host}}' >/etc/orchestra/agent.yaml
 """
-WAIT_FOR_BOTH = "for role in master agent; do until orchestra service status $role; do sleep 0.5; done; done"
 
 
 def test_services_outlast_the_session_and_a_power_cut(tmp_path: Path) -> None:
@@ -37,7 +37,7 @@ def test_services_outlast_the_session_and_a_power_cut(tmp_path: Path) -> None:
 
         def sleepers() -> str:
             # grep fails, even after a match, when another process ends before it is read.
-            return machines.run("pi1", "until grep -slx sleep /proc/[0-9]*/comm | grep .; do :; done")
+            return until_blocking(lambda: machines.run("pi1", "grep -slx sleep /proc/[0-9]*/comm || true"))
 
         machines.run("pi1", SETUP)
         assert "not installed" in service("start agent", 1)
@@ -56,7 +56,10 @@ def test_services_outlast_the_session_and_a_power_cut(tmp_path: Path) -> None:
 
         machines.power_off("pi1")
         machines.power_on("pi1")
-        machines.run("pi1", WAIT_FOR_BOTH)
+        until_blocking(
+            lambda: machines.run("pi1", "orchestra service status master && orchestra service status agent"),
+            retry_on=subprocess.CalledProcessError,
+        )
         assert "took over the pods" in service("logs agent --tail=-1")
 
         for role in ("agent", "master"):

@@ -41,7 +41,7 @@ async def test_a_killed_agent_takes_its_puller_along_and_the_next_one_resumes(no
     finally:
         agent.kill()
         await agent.wait()
-    await stalling.hung_up.wait()
+    await until(stalling.hung_up.is_set)
     await node.restart()
     assert node.images.listed() == node.stored("layers", "staging") == []
     stalling.go_on.set()
@@ -100,7 +100,7 @@ async def test_two_images_fetch_their_common_layer_once(node, stalling, gives_up
     first.cancel()
     if gives_up:
         same.cancel()
-        await stalling.hung_up.wait()
+        await until(stalling.hung_up.is_set)
     stalling.go_on.set()
     assert files(await second) == {"base": TEXT, "b": "b"}
     assert gives_up or (await same).layers == (await second).layers[:1]
