@@ -13,9 +13,11 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from orchestra.base import log as logging
-from orchestra.cli.readiness import follow, wait_for_node_ports, wait_for_nodes, wait_for_object
 from orchestra.client import Client
+from orchestra.client.waiting.readiness import wait_for_object
+from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, SERVICE
 from orchestra.objects.pods.readiness import is_ready
 from scripts.load import Load, ask

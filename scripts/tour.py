@@ -7,8 +7,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from orchestra.cli.readiness import follow
 from orchestra.client import Client
+from orchestra.client.waiting.watches import follow
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE, ApiObject

@@ -33,6 +33,14 @@ class UsageError(OrchestraError):
     """Wrong arguments; the command line exits with code 2."""
 
 
+class Reported(OrchestraError):
+    """Several parts of a request failed, with a line for each. The other parts are done."""
+
+    def __init__(self, lines: Sequence[str]) -> None:
+        super().__init__("\n".join(lines))
+        self.lines = list(lines)
+
+
 class ApiError(OrchestraError):
     """An API request failed. `reason` is Kubernetes' StatusReason.
 

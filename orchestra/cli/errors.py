@@ -1,16 +1,14 @@
 """Turns errors into the lines that kubectl would print."""
 
-from collections.abc import Sequence
-
-from orchestra.base.errors import ApiError, DeadlineExceeded, Invalid, OrchestraError, Unavailable, UsageError
-
-
-class Reported(OrchestraError):
-    """Several parts of a request failed, with a line for each. The other parts are done."""
-
-    def __init__(self, lines: Sequence[str]) -> None:
-        super().__init__("\n".join(lines))
-        self.lines = list(lines)
+from orchestra.base.errors import (
+    ApiError,
+    DeadlineExceeded,
+    Invalid,
+    OrchestraError,
+    Reported,
+    Unavailable,
+    UsageError,
+)
 
 
 def as_typed(error: Exception) -> Exception:

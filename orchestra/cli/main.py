@@ -31,9 +31,9 @@ _GROUPS = (
 )
 _RUN, _BASIC, _DEPLOY, _MANAGE, _ACCESS, _TROUBLE, _ADVANCED, _OTHER = _GROUPS
 VERBS: dict[str, tuple[str, str, str]] = {
-    "up": ("up", _RUN, "Run a whole cluster on this machine, and an application on it"),
-    "master": ("master", _RUN, "Run a master"),
-    "agent": ("agent", _RUN, "Run an agent: this machine becomes a node"),
+    "up": ("verbs.up", _RUN, "Run a whole cluster on this machine, and an application on it"),
+    "master": ("daemons.master", _RUN, "Run a master"),
+    "agent": ("daemons.agent", _RUN, "Run an agent: this machine becomes a node"),
     "service": ("verbs.service", _RUN, "Keep this machine's master or agent running, from each boot on"),
     "get": ("verbs.get", _BASIC, "Display one or many resources"),
     "create": ("verbs.create", _BASIC, "Create a resource from a file, from stdin or from flags"),

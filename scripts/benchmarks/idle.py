@@ -3,7 +3,8 @@
 import asyncio
 from pathlib import Path
 
-from orchestra.cli.readiness import follow, pod_network_obstacle
+from orchestra.client.waiting.readiness import pod_network_obstacle
+from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster, descendants
 from orchestra.objects.kinds import POD, REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS

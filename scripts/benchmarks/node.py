@@ -5,8 +5,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from orchestra.cli.readiness import follow
 from orchestra.client import Client
+from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster, descendants
 from orchestra.objects.kinds import REPLICA_SET
 from orchestra.objects.pods.network import HOST, PODS

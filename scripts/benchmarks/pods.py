@@ -8,9 +8,11 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from orchestra.cli.readiness import follow, pod_network_obstacle, wait_for_nodes
 from orchestra.client import Client, Credentials
+from orchestra.client.waiting.readiness import pod_network_obstacle
+from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster, free_port
+from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import NODE, POD, ApiObject
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.objects.pods.readiness import is_ready

@@ -8,8 +8,8 @@ import time
 from pathlib import Path
 from statistics import median
 
-from orchestra.cli.readiness import follow
 from orchestra.client import Client
+from orchestra.client.waiting.watches import follow
 from orchestra.objects.kinds import POD
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.pods import cluster_of

@@ -10,8 +10,8 @@ from statistics import median
 
 from grpc import aio
 
-from orchestra.cli.readiness import follow
 from orchestra.client import Client
+from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import free_port
 from orchestra.objects.kinds import POD
 from orchestra.pb import core

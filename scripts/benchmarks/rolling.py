@@ -6,7 +6,9 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
-from orchestra.cli.readiness import follow, wait_for_node_ports, wait_for_object
+from orchestra.client.waiting.readiness import wait_for_object
+from orchestra.client.waiting.watches import follow
+from orchestra.hosts.local.readiness import wait_for_node_ports
 from orchestra.objects.kinds import POD
 from orchestra.pb import apps
 from scripts.benchmarks.figures import Figure, percentile

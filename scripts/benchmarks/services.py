@@ -6,8 +6,8 @@ import re
 import time
 from statistics import median
 
-from orchestra.cli.readiness import wait_for_object
 from orchestra.client import Client
+from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
 from scripts.benchmarks.figures import Figure, latency, percentile

@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli.jobs import wait_for_job
-from orchestra.cli.readiness import wait_for_object
+from orchestra.client.waiting.jobs import wait_for_job
+from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.objects.kinds import CRON_JOB, EVENT, JOB, POD
 from orchestra.objects.workloads import jobs
 from tests.conformance.place import (

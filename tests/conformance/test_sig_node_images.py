@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.cli.readiness import wait_for_nodes
+from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import EVENT, POD
 from tests.conformance.networking import becomes
 from tests.conformance.place import config_map, is_over, is_ready, is_running, pod, restarts

@@ -4,9 +4,10 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 
-from orchestra.cli.readiness import follow, wait_for_nodes
 from orchestra.client import Client
+from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import ApiObject, Kind
 from tests.waiting import DEADLINE_SECONDS, Wait
 

@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli import agent, main
-from orchestra.cli import master_flags as master
+from orchestra.cli import main
 from orchestra.cli.command import Command
+from orchestra.cli.daemons import agent
+from orchestra.cli.daemons import master_flags as master
 from orchestra.cli.flags import GLOBALS, Flag
 from tests.integration.api_master import serving
 from tests.waiting import DEADLINE_SECONDS

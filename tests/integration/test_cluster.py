@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.cli.readiness import wait_for_node_ports, wait_for_nodes, wait_for_object
 from orchestra.client import Client
+from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.control.agents.vouching import TLS_SECONDS, VOUCH_SECONDS_MAX
 from orchestra.hosts.local.cluster import LocalCluster, LocalProcess, descendants, free_port
+from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE, ApiObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core

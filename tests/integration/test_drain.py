@@ -4,9 +4,8 @@ import asyncio
 
 import pytest
 
-from orchestra.base.errors import Forbidden
-from orchestra.cli.draining import DrainOptions, drain
-from orchestra.cli.errors import Reported
+from orchestra.base.errors import Forbidden, Reported
+from orchestra.client.waiting.draining import DrainOptions, drain
 from orchestra.control.controllers.plans.pods import is_deleting, pod_from_template
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.fencing import fence

@@ -1,6 +1,6 @@
 """Pods that an agent has packed keep their logs, never run again, and leave no files when deleted."""
 
-from orchestra.cli.readiness import wait_for_nodes
+from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import JOB, POD
 from orchestra.objects.workloads import jobs
 from orchestra_agent.pods.registry import ENDED_WORKERS_MAX

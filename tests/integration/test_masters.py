@@ -11,9 +11,10 @@ from pathlib import Path
 
 from orchestra.base.errors import ApiError
 from orchestra.cli.main import run
-from orchestra.cli.readiness import wait_for_node_ports, wait_for_nodes, wait_for_object
 from orchestra.client import Client
+from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.hosts.local.cluster import LocalCluster, LocalProcess, free_port
+from orchestra.hosts.local.readiness import wait_for_node_ports, wait_for_nodes
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, NODE, POD, SERVICE, ApiObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import api_v1_pb2 as api

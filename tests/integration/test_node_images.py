@@ -9,8 +9,9 @@ import pytest
 import pytest_asyncio
 
 from orchestra.base.errors import Forbidden
-from orchestra.cli.readiness import wait_for_nodes, wait_for_object
+from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.images.distribution.client import Registry
 from orchestra.images.distribution.endpoints import Login, master_endpoint
 from orchestra.images.oci import media_types

@@ -3,8 +3,8 @@
 import shutil
 from pathlib import Path
 
-from orchestra.cli.readiness import wait_for_nodes
 from orchestra.hosts.local.cluster import LocalCluster, free_port
+from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra_agent.reset import reset
 from tests.conformance.claims import claim, user

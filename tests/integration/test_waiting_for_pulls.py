@@ -8,8 +8,8 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.main import run
-from orchestra.cli.pulls import Pulls
-from orchestra.cli.readiness import ROLLOUT_SECONDS, wait_for_object
+from orchestra.client.waiting.pulls import Pulls
+from orchestra.client.waiting.readiness import ROLLOUT_SECONDS, wait_for_object
 from orchestra.objects.pods.images import amount_pulled
 from tests.conformance.place import keeper, message, shell
 from tests.integration.api_master import serving

@@ -15,7 +15,8 @@ import grpc.aio
 import pytest
 import uvloop
 
-from orchestra.base.clock import NS_PER_SECOND, SystemClock
+from orchestra.base.clock import SystemClock
+from orchestra.base.units import NS_PER_SECOND
 from tests.first_tier import guarded
 from tests.virtual_loop import WALL_START_NS, VirtualLoop
 

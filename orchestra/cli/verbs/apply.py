@@ -1,11 +1,8 @@
 """`orchestra apply` creates or updates the objects of manifests."""
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Unavailable, UsageError
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
-from orchestra.cli.files import load, namespaces_first, set_namespaces
-from orchestra.cli.finding import filenames
 from orchestra.cli.flags import (
     DRY_RUN,
     FIELD_MANAGER,
@@ -16,6 +13,9 @@ from orchestra.cli.flags import (
     SELECTOR,
     Flag,
 )
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.files import load, namespaces_first, set_namespaces
+from orchestra.cli.resources.finding import filenames
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SERVICE, ApiObject, kind_of
 from orchestra.objects.selectors import parse_label_selector
@@ -44,7 +44,7 @@ async def _apply(session: Session) -> int:
         failed += await _one(session, changes, obj)
     changes.finish()
     if session.options.wait and not (failed or changes.client_only or changes.server_only):
-        from orchestra.cli.readiness import wait_for_object
+        from orchestra.client.waiting.readiness import wait_for_object
 
         # Services last: a workload can tell why its pods are not ready.
         for obj in sorted(objects, key=lambda obj: kind_of(obj) is SERVICE):

@@ -3,9 +3,9 @@
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
-from orchestra.cli.pod_arguments import container_named, pod_named
+from orchestra.cli.pods.pod_arguments import container_named, pod_named
+from orchestra.cli.pods.terminal import hold, is_terminal, size_of, stdin_descriptor
 from orchestra.cli.session import Session
-from orchestra.cli.terminal import hold, is_terminal, size_of, stdin_descriptor
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
 

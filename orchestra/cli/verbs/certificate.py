@@ -4,11 +4,11 @@ import time
 from functools import partial
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
-from orchestra.cli.finding import filenames, find
 from orchestra.cli.flags import FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE
 from orchestra.cli.printing.words import object_name
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, ApiObject, kind_of
 from orchestra.objects.strategies.certificate_signing_request import (

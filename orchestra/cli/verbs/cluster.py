@@ -9,10 +9,10 @@ from orchestra.aio.backoff import Backoff
 from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import NotSupported, OrchestraError
 from orchestra.cli.command import Command
-from orchestra.cli.config import save_config
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.tabs import align
 from orchestra.cli.session import Session
+from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Context, load_config
 from orchestra.client.credentials import of_context
 from orchestra.objects.times import format_seconds

@@ -4,11 +4,12 @@ import os
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.config import config_content, save_config, with_context, with_flags
+from orchestra.cli.config import with_context, with_flags
 from orchestra.cli.flags import NO_HEADERS, OUTPUT, Flag
 from orchestra.cli.printing.structured import STRUCTURED
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
+from orchestra.client.context_writing import config_content, save_config
 from orchestra.client.contexts import Config, Context, load_config
 from orchestra.client.credentials import of_context
 

@@ -4,10 +4,10 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
-from orchestra.cli.finding import Found, find
 from orchestra.cli.flags import DRY_RUN, SELECTOR
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.finding import Found, find
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import NODE, ApiObject
 

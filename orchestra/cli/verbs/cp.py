@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import BadRequest, NotFound, OrchestraError, UsageError
-from orchestra.cli.archives import BLOCK_BYTES, pack, unpack
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
-from orchestra.cli.pod_arguments import container_named, pod_named
+from orchestra.cli.pods.archives import BLOCK_BYTES, pack, unpack
+from orchestra.cli.pods.pod_arguments import container_named, pod_named
 from orchestra.cli.session import Session
 from orchestra.client import Exchange
 from orchestra.objects.kinds import kind_named

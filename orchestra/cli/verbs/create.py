@@ -1,13 +1,13 @@
 """`orchestra create` creates the objects of manifests, or one object from flags."""
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable, UsageError
-from orchestra.cli import generated
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
-from orchestra.cli.files import load, set_namespaces
-from orchestra.cli.finding import filenames
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, Flag
+from orchestra.cli.resources import generated
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.files import load, set_namespaces
+from orchestra.cli.resources.finding import filenames
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.create_access import ACCESS
 from orchestra.cli.verbs.create_config import CONFIG_MAP, SECRET

@@ -4,11 +4,11 @@ import math
 from functools import partial
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.arguments import kind_word
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
-from orchestra.cli.generated import key_values
+from orchestra.cli.resources.arguments import kind_word
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.generated import key_values
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import (
     CLUSTER_ROLE,

@@ -3,10 +3,10 @@
 import ssl
 
 from orchestra.base.errors import UsageError
-from orchestra.cli import config_sources as sources
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
+from orchestra.cli.resources import config_sources as sources
+from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
 from orchestra.pb import core
 

@@ -1,10 +1,10 @@
 """`orchestra create job` and `create cronjob` make these objects from flags."""
 
 from orchestra.base.errors import UsageError
-from orchestra.cli import generated
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
+from orchestra.cli.resources import generated
+from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import CRON_JOB, kind_named
 from orchestra.objects.workloads.jobs import job_from

@@ -3,9 +3,9 @@
 import re
 
 from orchestra.base.errors import BadRequest, UsageError
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
+from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
 from orchestra.objects import intstr
 from orchestra.objects.quantity import canonical

@@ -3,10 +3,10 @@
 from functools import partial
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
-from orchestra.cli.generated import port_number
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.generated import port_number
 from orchestra.cli.session import Session
 from orchestra.objects import intstr
 from orchestra.pb import core

@@ -10,10 +10,10 @@ from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
-from orchestra.cli.config import config_text
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
+from orchestra.client.context_writing import config_text
 from orchestra.client.contexts import Config, Context
 from orchestra.objects.printers.ages import duration
 from orchestra.pb.trust_v1_pb2 import Credential

@@ -3,13 +3,13 @@
 import secrets
 
 from orchestra.base.errors import UsageError
-from orchestra.cli import generated
-from orchestra.cli.arguments import select
-from orchestra.cli.attaching import attach_when_running
 from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
-from orchestra.cli.pod_arguments import pod_named
+from orchestra.cli.pods.pod_arguments import pod_named
+from orchestra.cli.resources import generated
+from orchestra.cli.resources.arguments import select
 from orchestra.cli.session import Session
+from orchestra.cli.verbs.attaching import attach_when_running
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import NODE, POD
 from orchestra.pb import core

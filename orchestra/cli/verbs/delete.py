@@ -2,11 +2,9 @@
 
 import asyncio
 
-from orchestra.base.errors import ApiError, NotFound, OrchestraError, UsageError
-from orchestra.cli.changes import Changes
+from orchestra.base.errors import ApiError, NotFound, OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported, sentences
-from orchestra.cli.finding import find, scope
+from orchestra.cli.errors import sentences
 from orchestra.cli.flags import (
     ALL,
     ALL_NAMESPACES,
@@ -19,9 +17,11 @@ from orchestra.cli.flags import (
     Flag,
 )
 from orchestra.cli.printing.words import object_name, qualified
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
-from orchestra.cli.waiting import gone
 from orchestra.client.types import Propagation
+from orchestra.client.waiting.watches import gone
 from orchestra.objects.kinds import ApiObject, kind_of
 
 _CASCADES: dict[str, Propagation] = {

@@ -4,11 +4,11 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 from orchestra.base.errors import ApiError, NotFound, UsageError
-from orchestra.cli.arguments import Selection, select
 from orchestra.cli.command import Command
-from orchestra.cli.finding import Found, check_words, filenames, find, list_all, scope
 from orchestra.cli.flags import ALL_NAMESPACES, FILENAME, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.descriptions import describe
+from orchestra.cli.resources.arguments import Selection, select
+from orchestra.cli.resources.finding import Found, check_words, filenames, find, list_all, scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import EVENT, ApiObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of

@@ -23,10 +23,10 @@ from orchestra.base.errors import (
 )
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
-from orchestra.cli.files import load, namespaces_first, set_namespaces
-from orchestra.cli.finding import filenames, scope
 from orchestra.cli.flags import FILENAME, MANAGED_FIELDS, RECURSIVE, SELECTOR
 from orchestra.cli.printing.structured import manifest
+from orchestra.cli.resources.files import load, namespaces_first, set_namespaces
+from orchestra.cli.resources.finding import filenames, scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SECRET, ApiObject, kind_of
 from orchestra.objects.selectors import parse_label_selector

@@ -4,11 +4,11 @@ import os
 from dataclasses import dataclass, field, replace
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.cluster_checks import ClusterChecks
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.structured import STRUCTURED
 from orchestra.cli.session import Session
+from orchestra.cli.verbs.cluster_checks import ClusterChecks
 from orchestra.hosts.doctor.clocks import apart
 from orchestra.hosts.doctor.findings import Finding, worst_first
 from orchestra.hosts.doctor.here import apply_fix, own_facts, own_purpose

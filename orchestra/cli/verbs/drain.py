@@ -1,12 +1,12 @@
 """`orchestra drain` marks nodes as unschedulable and evicts their pods, for maintenance."""
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
-from orchestra.cli.draining import DrainOptions, drain
 from orchestra.cli.flags import DRY_RUN, Flag
+from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.cordon import mark, nodes_named
+from orchestra.client.waiting.draining import DrainOptions, drain
 
 _PATIENCE_SECONDS = 60.0
 

@@ -11,13 +11,20 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from orchestra.base.errors import ApiError, DeadlineExceeded, OrchestraError, Unavailable, UsageError
-from orchestra.cli.changes import Changes
+from orchestra.base.errors import (
+    ApiError,
+    DeadlineExceeded,
+    OrchestraError,
+    Reported,
+    Unavailable,
+    UsageError,
+)
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported, sentences
-from orchestra.cli.finding import find, scope
+from orchestra.cli.errors import sentences
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, SELECTOR
 from orchestra.cli.printing.structured import manifest
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import ApiObject, kind_of

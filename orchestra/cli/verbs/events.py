@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.arguments import select
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, OUTPUT, Flag
 from orchestra.cli.printing.output import output_of
 from orchestra.cli.printing.tables import TextTable
+from orchestra.cli.resources.arguments import select
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import EVENT
 from orchestra.objects.printers.description import event_interval, oldest_first

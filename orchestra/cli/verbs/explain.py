@@ -5,9 +5,9 @@ import textwrap
 from collections.abc import Iterator, Sequence
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.arguments import kind_word
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
+from orchestra.cli.resources.arguments import kind_word
 from orchestra.cli.session import Session
 from orchestra.objects.codec import Field, Schema, schema_of
 from orchestra.objects.generic.docs import field_doc, message_doc

@@ -3,14 +3,14 @@
 from collections.abc import Mapping, Sequence
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
-from orchestra.cli.finding import find
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, Flag
-from orchestra.cli.generated import key_values, port_number
-from orchestra.cli.overrides import OVERRIDES, overridden
 from orchestra.cli.printing.words import qualified
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.finding import find
+from orchestra.cli.resources.generated import key_values, port_number
 from orchestra.cli.session import Session
+from orchestra.cli.verbs.overrides import OVERRIDES, overridden
 from orchestra.objects import intstr
 from orchestra.objects.kinds import (
     DEPLOYMENT,

@@ -3,9 +3,9 @@
 This module has only the flags and the help of its subcommands.
 """
 
-from orchestra.cli import fleet_commands as do
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
+from orchestra.cli.verbs import fleet_commands as do
 
 _COMMON = (
     Flag("filename", "The inventory: Orchestra's or Ansible's (default: the context's hosts).", "f"),

@@ -4,9 +4,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import Expired, NotFound, UsageError
-from orchestra.cli.arguments import Selection, select
 from orchestra.cli.command import Command
-from orchestra.cli.finding import Found, check_words, filenames, find, scope
 from orchestra.cli.flags import (
     ALL_NAMESPACES,
     FIELD_SELECTOR,
@@ -20,6 +18,8 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.printing.output import Output, output_of
 from orchestra.cli.printing.tables import TableOptions, TablePrinter
+from orchestra.cli.resources.arguments import Selection, select
+from orchestra.cli.resources.finding import Found, check_words, filenames, find, scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 
@@ -78,7 +78,7 @@ def _print_tables(
 async def _get(session: Session) -> int:
     options = session.options
     if options.raw:
-        from orchestra.cli.raw import get_raw
+        from orchestra.cli.verbs.raw import get_raw
 
         return await get_raw(session)
     output = output_of(

@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from orchestra.base.errors import ApiError, NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import ApiError, NotSupported, OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported, is_unreached
+from orchestra.cli.errors import is_unreached
 from orchestra.cli.flags import NO_HEADERS, SELECTOR, Flag
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
@@ -86,7 +86,7 @@ def _print(session: Session, header: Sequence[str], rows: list[list[str]], items
 async def _ls(session: Session) -> int:
     session.take_no_words()
     if _means_masters(session):
-        from orchestra.cli.masters_images import list_tags
+        from orchestra.cli.images.masters_images import list_tags
 
         tags = await list_tags(session)
         rows = [[each.name, _digest(session, each.digest), size_text(each.size_bytes)] for each in tags]
@@ -141,7 +141,7 @@ async def _pull_on(session: Session, name: str, secrets: Sequence[bytes], node: 
 async def _rm(session: Session) -> int:
     references, failures = _references(session), []
     if _means_masters(session):
-        from orchestra.cli.masters_images import remove_all
+        from orchestra.cli.images.masters_images import remove_all
 
         return _finish(await remove_all(session, references))
     for reference in references:

@@ -19,7 +19,7 @@ async def save(session: Session) -> int:
     """Writes images to an archive."""
     if not session.words or session.options.output in ("", "-"):
         raise UsageError("name images and a file, as in: orchestra image save nginx:1.29 -o images.tar")
-    from orchestra.cli.shipping import platforms_of, shipping
+    from orchestra.cli.images.shipping import platforms_of, shipping
     from orchestra.images.building.archives import Named, write_archive
 
     names = list(dict.fromkeys(map(parse_reference, session.words)))
@@ -67,7 +67,7 @@ def _replacing(path: Path) -> Iterator[IO[bytes]]:
 async def load(session: Session) -> int:
     """Stores the images of an archive with the masters."""
     word = session.one_word("file")
-    from orchestra.cli.shipping import name_with_masters, shipping
+    from orchestra.cli.images.shipping import name_with_masters, shipping
     from orchestra.images.building.archives import read_archive
 
     async with shipping(session, session.warn) as ship:

@@ -4,11 +4,9 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.changes import Changes
+from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported, sentences
-from orchestra.cli.finding import find, scope
+from orchestra.cli.errors import sentences
 from orchestra.cli.flags import (
     ALL,
     ALL_NAMESPACES,
@@ -22,6 +20,8 @@ from orchestra.cli.flags import (
     Flag,
 )
 from orchestra.cli.printing.words import object_name
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, kind_of
 

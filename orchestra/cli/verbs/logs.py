@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from orchestra.base.errors import ApiError, OrchestraError, UsageError
+from orchestra.base.errors import ApiError, OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported, sentences
+from orchestra.cli.errors import sentences
 from orchestra.cli.flags import SELECTOR, Flag
-from orchestra.cli.pod_arguments import DEFAULT_CONTAINER, object_named, selected_pods
+from orchestra.cli.pods.pod_arguments import DEFAULT_CONTAINER, object_named, selected_pods
 from orchestra.cli.session import Session
 from orchestra.cli.sink import Sink
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
@@ -72,7 +72,7 @@ async def _pods(session: Session) -> tuple[list[core.Pod], list[str]]:
     if kind is POD:
         return [obj], words[1:]
     if kind in (JOB, CRON_JOB):
-        from orchestra.cli.jobs import newest_job, pods_with_logs
+        from orchestra.client.waiting.jobs import newest_job, pods_with_logs
 
         job = obj if kind is JOB else await newest_job(session.client, obj)
         pods = await pods_with_logs(session.client, job)

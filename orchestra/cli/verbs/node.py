@@ -10,10 +10,17 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from orchestra.base.errors import Conflict, DeadlineExceeded, Expired, OrchestraError, Unavailable, UsageError
+from orchestra.base.errors import (
+    Conflict,
+    DeadlineExceeded,
+    Expired,
+    OrchestraError,
+    Reported,
+    Unavailable,
+    UsageError,
+)
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session

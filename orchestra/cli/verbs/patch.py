@@ -3,11 +3,11 @@
 from typing import Any
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
-from orchestra.cli.files import read_bytes
-from orchestra.cli.finding import find, scope
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, OUTPUT, RECURSIVE, Flag
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.files import read_bytes
+from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.syntax.documents import read_value

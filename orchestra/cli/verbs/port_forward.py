@@ -9,10 +9,10 @@ from orchestra.base.errors import ApiError, OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import Flag
-from orchestra.cli.generated import port_number
-from orchestra.cli.pod_arguments import pod_named
+from orchestra.cli.pods.pod_arguments import pod_named
+from orchestra.cli.resources.generated import port_number
 from orchestra.cli.session import Session
-from orchestra.cli.waiting import until
+from orchestra.client.waiting.watches import until
 from orchestra.objects import intstr, names
 from orchestra.objects.kinds import POD, SERVICE, ApiObject
 from orchestra.objects.pods.phases import FINISHED

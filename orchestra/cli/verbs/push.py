@@ -6,14 +6,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.building_flags import BASE, INCLUDE, PLATFORM, PYTHON
 from orchestra.cli.command import Command
 from orchestra.cli.flags import REGISTRIES, Flag
+from orchestra.cli.images.building_flags import BASE, INCLUDE, PLATFORM, PYTHON
 from orchestra.cli.session import Session
 from orchestra.images.oci.references import Reference, parse_reference
 
 if TYPE_CHECKING:
-    from orchestra.cli.shipping import Shipping
+    from orchestra.cli.images.shipping import Shipping
     from orchestra.images.building.images import Image
 
 _BUILDING = (BASE, INCLUDE, PLATFORM, PYTHON)
@@ -28,7 +28,7 @@ async def run(session: Session) -> int:
         raise UsageError(f"the masters' images are named NAME:TAG, without a host or a digest; got {name}")
     if not source.exists():
         raise OrchestraError(f"there is no file or folder {source}")
-    from orchestra.cli.shipping import platforms_of, shipping
+    from orchestra.cli.images.shipping import platforms_of, shipping
     from orchestra.images.building.archives import is_layout
     from orchestra.images.building.build import build
     from orchestra.images.building.programs import is_program
@@ -61,7 +61,7 @@ def workload_name(path: str) -> str:
 
 
 async def _of_archive(ship: "Shipping", source: Path, name: Reference) -> "Image":
-    from orchestra.cli.shipping import name_with_masters
+    from orchestra.cli.images.shipping import name_with_masters
     from orchestra.images.building.archives import read_archive
     from orchestra.images.building.images import BuildError
 

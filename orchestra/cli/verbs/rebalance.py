@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import Collection, Iterator
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed, TooManyRequests, UsageError
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, Flag
-from orchestra.cli.replacements import WorkloadReader
+from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
-from orchestra.cli.waiting import gone
+from orchestra.client.waiting.replacements import WorkloadReader
+from orchestra.client.waiting.watches import gone
 from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
 from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
 from orchestra.objects.workloads.replacements import owner_of

@@ -1,15 +1,15 @@
 """`orchestra replace` replaces whole objects by those of manifests."""
 
-from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Unavailable, UsageError
-from orchestra.cli.changes import Changes
+from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported, sentences
-from orchestra.cli.files import load, set_namespaces
-from orchestra.cli.finding import filenames, scope
+from orchestra.cli.errors import sentences
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, Flag
 from orchestra.cli.printing.words import qualified
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.files import load, set_namespaces
+from orchestra.cli.resources.finding import filenames, scope
 from orchestra.cli.session import Session
-from orchestra.cli.waiting import gone
+from orchestra.client.waiting.watches import gone
 from orchestra.objects.kinds import ApiObject, kind_of
 
 

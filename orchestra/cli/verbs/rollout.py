@@ -6,22 +6,27 @@ from datetime import UTC, datetime
 from typing import Any
 
 from orchestra.aio.waiting import first_of
-from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported
-from orchestra.cli.finding import Found, find, target_of
 from orchestra.cli.flags import DRY_RUN, FILENAME, OUTPUT, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.descriptions import text_of
 from orchestra.cli.printing.output import output_of
 from orchestra.cli.printing.tabs import align
 from orchestra.cli.printing.words import object_name
-from orchestra.cli.pulls import Pulls
-from orchestra.cli.revisions import Revision, annotations_after_undo, numbered, revisions_of, running_revision
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.finding import Found, find, target_of
+from orchestra.cli.resources.revisions import (
+    Revision,
+    annotations_after_undo,
+    numbered,
+    revisions_of,
+    running_revision,
+)
 from orchestra.cli.session import Session
-from orchestra.cli.unready import unready_reasons
-from orchestra.cli.waiting import changes as changes_of
+from orchestra.client.waiting.pulls import Pulls
+from orchestra.client.waiting.unready import unready_reasons
+from orchestra.client.waiting.watches import changes as changes_of
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import DEPLOYMENT, ApiObject, Kind, kind_of
 from orchestra.objects.printers.containers import describe_template

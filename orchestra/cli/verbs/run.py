@@ -1,13 +1,13 @@
 """`orchestra run` creates a pod from flags."""
 
 from orchestra.base.errors import UsageError
-from orchestra.cli import generated
-from orchestra.cli.attaching import attach_when_running
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, MANAGED_FIELDS, OUTPUT, QUIET, Flag
-from orchestra.cli.overrides import OVERRIDES, overridden
+from orchestra.cli.resources import generated
+from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
+from orchestra.cli.verbs.attaching import attach_when_running
+from orchestra.cli.verbs.overrides import OVERRIDES, overridden
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
 

@@ -3,13 +3,13 @@
 import asyncio
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.changes import Changes
 from orchestra.cli.command import Command
-from orchestra.cli.finding import find
 from orchestra.cli.flags import ALL, DRY_RUN, FILENAME, OUTPUT, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.words import qualified
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
-from orchestra.cli.waiting import until
+from orchestra.client.waiting.watches import until
 from orchestra.objects.kinds import KINDS, ApiObject, kind_of
 from orchestra.pb import autoscaling
 

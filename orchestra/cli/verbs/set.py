@@ -3,10 +3,10 @@
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
-from orchestra.cli.generated import key_values
 from orchestra.cli.printing.words import object_name
+from orchestra.cli.resources.generated import key_values
+from orchestra.cli.resources.setting import CONTAINERS, FLAGS, TARGETS, change_all, containers_of, pod_spec_of
 from orchestra.cli.session import Session
-from orchestra.cli.setting import CONTAINERS, FLAGS, TARGETS, change_all, containers_of, pod_spec_of
 from orchestra.cli.verbs.label import split_words
 from orchestra.cli.verbs.set_env import SET_ENV
 from orchestra.objects.kinds import SERVICE, ApiObject, kind_of

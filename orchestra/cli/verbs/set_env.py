@@ -4,12 +4,12 @@ import re
 from collections.abc import Collection, Sequence
 
 from orchestra.base.errors import NotFound, OrchestraError, UsageError
-from orchestra.cli.arguments import select
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
-from orchestra.cli.generated import environment
+from orchestra.cli.resources.arguments import select
+from orchestra.cli.resources.generated import environment
+from orchestra.cli.resources.setting import CONTAINERS, FLAGS, TARGETS, change_all, containers_of, targets
 from orchestra.cli.session import Session
-from orchestra.cli.setting import CONTAINERS, FLAGS, TARGETS, change_all, containers_of, targets
 from orchestra.objects.kinds import CONFIG_MAP, SECRET, ApiObject, kind_of
 from orchestra.pb import core
 
@@ -45,7 +45,7 @@ async def _env(session: Session) -> int:
 
 
 def _input_lines() -> list[str]:
-    from orchestra.cli.files import read_bytes
+    from orchestra.cli.resources.files import read_bytes
 
     try:
         lines = [line.lstrip() for line in re.split(r"\r?\n", read_bytes("-").decode("utf-8-sig"))]

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import Forbidden, NotSupported, OrchestraError, UsageError
 from orchestra.base.files import file_to_replace
-from orchestra.cli.backup_flags import S3_FLAGS
 from orchestra.cli.command import Command
+from orchestra.cli.daemons.backup_flags import S3_FLAGS
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
-from orchestra.cli.stored_backups import local_backup, print_backups, refuse_keys_among_backups
+from orchestra.cli.verbs.stored_backups import local_backup, print_backups, refuse_keys_among_backups
 from orchestra.pb.trust_v1_pb2 import Keyring
 
 if TYPE_CHECKING:
@@ -250,7 +250,7 @@ def _names(session: Session) -> list[str]:
 def _bootstrap(session: Session, content: str) -> "Bootstrap":
     """The identity of the new cluster, which always differs from that of the saved one."""
     options = session.options
-    from orchestra.cli.master_flags import initial_cluster
+    from orchestra.cli.daemons.master_flags import initial_cluster
     from orchestra.store.replication.bootstrap import several_members, single_member
 
     members = initial_cluster(options.initial_cluster)

@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.changes import Changes
+from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported, sentences
-from orchestra.cli.finding import find
+from orchestra.cli.errors import sentences
 from orchestra.cli.flags import ALL, DRY_RUN, FIELD_MANAGER, OUTPUT, SELECTOR, Flag
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import NODE

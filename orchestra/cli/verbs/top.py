@@ -2,9 +2,8 @@
 
 from collections.abc import Sequence
 
-from orchestra.base.errors import UsageError
+from orchestra.base.errors import Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported
 from orchestra.cli.flags import ALL_NAMESPACES, FIELD_SELECTOR, NO_HEADERS, SELECTOR, Flag
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session

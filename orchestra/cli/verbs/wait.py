@@ -3,19 +3,19 @@
 import asyncio
 from collections.abc import Callable
 
-from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.arguments import select
+from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import Reported, sentences
-from orchestra.cli.finding import Found, find, scope
+from orchestra.cli.errors import sentences
 from orchestra.cli.flags import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILENAME, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.jsonpath import find as find_path
 from orchestra.cli.printing.jsonpath import relaxed_path, show
 from orchestra.cli.printing.structured import manifest
 from orchestra.cli.printing.words import object_name, typed_name
+from orchestra.cli.resources.arguments import select
+from orchestra.cli.resources.finding import Found, find, scope
 from orchestra.cli.session import Session
-from orchestra.cli.unready import outcome_of, unready_reasons
-from orchestra.cli.waiting import gone, until
+from orchestra.client.waiting.unready import outcome_of, unready_reasons
+from orchestra.client.waiting.watches import gone, until
 from orchestra.objects.kinds import (
     JOB,
     ApiObject,

@@ -330,7 +330,7 @@ class LocalCluster:
         await self._run(member)
 
     async def stop(self) -> None:
-        """Stops the agents, which stop their pods, then the masters. Bound: kills them after STOP_SECONDS."""
+        """Stops the agents, which stop their pods, and then the masters. It kills after STOP_SECONDS."""
         await asyncio.gather(*(self._end(agent) for agent in self.agents.values()))
         await asyncio.gather(*(self._end(master) for master in self.masters.values()))
         await self._clear_leftovers()

@@ -33,11 +33,12 @@ def descendants(root: int) -> list[int]:
 
 @dataclass(slots=True)
 class LocalProcess:
-    """restart_ms: the first and the longest back-off between restarts; None: it is not restarted."""
+    """A master's or an agent's process, across its restarts."""
 
     name: str
     arguments: Sequence[str]
     log_path: Path
+    # The first and the longest back-off between restarts. With None the process is not restarted.
     restart_ms: tuple[int, int] | None
     process: asyncio.subprocess.Process | None = None
     # The write end of its standard input: the process stops when it is closed.

@@ -11,9 +11,9 @@ from orchestra.aio.rpc.services import stub
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import Unavailable
 from orchestra.base.live import Live
+from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
 from orchestra.cli.main import run
-from orchestra.cli.master_flags import FLAGS, settings_of
 from orchestra.client import Client, Credentials
 from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.hosts.local.addresses import free_ports

@@ -4,8 +4,8 @@ import pytest
 from cryptography import x509
 
 from orchestra.base.errors import UsageError
+from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
-from orchestra.cli.master_flags import FLAGS, settings_of
 from tests.integration.access.secure_master import secure_master, typed
 
 

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from orchestra.cli.backup_flags import S3_FLAGS, location_of
+from orchestra.cli.daemons.backup_flags import S3_FLAGS, location_of
 from orchestra.cli.flags import parse
 from tests.integration.judges import program
 

@@ -10,7 +10,7 @@ from tests.unit.cli.test_archives import archive
 def test_standard_output_is_appended_to(tmp_path: Path) -> None:
     (tmp_path / "out").write_text("before ")
     code = (
-        "import io, sys, tarfile; from pathlib import Path; from orchestra.cli.archives import unpack;"
+        "import io, sys, tarfile; from pathlib import Path; from orchestra.cli.pods.archives import unpack;"
         "unpack(io.BytesIO(sys.stdin.buffer.read()), 'd', Path('/dev/stdout'), print)"
     )
     with (tmp_path / "out").open("ab") as out:

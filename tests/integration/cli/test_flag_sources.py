@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.cli import agent, master_flags
-from orchestra.cli.flag_file import entries
-from orchestra.cli.flag_sources import FlagSources, check_values
+from orchestra.cli.daemons import agent, master_flags
+from orchestra.cli.daemons.flag_sources import FlagSources, check_values
 from orchestra.cli.flags import GLOBALS, parse
+from orchestra.hosts.services.flag_file import entries
 from orchestra.objects.syntax.tree import Unreadable
 
 ROLES = {"agent": agent, "master": master_flags}

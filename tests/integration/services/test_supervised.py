@@ -23,7 +23,7 @@ ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
 # Runs its configuration file as code, in the loop that masters and agents have.
 SCRIPTED = f"""#!{sys.executable} -u
 import asyncio, os, signal, subprocess, sys, time
-from orchestra.cli.processes import run_until_stopped
+from orchestra.aio.lifetime import run_until_stopped
 from orchestra.aio import notify
 
 async def main(stop):

@@ -9,9 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.base.errors import OrchestraError
-from orchestra.cli.archives import unpack
-from orchestra.cli.errors import Reported
+from orchestra.base.errors import OrchestraError, Reported
+from orchestra.cli.pods.archives import unpack
 
 
 def archive(*members: tuple[str, str]) -> io.BytesIO:

@@ -1,7 +1,7 @@
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.arguments import select
+from orchestra.cli.resources.arguments import select
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE
 
 

@@ -5,8 +5,8 @@ import shlex
 import pytest
 
 from orchestra.base.errors import OrchestraError
+from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
-from orchestra.cli.master_flags import FLAGS, settings_of
 from orchestra.master.backups.credentials import Credentials, load_credentials
 
 

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.config import Settings, save_config, settle, with_context
+from orchestra.cli.config import Settings, settle, with_context
+from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Config, Context, load_config
 
 TEXT = """

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from orchestra.cli.config_sources import content_hash
 from orchestra.cli.main import run
+from orchestra.cli.resources.config_sources import content_hash
 from orchestra.pb import core
 
 HIDDEN = "hunter2"

@@ -4,9 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.base.errors import UsageError
-from orchestra.cli.errors import Reported
-from orchestra.cli.files import expand, load
+from orchestra.base.errors import Reported, UsageError
+from orchestra.cli.resources.files import expand, load
 from orchestra.cli.verbs.patch import parse_patch
 
 

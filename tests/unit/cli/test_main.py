@@ -15,12 +15,13 @@ from orchestra.base.errors import (
     Conflict,
     DeadlineExceeded,
     OrchestraError,
+    Reported,
     Unavailable,
     Violation,
     invalid,
     not_found,
 )
-from orchestra.cli.errors import Reported, sentences
+from orchestra.cli.errors import sentences
 from orchestra.cli.main import VERBS, main, run
 from orchestra.cli.sink import Sink
 

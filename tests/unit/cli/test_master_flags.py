@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import UsageError
+from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
-from orchestra.cli.master_flags import FLAGS, settings_of
 from orchestra.master.settings import MasterSettings
 from orchestra.store.kv.etcd_access import OPEN_ACCESS
 

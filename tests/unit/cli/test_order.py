@@ -1,6 +1,6 @@
 """The order in which apply and up create the objects of manifests."""
 
-from orchestra.cli.files import namespaces_first
+from orchestra.cli.resources.files import namespaces_first
 from orchestra.pb import core
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli import generated
 from orchestra.cli.printing.structured import manifest
+from orchestra.cli.resources import generated
 from orchestra.cli.verbs.edit import body_of, editor_command, patch_between, with_header
 from orchestra.cli.verbs.label import Edits, _apply, split_words
 from orchestra.cli.verbs.wait import holds_of

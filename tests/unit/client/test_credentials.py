@@ -1,8 +1,8 @@
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.config import config_text
 from orchestra.cli.main import main
+from orchestra.client.context_writing import config_text
 from orchestra.client.contexts import Config, Context, load_config
 from orchestra.client.credentials import Credentials, find_credentials
 

@@ -16,7 +16,7 @@ from orchestra.api.etcd.errors import EtcdError
 from orchestra.api.etcd.requests import NEVER_COMPACTED, decoded, txn_of
 from orchestra.api.etcd.rules import KEYS, RULES
 from orchestra.base.errors import ApiError, BadRequest, Unauthorized, UsageError
-from orchestra.cli import network_flags
+from orchestra.cli.daemons import network_flags
 from orchestra.cli.flags import parse
 from orchestra.objects.certificate_requests import applicant_of, client_refusal
 from orchestra.objects.codec import to_manifest

@@ -5,8 +5,8 @@ from ipaddress import ip_network
 import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.cli.daemons.network_flags import FLAGS, asked_ranges, passed_on
 from orchestra.cli.flags import parse
-from orchestra.cli.network_flags import FLAGS, asked_ranges, passed_on
 from orchestra.master.machine_networks import Route
 from orchestra.master.range_choice import choose
 from orchestra.objects.network.node_ranges import next_range

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestra.cli.agent import _reboot_command
+from orchestra.cli.daemons.agent import _reboot_command
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,1 @@
+"""`orchestra master` and `orchestra agent`: turns flags, variables and a file into their settings."""

@@ -1,0 +1,355 @@
+"""`orchestra agent`: turns the flags into AgentSettings and runs the agent.
+
+It imports little, since agents run on small machines.
+"""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from orchestra.base import log as logging
+from orchestra.base.errors import UsageError
+from orchestra.cli.command import Command
+from orchestra.cli.daemons.flag_sources import CONFIG, FlagSources
+from orchestra.cli.daemons.reloading import Configuration
+from orchestra.cli.flags import IMAGES, METRICS_LISTEN, NETWORK, REGISTRIES, Flag
+from orchestra.cli.session import Session
+from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
+
+if TYPE_CHECKING:
+    from orchestra_agent.node.pressure import Signal
+    from orchestra_agent.settings import AgentSettings
+
+# The wait before the second restart; each further one waits twice as long.
+_RESTART_FIRST_MS = 10_000
+# What the agent's parts read at each use, or are told of.
+RELOADABLE = (
+    "labels",
+    "eviction-hard",
+    "registries",
+    "container-log-max-size",
+    "container-log-max-files",
+    "shutdown-grace-period",
+    "shutdown-grace-period-critical-pods",
+)
+
+
+def process(session: Session) -> int:
+    """Runs an agent."""
+    if session.words:
+        raise UsageError(f"agent takes no arguments, got {session.words[0]!r}")
+    sources = FlagSources("agent", FLAGS, session.options, session.given)
+    if session.options.reset:
+        from orchestra_agent.reset import reset
+
+        options = sources.read().options
+        logging.configure(options.v + 1)
+        asyncio.run(reset(_data_dir(options), session.say))
+        return 0
+    config = Configuration(sources, settings_of, RELOADABLE)
+    options = config.options
+    if options.token and not is_join_string(options.token):
+        # 0.3.0 took any text here.
+        session.warn("warning: --token is ignored: it takes the whole string of `orchestra token create`")
+    from orchestra.aio.lifetime import run_until_stopped
+    from orchestra_agent.main import run_agent
+    from orchestra_agent.runtime.spawner.process_tags import tag_as_relay
+
+    tag_as_relay(True)
+
+    async def main(stop: asyncio.Event) -> int:
+        async with config.reloading():
+            await run_agent(config.live.value, stop, config.live)
+        return 0
+
+    return run_until_stopped(main, with_parent=options.with_parent)
+
+
+def _name(options: Any) -> str:
+    return options.name or os.uname().nodename.split(".")[0].lower()
+
+
+def _data_dir(options: Any) -> Path:
+    return Path(options.data_dir or f"./orchestra-agent-{_name(options)}").absolute()
+
+
+def settings_of(options: Any, given: set[str]) -> "AgentSettings":
+    """The settings that the flags describe.
+
+    Raises: UsageError.
+    """
+    from orchestra_agent.settings import AgentSettings
+
+    if options.container_log_max_files < 2:
+        raise UsageError("--container-log-max-files must be at least 2")
+    restart_max_ms = int(options.max_container_restart_period * 1000)
+    if restart_max_ms < 1:
+        raise UsageError("--max-container-restart-period must be at least 1ms")
+    if options.shutdown_grace_period_critical_pods > options.shutdown_grace_period:
+        raise UsageError("--shutdown-grace-period-critical-pods is a part of --shutdown-grace-period")
+    name = _valid_name(_name(options))
+    join = _join_string(options, given)
+    return AgentSettings(
+        name=name,
+        masters=_addresses(_masters(options, given, join)),
+        data_dir=_data_dir(options),
+        address=options.address,
+        capacity=_quantities("--capacity", options.capacity),
+        reserved=_quantities("--reserved", options.reserved),
+        metrics_listen=options.metrics_listen,
+        eviction=_thresholds(options.eviction_hard),
+        labels=_pairs("--labels", options.labels),
+        runtime=options.runtime,
+        network=options.network,
+        ignores_images=options.images == "ignore",
+        registries=Path(options.registries).absolute(),
+        manifest_dir=Path(options.manifest_dir).absolute() if options.manifest_dir else None,
+        join=join,
+        joins_locally=True,
+        reboot_command=_reboot_command(options),
+        port_range=_port_range(options.port_range),
+        stop_pods_on_exit=options.stop_pods,
+        log_bytes_max=_log_size(options.container_log_max_size),
+        log_files_max=options.container_log_max_files,
+        backoff_initial_ms=min(_RESTART_FIRST_MS, restart_max_ms),
+        backoff_max_ms=restart_max_ms,
+        shutdown_seconds=options.shutdown_grace_period,
+        shutdown_critical_seconds=options.shutdown_grace_period_critical_pods,
+    )
+
+
+def _reboot_command(options: Any) -> Sequence[str]:
+    import shlex
+
+    from orchestra_agent.node.reboots import default_command
+
+    text = options.reboot_command
+    # The agents of `orchestra up` are guests on their machine.
+    if options.with_parent or text == "none":
+        return ()
+    try:
+        return tuple(shlex.split(text)) or default_command()
+    except ValueError as error:
+        raise UsageError(f"--reboot-command: {error}") from None
+
+
+def _join_string(options: Any, given: set[str]) -> JoinString | None:
+    token = options.token if is_join_string(options.token) else ""
+    text = options.join or token or os.environ.get(JOIN_VARIABLE, "")
+    return parse_join_string(text) if text or "join" in given else None
+
+
+def _masters(options: Any, given: set[str], join: JoinString | None) -> Sequence[str]:
+    """Those of --master, of the join string, or of the agent's last run."""
+    from orchestra_agent.identity.files import IdentityFiles
+
+    named: list[str] = options.master
+    if "master" in given:
+        return named
+    if join is not None and join.masters:
+        return join.masters
+    # The agent reports a damaged file when it starts.
+    with contextlib.suppress(OSError, ValueError):
+        state = IdentityFiles(_data_dir(options)).load_state()
+        if state.masters and state.joined_by != ",".join(named):
+            return state.masters.split(",")
+    return named
+
+
+def _valid_name(name: str) -> str:
+    from orchestra.objects.names import dns_subdomain
+
+    if wrong := dns_subdomain(name):
+        raise UsageError(f'the node name "{name}" is not valid: {wrong}')
+    return name
+
+
+def _addresses(words: Sequence[str]) -> tuple[str, ...]:
+    from orchestra.aio.rpc.channel import check_address
+
+    return tuple(check_address(address) for address in words if address)
+
+
+def _thresholds(words: list[str]) -> "dict[Signal, str]":
+    from orchestra_agent.node.pressure import parse_thresholds
+
+    return parse_thresholds(words)
+
+
+def _check_labels(words: list[str]) -> None:
+    """A master refuses an agent with a wrong label, so a reload would cost the node its session."""
+    from orchestra.objects.names import label_value, own_node_label, qualified_name
+
+    for key, value in _pairs("--labels", words).items():
+        if wrong := qualified_name(key) or label_value(value):
+            raise UsageError(f'"{key}={value}" is not valid: {wrong}')
+        if wrong := own_node_label(key):
+            raise UsageError(wrong)
+
+
+def _pairs(flag: str, words: list[str]) -> dict[str, str]:
+    pairs = {}
+    for word in words:
+        key, equals, value = word.partition("=")
+        if not key or not equals:
+            raise UsageError(f'{flag} takes KEY=VALUE,..., got "{word}"')
+        pairs[key] = value
+    return pairs
+
+
+def _quantities(flag: str, words: list[str]) -> dict[str, str]:
+    from orchestra.objects.quantity import parse_quantity
+
+    found = _pairs(flag, words)
+    for name, text in found.items():
+        try:
+            parse_quantity(text)
+        except ValueError as error:
+            raise UsageError(f"{flag} {name}: {error}") from None
+    return found
+
+
+def _log_size(text: str) -> int:
+    from orchestra.objects.quantity import parse_quantity
+
+    try:
+        size = parse_quantity(text).value()
+    except ValueError as error:
+        raise UsageError(f"--container-log-max-size: {error}") from None
+    if size < 1 << 16:
+        raise UsageError(f"--container-log-max-size must be at least 64Ki, got {text}")
+    return size
+
+
+def _port_range(text: str) -> tuple[int, int]:
+    low, _, high = text.partition("-")
+    try:
+        first, last = int(low), int(high)
+    except ValueError:
+        raise UsageError(f'--port-range takes FIRST-LAST, got "{text}"') from None
+    if not 1024 <= first <= last <= 65535:
+        raise UsageError(f"--port-range must lie between 1024 and 65535, got {text}")
+    return first, last
+
+
+FLAGS = (
+    CONFIG,
+    Flag("name", "The node's name (default: the machine's host name).", check=_valid_name),
+    Flag(
+        "master",
+        "The masters' addresses (HOST:PORT,...), in place of those in the join string.",
+        shape="list",
+        default=["127.0.0.1:7070"],
+        check=_addresses,
+    ),
+    Flag("data-dir", "The directory for logs and volumes of pods (default: ./orchestra-agent-NAME)."),
+    Flag(
+        "manifest-dir",
+        "The directory with manifests of static pods (default: manifests in the data directory).",
+    ),
+    Flag(
+        "container-log-max-size",
+        "The maximum size of a container's log file before it is rotated.",
+        default="10Mi",
+        check=_log_size,
+    ),
+    Flag(
+        "container-log-max-files",
+        "The maximum number of log files for each run of a container.",
+        shape="int",
+        default=5,
+    ),
+    Flag("address", "The node's address (default: the local address of its connection to the master)."),
+    Flag(
+        "capacity",
+        "The node's capacity (cpu=4,memory=8Gi,pods=110; default: the machine's).",
+        shape="list",
+        pair="=",
+        check=partial(_quantities, "--capacity"),
+    ),
+    Flag(
+        "reserved",
+        "The part of the capacity that is reserved for the system (cpu=500m,memory=512Mi).",
+        shape="list",
+        pair="=",
+        check=partial(_quantities, "--reserved"),
+    ),
+    Flag(
+        "eviction-hard",
+        "Thresholds below which pods are evicted (memory.available<100Mi,nodefs.available<10%; "
+        "also nodefs.inodesFree, pid.available).",
+        shape="list",
+        pair="<",
+        check=_thresholds,
+    ),
+    Flag("labels", "Labels of the node (k=v,...).", shape="list", pair="=", check=_check_labels),
+    Flag("runtime", "How pods are isolated.", default="auto", choices=("auto", "host", "namespaces")),
+    NETWORK,
+    IMAGES,
+    REGISTRIES,
+    Flag(
+        "join",
+        "The string of `orchestra token create` (else $ORCHESTRA_JOIN). Only the first start needs it.",
+        check=parse_join_string,
+    ),
+    Flag("token", "The same as --join."),
+    Flag(
+        "port-range",
+        "The host ports for the declared ports of pods on the node's network (FIRST-LAST).",
+        default="10000-19999",
+        check=_port_range,
+    ),
+    Flag(
+        "max-container-restart-period",
+        "The maximum delay before a failing container is restarted.",
+        shape="duration",
+        default=300.0,
+    ),
+    METRICS_LISTEN,
+    Flag(
+        "shutdown-grace-period",
+        "How long the shutdown of the machine waits for pods to end.",
+        shape="duration",
+        default=60.0,
+    ),
+    Flag(
+        "shutdown-grace-period-critical-pods",
+        "The part of it for pods with system- priority classes, which end last.",
+        shape="duration",
+        default=10.0,
+    ),
+    Flag(
+        "reboot-command",
+        "The command that reboots this machine for `orchestra node reboot`, or none (default: "
+        "systemctl reboot as systemd's unit, else none).",
+    ),
+    Flag("stop-pods", "Stop the pods when the agent stops.", shape="bool"),
+    Flag(
+        "reset",
+        "Stop the agent's pods and remove all its data but persistent volumes, then exit. It needs "
+        "the agent's --name or --data-dir, and the agent must not be running.",
+        shape="bool",
+    ),
+    Flag("with-parent", "Stop when standard input is closed.", shape="bool"),
+)
+
+COMMANDS = (
+    Command(
+        name="agent",
+        summary="Run an agent: this machine becomes a node of the cluster and runs pods.",
+        usage="[options]",
+        flags=FLAGS,
+        examples="""
+    # On a Raspberry Pi, with the string that `orchestra token create` has printed
+    orchestra agent --name pi-kitchen --join "$STRING" --labels place=kitchen
+
+    # To remove the node from the cluster, run orchestra delete node pi-kitchen, and then on its machine
+    orchestra agent --name pi-kitchen --reset
+    """,
+        process=process,
+    ),
+)

@@ -1,0 +1,93 @@
+"""The flags for scheduled backups, and for the S3-like store that `master` and `snapshot` share."""
+
+import re
+import time
+from pathlib import Path
+from typing import Any
+
+from orchestra.base.errors import UsageError
+from orchestra.cli.flags import Flag
+from orchestra.master.backups.credentials import load_credentials
+from orchestra.master.backups.settings import BackupSettings, BucketAddress, Location
+from orchestra.objects.schedules import Schedule, parse_schedule, parse_zone
+
+S3_FLAGS = (
+    Flag("s3-endpoint", "For backups in s3://: the store, such as https://s3.eu-west-1.amazonaws.com."),
+    Flag("s3-region", "The region of the bucket.", default="us-east-1"),
+    Flag(
+        "s3-credentials-file",
+        "A file with the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... (else these variables).",
+    ),
+    Flag("s3-ca-file", "The certificate authorities of --s3-endpoint (PEM; default: the machine's)."),
+)
+FLAGS = (
+    Flag("backup-to", "Where scheduled backups go: a folder, or s3://BUCKET/FOLDER (default: no backups)."),
+    Flag("backup-schedule", 'When to back up: "30 2 * * *", @hourly or "@every 6h".', default="@daily"),
+    Flag("backup-time-zone", "The time zone of --backup-schedule, such as Europe/Berlin (default: UTC)."),
+    Flag("backup-keep", "How many scheduled backups to keep; 0 keeps all.", shape="int", default=7),
+    *S3_FLAGS,
+)
+
+
+def backups_of(options: Any) -> BackupSettings | None:
+    """None without --backup-to. Raises: OrchestraError."""
+    if not options.backup_to:
+        _refuse(options, FLAGS, "--backup-to, a folder or s3://BUCKET/FOLDER")
+        return None
+    if options.backup_keep < 0:
+        raise UsageError("--backup-keep must not be negative; 0 keeps all")
+    location = location_of(options.backup_to, options)
+    if isinstance(location, Path):
+        _refuse(options, S3_FLAGS, "--backup-to s3://BUCKET/FOLDER")
+        location = location.absolute()
+        if Path(options.key_file or options.data_dir).absolute().is_relative_to(location):
+            raise UsageError(f"--backup-to: {location} holds the master's keys: name a folder without them")
+    elif not location.credentials_file:
+        # A file can be mended while the master runs, but its environment cannot.
+        load_credentials("")
+    return BackupSettings(_schedule(options), location, options.backup_keep)
+
+
+def _refuse(options: Any, flags: tuple[Flag, ...], needed: str) -> None:
+    for flag in flags:
+        if getattr(options, flag.attribute) != flag.start:
+            raise UsageError(f"--{flag.name} needs {needed}")
+
+
+def _schedule(options: Any) -> Schedule:
+    try:
+        parse_zone(options.backup_time_zone or "UTC")
+    except ValueError as error:
+        raise UsageError(f"--backup-time-zone: {error}") from None
+    try:
+        schedule = parse_schedule(options.backup_schedule, options.backup_time_zone)
+    except ValueError as error:
+        raise UsageError(f"--backup-schedule: {error}") from None
+    if schedule.next_after(int(time.time())) is None:
+        raise UsageError(f'--backup-schedule: "{options.backup_schedule}" never comes')
+    return schedule
+
+
+def location_of(text: str, options: Any) -> Location:
+    """Returns the folder or the S3 location that a text names. `options` has the values of S3_FLAGS.
+
+    Its UsageError does not quote the text, which may hold a password.
+    """
+    if "://" not in text:
+        return Path(text)
+    match = re.fullmatch(r"s3://(\w[\w.-]*)((?:/\w[\w.-]*)*)/?", text, re.ASCII)
+    if match is None:
+        raise UsageError('backups are in a folder, or in s3://BUCKET/FOLDER of letters, digits and "._-/"')
+    endpoint = re.fullmatch(r"https?://(?:[\w.-]+|\[[0-9a-fA-F:]+\])(?::(\d{1,5}))?/?", options.s3_endpoint)
+    if endpoint is None or int(endpoint[1] or 0) > 65535:
+        raise UsageError("s3:// needs --s3-endpoint https://HOST[:PORT], without a user or a path")
+    if not re.fullmatch(r"[\w.-]+", options.s3_region, re.ASCII):
+        raise UsageError("--s3-region takes a name such as eu-west-1")
+    return BucketAddress(
+        endpoint=options.s3_endpoint.removesuffix("/"),
+        bucket=match[1],
+        prefix=f"{match[2]}/".removeprefix("/"),
+        region=options.s3_region,
+        credentials_file=options.s3_credentials_file,
+        ca_file=options.s3_ca_file,
+    )

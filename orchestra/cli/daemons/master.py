@@ -1,0 +1,56 @@
+"""`orchestra master`: runs a master."""
+
+import asyncio
+
+from orchestra.base.errors import UsageError
+from orchestra.cli.command import Command
+from orchestra.cli.daemons.flag_sources import FlagSources
+from orchestra.cli.daemons.master_flags import FLAGS, RELOADABLE, settings_of
+from orchestra.cli.daemons.reloading import Configuration
+from orchestra.cli.session import Session
+
+
+def process(session: Session) -> int:
+    """Runs a master."""
+    if session.words:
+        raise UsageError(f"master takes no words, got {session.words[0]!r}")
+    sources = FlagSources("master", FLAGS, session.options, session.given)
+    config = Configuration(sources, settings_of, RELOADABLE)
+    from orchestra.aio.lifetime import run_until_stopped
+    from orchestra.master.run import run_master
+
+    async def main(stop: asyncio.Event) -> int:
+        async with config.reloading():
+            await run_master(config.live, stop)
+        return 0
+
+    return run_until_stopped(main, with_parent=config.options.with_parent)
+
+
+COMMANDS = (
+    Command(
+        name="master",
+        summary="Run a master: the API, the store, the scheduler and the controllers.",
+        usage="[options]",
+        flags=FLAGS,
+        examples="""
+    # A master that agents on other machines can reach
+    orchestra master --listen 10.0.0.1:7070 --data-dir /var/lib/orchestra
+
+    # The first of three masters. Run the others alike, each with its own --name and --listen
+    orchestra master --name m1 --listen 10.0.0.1:7070 --token "$SECRET" \\
+      --initial-cluster m1=10.0.0.1:7071,m2=10.0.0.2:7071,m3=10.0.0.3:7071
+
+    # Another master for a running cluster, with the string of `orchestra token create --role master`
+    orchestra master --data-dir /var/lib/orchestra --join "$STRING"
+
+    # With an etcd cluster as the store
+    orchestra master --listen 10.0.0.1:7070 --store etcd://10.0.0.1:2379,10.0.0.2:2379
+
+    # With an etcd cluster that uses TLS and authentication
+    orchestra master --listen 10.0.0.1:7070 --store https://10.0.0.1:2379,https://10.0.0.2:2379 \\
+      --etcd-cafile ca.crt --etcd-user orchestra --etcd-password-file password
+    """,
+        process=process,
+    ),
+)

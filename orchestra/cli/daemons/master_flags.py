@@ -1,0 +1,241 @@
+"""The flags of `orchestra master`, and their conversion to MasterSettings."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from orchestra.aio.rpc.channel import check_address
+from orchestra.base.errors import UsageError
+from orchestra.cli.daemons import backup_flags, maintenance_flags, network_flags, security_flags
+from orchestra.cli.daemons.etcd_flags import FLAGS as ETCD_FLAGS
+from orchestra.cli.daemons.etcd_flags import etcd_of
+from orchestra.cli.daemons.flag_sources import CONFIG
+from orchestra.cli.flags import METRICS_LISTEN, NODE_EVICTION_GRACE, NODE_LEASE, Flag
+from orchestra.master.settings import PROGRESS_SECONDS, MasterSettings, host_of, is_wildcard
+from orchestra.objects.names import dns_subdomain
+from orchestra.store.kv.etcd_access import EtcdAccess
+
+_EMBEDDED_ONLY = (
+    "data-dir",
+    "peer-listen",
+    "initial-cluster",
+    "join",
+    "learner",
+    "etcd-listen",
+    "backup-to",
+    "watch-progress-notify-interval",
+)
+# What Gate.reconfigure takes.
+RELOADABLE = (
+    "audit-level",
+    "audit-log-path",
+    "audit-log-maxsize",
+    "audit-log-maxbackup",
+    "auto-reboot",
+    "reboot-window",
+    "rebalance-interval",
+    "caller-requests",
+    "caller-streams",
+    "caller-objects",
+)
+DEFAULT_LISTEN = "127.0.0.1:7070"
+DEFAULT_DATA_DIR = "./orchestra-master"
+
+FLAGS = (
+    CONFIG,
+    Flag("name", "The name of this master, unique in the cluster.", default="m1"),
+    Flag("data-dir", "The directory of the store.", default=DEFAULT_DATA_DIR),
+    Flag(
+        "listen",
+        "The address on which the API listens (HOST:PORT).",
+        default=DEFAULT_LISTEN,
+        check=check_address,
+    ),
+    Flag(
+        "advertise",
+        "The address at which agents, clients and other masters reach this master's API (HOST:PORT; default: "
+        "--listen).",
+        check=check_address,
+    ),
+    Flag(
+        "peer-listen",
+        "The address for other masters (HOST:PORT; default: none, for the only master of a cluster).",
+        check=check_address,
+    ),
+    Flag(
+        "initial-cluster",
+        "The peer addresses of all masters of a new cluster, this one included "
+        "(m1=HOST:PORT,m2=HOST:PORT,...). Give all masters the same list.",
+        shape="list",
+        pair="=",
+        check=lambda words: initial_cluster(words),  # noqa: PLW0108 - it is defined below
+    ),
+    Flag(
+        "initial-cluster-token",
+        "With --initial-cluster: distinguishes clusters with the same list.",
+    ),
+    Flag(
+        "join",
+        "Join a running cluster: the string of `orchestra token create --role master` "
+        "(else $ORCHESTRA_JOIN), or the API addresses of its masters (HOST:PORT,...).",
+        shape="list",
+        check=security_flags.check_join,
+    ),
+    Flag("learner", "With --join: stay a learner until `orchestra member promote`.", shape="bool"),
+    Flag(
+        "etcd-listen",
+        "The address on which to serve etcd's v3 API (HOST:PORT; default: none).",
+        check=check_address,
+    ),
+    Flag(
+        "watch-progress-notify-interval",
+        "How often idle watches of etcd's API get a progress notification, if they ask for it.",
+        shape="duration",
+        default=PROGRESS_SECONDS,
+    ),
+    *network_flags.FLAGS,
+    METRICS_LISTEN,
+    *backup_flags.FLAGS,
+    *maintenance_flags.FLAGS,
+    *ETCD_FLAGS,
+    *security_flags.FLAGS,
+    NODE_EVICTION_GRACE,
+    NODE_LEASE,
+    Flag("with-parent", "Stop when standard input is closed.", shape="bool"),
+)
+
+
+def settings_of(options: Any, given: set[str]) -> MasterSettings:
+    """Converts and checks the flags. Raises: UsageError, with a correction."""
+    join = security_flags.take_join_string(options, given)
+    if options.node_eviction_grace < 0:
+        raise UsageError("--node-eviction-grace must not be negative")
+    if options.node_lease < 1:
+        raise UsageError("--node-lease must be at least 1s: agents could not renew a shorter one in time")
+    if options.watch_progress_notify_interval <= 0:
+        raise UsageError("--watch-progress-notify-interval must be more than 0, such as 10m")
+    if dns_subdomain(options.name):
+        raise UsageError(
+            f'--name takes lower case letters, digits, "-" and ".", such as m1; got "{options.name}"'
+        )
+    etcd, etcd_access = _etcd(options, given)
+    initial = initial_cluster(options.initial_cluster)
+    _combination(options, given, initial)
+    peer_listen, peer_advertise = _peer(options, initial)
+    if (peer_listen or etcd) and is_wildcard(options.listen) and not options.advertise:
+        raise UsageError(
+            f"--listen={options.listen} means all addresses of this machine: set --advertise HOST:PORT to "
+            "the one for agents, clients and other masters"
+        )
+    if etcd and options.listen.endswith(":0") and not options.advertise:
+        raise UsageError(
+            "--listen needs a port with --store=etcd://...: other masters redirect clients to it"
+        )
+    settings = MasterSettings(
+        name=options.name,
+        data_dir=Path(options.data_dir),
+        listen=_address("--listen", options.listen),
+        node_eviction_grace_ms=int(options.node_eviction_grace * 1000),
+        node_lease_ms=int(options.node_lease * 1000),
+        advertise=_reachable("--advertise", options.advertise) if options.advertise else "",
+        peer_listen=peer_listen,
+        peer_advertise=peer_advertise,
+        initial_cluster=initial,
+        initial_cluster_token=options.initial_cluster_token,
+        join=tuple(_reachable("--join", address) for address in options.join),
+        learner=options.learner,
+        etcd_listen=_address("--etcd-listen", options.etcd_listen) if options.etcd_listen else "",
+        progress_seconds=options.watch_progress_notify_interval,
+        metrics_listen=_address("--metrics-listen", options.metrics_listen) if options.metrics_listen else "",
+        maintenance=maintenance_flags.maintenance_of(options),
+        etcd=etcd,
+        etcd_access=etcd_access,
+        ranges=network_flags.asked_ranges(options),
+        backups=backup_flags.backups_of(options),
+    )
+    return security_flags.with_security(settings, options, join)
+
+
+def _etcd(options: Any, given: set[str]) -> tuple[tuple[str, ...], EtcdAccess]:
+    addresses, access = etcd_of(options, given)
+    if addresses:
+        for flag in _EMBEDDED_ONLY:
+            if flag in given:
+                raise UsageError(
+                    f"--{flag} is for the embedded store, and cannot be used with --store={options.store}"
+                )
+    for address in addresses:
+        _reachable("--store", address)
+    return addresses, access
+
+
+def initial_cluster(words: list[str]) -> dict[str, str]:
+    """Peer addresses by name. Raises: UsageError."""
+    found: dict[str, str] = {}
+    for word in words:
+        name, equals, address = word.partition("=")
+        if not equals or not name:
+            raise UsageError(f'--initial-cluster takes NAME=HOST:PORT pairs, got "{word}"')
+        if name in found:
+            raise UsageError(f"--initial-cluster names {name} twice")
+        if dns_subdomain(name):
+            raise UsageError(f'--initial-cluster: "{name}" is not a valid name')
+        address = _reachable("--initial-cluster", address)
+        other = next((known for known, where in found.items() if where == address), "")
+        if other:
+            raise UsageError(f"--initial-cluster gives {other} and {name} the same address {address}")
+        found[name] = address
+    return found
+
+
+def _combination(options: Any, given: set[str], initial: Mapping[str, str]) -> None:
+    if initial and options.join:
+        raise UsageError(
+            "--initial-cluster is for a new cluster and --join for a running one: use one of them"
+        )
+    if initial and options.name not in initial:
+        raise UsageError(
+            f"--initial-cluster names {', '.join(initial)}, not this master: its --name is {options.name}"
+        )
+    if options.initial_cluster_token and not initial:
+        raise UsageError("--initial-cluster-token needs --initial-cluster")
+    if options.join and not options.peer_listen:
+        raise UsageError("--join needs --peer-listen HOST:PORT, the address for the other masters")
+    if options.learner and not options.join:
+        raise UsageError("--learner needs --join")
+
+
+def _peer(options: Any, initial: Mapping[str, str]) -> tuple[str, str]:
+    """The address to listen on for other masters, and the one that they use."""
+    own = initial.get(options.name, "")
+    listen = options.peer_listen or own
+    if not listen:
+        return "", ""
+    _address("--peer-listen", listen)
+    if own:
+        return listen, own
+    if not is_wildcard(listen):
+        return listen, listen
+    if not options.advertise:
+        raise UsageError(
+            f"--peer-listen={listen} means all addresses of this machine: set --advertise HOST:PORT to the "
+            "one for other masters (with the API's port)"
+        )
+    return listen, f"{host_of(options.advertise)}:{listen.rpartition(':')[2]}"
+
+
+def _address(flag: str, address: str) -> str:
+    try:
+        return check_address(address)
+    except UsageError as error:
+        raise UsageError(f"{flag}: {error}") from None
+
+
+def _reachable(flag: str, address: str) -> str:
+    """Checks an address that other machines use."""
+    _address(flag, address)
+    if is_wildcard(address):
+        raise UsageError(f"{flag}: {address} cannot be connected to: use an address of the machine")
+    if address.endswith(":0"):
+        raise UsageError(f"{flag}: {address} has no port")
+    return address

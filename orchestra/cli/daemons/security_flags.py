@@ -1,0 +1,163 @@
+"""The flags of `orchestra master` about who is let in, and their part of MasterSettings."""
+
+import os
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from orchestra.base.addresses import host_port, is_loopback
+from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.cli.flags import INSECURE, Flag
+from orchestra.master.settings import MasterSettings, host_of, is_wildcard
+from orchestra.security.access import key_file
+from orchestra.security.access.audit import LEVELS, AuditSettings
+from orchestra.security.auth.limits import CallerLimits
+from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
+from orchestra.security.pki.certificates import alternative_name
+
+_SECRET_CHARS_MIN = 16
+_LIMITS, _AUDIT = CallerLimits(), AuditSettings()
+
+FLAGS = (
+    INSECURE,
+    Flag(
+        "token",
+        "With --initial-cluster: a secret that all of its masters share. With --join HOST:PORT: a "
+        "join string.",
+    ),
+    Flag("key-file", f"The file for this master's keys (default: {key_file.NAME} in the data directory)."),
+    Flag(
+        "tls-san", "More names and addresses for the certificate, for clients that check one.", shape="list"
+    ),
+    Flag(
+        "trust-local",
+        "Let root and this user call from this machine without credentials.",
+        shape="bool",
+        default=True,
+    ),
+    Flag(
+        "caller-requests",
+        "Requests a second of each caller; 0 for no limit.",
+        shape="int",
+        default=_LIMITS.requests_per_second,
+    ),
+    Flag(
+        "caller-streams",
+        "Open watches and streams of each caller; 0 for no limit.",
+        shape="int",
+        default=_LIMITS.streams,
+    ),
+    Flag(
+        "caller-objects",
+        "Objects of a kind in a namespace, beyond which only a cluster-admin creates more; 0 for no limit.",
+        shape="int",
+        default=_LIMITS.objects,
+    ),
+    Flag("audit-level", "What the audit log records.", default=_AUDIT.level, choices=LEVELS),
+    Flag("audit-log-path", "The audit log (default: audit.log in the data directory)."),
+    Flag(
+        "audit-log-maxsize",
+        "The MiB at which the audit log is rotated.",
+        shape="int",
+        default=_AUDIT.bytes_max >> 20,
+    ),
+    Flag(
+        "audit-log-maxbackup", "How many rotated audit logs are kept.", shape="int", default=_AUDIT.files - 1
+    ),
+)
+
+
+def check_join(words: list[str]) -> None:
+    """Raises UsageError for a damaged join string, so that it is not taken for a master's address."""
+    text = ",".join(words)
+    if is_join_string(text) or "@" in text:
+        parse_join_string(text)
+
+
+def take_join_string(options: Any, given: set[str]) -> JoinString | None:
+    """Finds the join string, and fills in the options that it makes unnecessary. Raises: OrchestraError."""
+    texts = (
+        ",".join(options.join),
+        options.token,
+        "" if options.initial_cluster else os.environ.get(JOIN_VARIABLE, ""),
+    )
+    # The variable holds nothing else. Ignoring a damaged one would start a new cluster.
+    text = next(filter(is_join_string, texts), texts[2])
+    if not text:
+        return None
+    join = parse_join_string(text)
+    if text == texts[0] or not options.join:
+        options.join = list(join.masters)
+    if not options.join:
+        raise UsageError("the join string names no master: give it as --token, with --join HOST:PORT")
+    if "name" not in given:
+        options.name = os.uname().nodename.split(".")[0].lower()
+    if "listen" not in given and not all(map(is_loopback, options.join)):
+        options.listen = options.listen.replace("127.0.0.1", "0.0.0.0")
+    port = options.listen.rpartition(":")[2]
+    if port.isdecimal() and int(port):
+        options.peer_listen = options.peer_listen or f"{host_of(options.listen)}:{int(port) + 1}"
+        if is_wildcard(options.listen) and not options.advertise:
+            options.advertise = host_port(_own_host(options.join), int(port))
+    return join
+
+
+def _own_host(masters: list[str]) -> str:
+    from orchestra_agent.node.address import source_address
+
+    host = source_address(masters)
+    if not host:
+        raise OrchestraError(
+            f"this machine has no route to {','.join(masters)}: check its network, or set --advertise"
+        )
+    return host
+
+
+def with_security(settings: MasterSettings, options: Any, join: JoinString | None) -> MasterSettings:
+    """Returns the settings with these flags' part, and raises UsageError if the flags conflict."""
+    secret = "" if join else options.token
+    if options.insecure and (join or secret):
+        raise UsageError("--insecure is for an open cluster, which takes no join string and no --token")
+    if secret and not settings.initial_cluster:
+        raise UsageError(
+            "--token takes the string of `orchestra token create --role master`, or goes with "
+            "--initial-cluster"
+        )
+    if 0 < len(secret) < _SECRET_CHARS_MIN:
+        raise UsageError(
+            f"--token needs at least {_SECRET_CHARS_MIN} characters: make one with `openssl rand -hex 16`"
+        )
+    for name in options.tls_san:
+        if alternative_name(name) is None:
+            raise UsageError(
+                f'--tls-san takes IP addresses and DNS names in ASCII, without a port; got "{name}"'
+            )
+    limits = CallerLimits(options.caller_requests, options.caller_streams, options.caller_objects)
+    if min(limits) < 0:
+        raise UsageError("--caller-requests, --caller-streams and --caller-objects must not be negative")
+    if min(options.audit_log_maxsize, options.audit_log_maxbackup) < 1 or options.audit_log_maxbackup > 1000:
+        raise UsageError(
+            "--audit-log-maxsize must be at least 1, and --audit-log-maxbackup between 1 and 1000"
+        )
+    if options.audit_log_path and not Path(options.audit_log_path).parent.is_dir():
+        raise UsageError(f"--audit-log-path: there is no directory {Path(options.audit_log_path).parent}")
+
+    def place(named: str, name: str) -> Path | None:
+        return Path(named) if named else None if settings.etcd else settings.data_dir / name
+
+    return replace(
+        settings,
+        insecure=options.insecure,
+        key_file=place(options.key_file, key_file.NAME),
+        join_string=join,
+        founding_token=secret,
+        tls_names=tuple(options.tls_san),
+        trusts_local=options.trust_local,
+        caller_limits=limits,
+        audit=AuditSettings(
+            place(options.audit_log_path, "audit.log"),
+            options.audit_level,
+            options.audit_log_maxsize << 20,
+            options.audit_log_maxbackup + 1,
+        ),
+    )

@@ -1,0 +1,1 @@
+"""What verbs share to build images and to talk to registries."""

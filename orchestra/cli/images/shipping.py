@@ -1,0 +1,124 @@
+"""What `push`, `up --watch` and `image save|load` share. It imports aiohttp: import it late."""
+
+import re
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from orchestra.base.errors import OrchestraError, Unavailable, UsageError
+from orchestra.cli.images.building_flags import registries_file
+from orchestra.cli.images.masters_images import masters_registry
+from orchestra.cli.printing.sizes import size_text
+from orchestra.cli.session import Session
+from orchestra.images.building import transfers
+from orchestra.images.building.build import Recipe
+from orchestra.images.building.images import Image
+from orchestra.images.distribution.client import Registry
+from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci.platforms import Platform
+from orchestra.images.oci.references import DOCKER_HUB, Reference, parse_reference
+from orchestra.images.workplace import Workplace, workplace
+
+
+def name_with_masters(reference: Reference) -> Reference:
+    """Nodes ask the masters only for names without a host."""
+    if not reference.host:
+        return reference
+    if reference.host == DOCKER_HUB:
+        return reference._replace(host="", repository=reference.repository.removeprefix("library/"))
+    # Podman gives that host to what it builds.
+    if reference.host == "localhost":
+        return reference._replace(host="")
+    host = "-".join(re.findall("[a-z0-9]+", reference.host.lower()))
+    return reference._replace(host="", repository=f"{host}/{reference.repository}")
+
+
+def platforms_of(words: Sequence[str]) -> list[Platform]:
+    """Returns the platforms that the words name, sorted. A wrong word raises UsageError."""
+    found = set()
+    for word in words:
+        if not (parts := re.fullmatch(r"linux/(\w+)(?:/(v[\d.]+))?", word)):
+            raise UsageError(f"--platform: write {word!r} as linux/amd64, linux/arm64 or linux/arm/v7")
+        found.add(Platform("linux", *parts.groups("")).normalized())
+    return sorted(found)
+
+
+@dataclass
+class Shipping:
+    """The registries that one command talks to. Methods raise OrchestraError and OSError."""
+
+    session: Session
+    masters: Registry
+    place: Workplace
+    _stack: AsyncExitStack
+
+    async def recipe(self, source: Path, platforms: Sequence[Platform] = ()) -> Recipe:
+        """Returns how the flags say that `source` is built."""
+        options = self.session.options
+        if options.python and not re.fullmatch(r"3\.\d+", options.python):
+            raise UsageError(f"--python: write {options.python!r} as 3.12")
+        recipe = Recipe(source, self.session.trailing or (), options.include, platforms, options.python)
+        if not options.base:
+            return recipe
+        name, base = await self.find(parse_reference(options.base), platforms)
+        return recipe._replace(base=base, base_is_from_masters=not name.host)
+
+    async def send(self, image: Image, name: Reference) -> str:
+        """Stores an image with the masters. Returns how much has travelled, in words."""
+        try:
+            sent = await transfers.send(image, self.masters, name)
+        except RegistryError as error:
+            if not error.status:
+                raise Unavailable(f"cannot reach the registry: {error}") from error
+            raise
+        if not sent.size:
+            return f"the masters already have all {size_text(sent.total)}"
+        return f"sent {size_text(sent.size)} of {size_text(sent.total)}"
+
+    async def find(self, name: Reference, platforms: Sequence[Platform]) -> tuple[Reference, Image]:
+        """Looks where a node would. The name that it returns has no host if the masters have the image."""
+        from orchestra.images.distribution.logins import own_logins
+        from orchestra.images.distribution.registries import load_registries
+
+        errors = []
+        if not name.host:
+            try:
+                return name, await transfers.find(
+                    self.masters, name.repository, name.version, platforms, self.place
+                )
+            except RegistryError as error:
+                if not error.status and not self.session.settings.server_named:
+                    self.place.say(f"no master answers on this machine: looking for {name.qualified()}")
+                elif error.status != 404:
+                    raise
+                errors.append(str(error))
+        for each in load_registries(registries_file(self.session)).places(name.qualified()):
+            logins = filter(None, (each.endpoints[0].login, *own_logins(each.host, each.repository)))
+            for login in (*logins, None):
+                registry = Registry([replace(endpoint, login=login) for endpoint in each.endpoints])
+                await self._stack.enter_async_context(registry)
+                try:
+                    image = await transfers.find(
+                        registry, each.repository, name.version, platforms, self.place
+                    )
+                except RegistryError as error:
+                    errors.append(str(error))
+                    if error.status not in (401, 403):
+                        break
+                else:
+                    return name.qualified(), image
+        raise OrchestraError(f"cannot get {name}: {'; '.join(dict.fromkeys(errors))}")
+
+
+@asynccontextmanager
+async def shipping(
+    session: Session, say: Callable[[str], None], own_server: str = ""
+) -> AsyncIterator[Shipping]:
+    """Opens the masters' registry and a workplace for one command. It raises OrchestraError.
+
+    `own_server` names the masters of `up`, in place of the command's server.
+    """
+    with workplace(say) as place:
+        async with masters_registry(session, own_server) as masters, AsyncExitStack() as stack:
+            yield Shipping(session, masters, place, stack)

@@ -1,0 +1,1 @@
+"""What verbs share to reach into a pod: its name on the line, the terminal, and archives of files."""

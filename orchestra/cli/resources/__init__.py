@@ -1,0 +1,1 @@
+"""What verbs share to name, find, read, build and change objects."""

@@ -1,0 +1,112 @@
+"""Reads manifests from files, folders and standard input, for -f."""
+
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from orchestra.base.errors import Reported, UsageError
+from orchestra.objects.kinds import NAMESPACE, ApiObject, kind_of
+from orchestra.objects.manifests import BYTES_MAX, load_documents
+
+_EXTENSIONS = (".json", ".yaml", ".yml")
+# One byte over the limit, so that load_documents() reports a manifest that is too large.
+_READ_BYTES_MAX = BYTES_MAX + 1
+
+
+@dataclass(frozen=True, slots=True)
+class Loaded:
+    """The objects of all files, and a line for each mistake and each warning."""
+
+    objects: list[ApiObject]
+    problems: list[str]
+    warnings: list[str]
+
+
+def expand(names: Sequence[str], recursive: bool = False) -> Iterator[str]:
+    """The paths of the manifests that -f names, in a stable order.
+
+    Raises: UsageError for a path that does not exist, a folder without manifests, or a broken link.
+    """
+    for name in names:
+        if name.startswith(("http://", "https://")):
+            raise UsageError(f"{name}: manifests are read from files, folders and -, not from the network")
+        path = Path(name)
+        if name == "-":
+            yield name
+        elif path.is_dir():
+            found = sorted(path.rglob("*") if recursive else path.iterdir())
+            # Extensions may be in capitals.
+            files = [file for file in found if file.suffix.lower() in _EXTENSIONS and not file.is_dir()]
+            for file in files:
+                if not file.exists():
+                    raise UsageError(f'"{file}" is a link to "{file.readlink()}", which does not exist')
+            if not files:
+                raise UsageError(f"error reading [{name}]: recognized file extensions are [.json .yaml .yml]")
+            yield from map(str, files)
+        elif path.exists():
+            yield name
+        else:
+            raise UsageError(f'the path "{name}" does not exist')
+
+
+def read_bytes(name: str) -> bytes:
+    """A file's bytes, or standard input's.
+
+    Raises: UsageError when it cannot be read. Bound: one byte more than a manifest may have.
+    """
+    try:
+        if name == "-":
+            if sys.stdin is None:
+                raise UsageError("cannot read standard input: it is closed")
+            return sys.stdin.buffer.read(_READ_BYTES_MAX)
+        with open(name, "rb") as file:
+            return file.read(_READ_BYTES_MAX)
+    except OSError as error:
+        raise UsageError(f'cannot read "{name}": {error.strerror}') from error
+
+
+def load(names: Sequence[str], *, recursive: bool = False, by_name: bool = False) -> Loaded:
+    """Loads the objects and the mistakes of all files.
+
+    by_name: the caller needs only kinds, namespaces and names; mistakes elsewhere are not reported.
+    Raises: Reported, with the mistakes, for a file that could not be read to its end.
+    """
+    loaded = Loaded([], [], [])
+    for name in expand(names, recursive):
+        source = "standard input" if name == "-" else name
+        result = load_documents(read_bytes(name), source, by_name=by_name)
+        loaded.objects.extend(found.obj for found in result.objects)
+        loaded.problems.extend(map(str, result.problems))
+        loaded.warnings.extend(f"Warning: {warning}" for warning in result.warnings)
+        if not result.is_whole:
+            raise Reported(
+                [*loaded.problems, f"error: {name} was not read to its end: none of its objects is used"]
+            )
+    return loaded
+
+
+def set_namespaces(objects: Sequence[ApiObject], namespace: str, given: bool) -> None:
+    """Sets the request's namespace on objects without one.
+
+    given: the namespace comes from -n. Raises: Reported if an object then has another namespace.
+    """
+    wrong = []
+    for obj in objects:
+        if not kind_of(obj).namespaced:
+            continue
+        if not obj.metadata.namespace:
+            obj.metadata.namespace = namespace
+        elif given and obj.metadata.namespace != namespace:
+            found = obj.metadata.namespace
+            wrong.append(
+                f'error: the namespace from the provided object "{found}" does not match the namespace '
+                f"\"{namespace}\". You must pass '--namespace={found}' to perform this operation."
+            )
+    if wrong:
+        raise Reported(wrong)
+
+
+def namespaces_first(objects: Sequence[ApiObject]) -> list[ApiObject]:
+    """Namespaces first, the other objects in their order."""
+    return sorted(objects, key=lambda obj: kind_of(obj) is not NAMESPACE)

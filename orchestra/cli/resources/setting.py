@@ -1,0 +1,121 @@
+"""What the subcommands of `set` share: each changes copies of objects, and the differences are patched."""
+
+from collections.abc import Callable, Sequence
+from fnmatch import fnmatchcase
+
+from orchestra.base.errors import DeadlineExceeded, OrchestraError, Reported, Unavailable, UsageError
+from orchestra.cli.flags import (
+    ALL,
+    DRY_RUN,
+    FIELD_MANAGER,
+    FILENAME,
+    MANAGED_FIELDS,
+    OUTPUT,
+    RECURSIVE,
+    SELECTOR,
+    Flag,
+)
+from orchestra.cli.printing.words import object_name
+from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.finding import Found, find, target_of
+from orchestra.cli.session import Session
+from orchestra.objects.codec import to_json
+from orchestra.objects.generic.templates import template_of
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.patches.diff import three_way
+from orchestra.pb import core
+
+FLAGS = (
+    ALL,
+    DRY_RUN,
+    FIELD_MANAGER,
+    FILENAME,
+    Flag(
+        "local",
+        "Change the manifests of -f, to print them with -o, and nothing in the cluster.",
+        shape="bool",
+    ),
+    MANAGED_FIELDS,
+    OUTPUT,
+    RECURSIVE,
+    SELECTOR,
+)
+CONTAINERS = Flag("containers", "The name of the containers to change; * matches any text.", "c", default="*")
+TARGETS = "(-f FILE | TYPE NAME | TYPE/NAME)"
+
+
+def pod_spec_of(obj: ApiObject) -> core.PodSpec:
+    """The spec of a pod or of an object's pod template. Raises: OrchestraError."""
+    holder = obj if isinstance(obj, core.Pod) else template_of(obj)
+    if holder is None:
+        raise OrchestraError(f"{object_name(obj)} is not a pod and has no pod template")
+    return holder.spec
+
+
+def containers_of(obj: ApiObject, pattern: str) -> list[core.Container]:
+    """The containers and init containers whose names match. Raises: OrchestraError if none does."""
+    spec = pod_spec_of(obj)
+    every = [*spec.initContainers, *spec.containers]
+    found = [each for each in every if fnmatchcase(each.name, pattern)]
+    if not found:
+        known = ", ".join(each.name for each in every)
+        raise OrchestraError(
+            f'unable to find container named "{pattern}" in {object_name(obj)} (it has: {known})'
+        )
+    return found
+
+
+async def targets(session: Session, words: Sequence[str]) -> Found:
+    """The objects that the words or the flags name; with --local as the files have them."""
+    options = session.options
+    session.words = list(words)
+    if not options.local:
+        return await find(session)
+    if words or not options.filename:
+        raise UsageError("--local changes only manifests: name them with -f FILE")
+    if options.dry_run == "server":
+        raise UsageError("--local asks no server: leave out --dry-run=server")
+    from orchestra.cli.resources.files import load
+    from orchestra.objects.selectors import parse_label_selector
+
+    loaded, selector = (
+        load(options.filename, recursive=options.recursive),
+        parse_label_selector(options.selector),
+    )
+    if loaded.problems:
+        raise Reported(loaded.problems)
+    options.dry_run = "client"
+    return Found([obj for obj in loaded.objects if selector.matches(obj.metadata.labels)])
+
+
+async def change_all(
+    session: Session, words: Sequence[str], change: Callable[[ApiObject], None], done: str
+) -> int:
+    """Changes each named object wholly or not at all. One's failure does not stop the others."""
+    found = await targets(session, words)
+    changes = Changes(session)
+    if not found.objects and not found.failures:
+        session.warn("No resources found")
+    for obj in found.objects:
+        try:
+            await _change(session, changes, obj, change, done)
+        except (Unavailable, DeadlineExceeded):
+            raise
+        except OrchestraError as error:
+            found.failures.append(error)
+    changes.finish()
+    found.raise_failures()
+    return 0
+
+
+async def _change(
+    session: Session, changes: Changes, obj: ApiObject, change: Callable[[ApiObject], None], done: str
+) -> None:
+    before = to_json(obj)
+    change(obj)
+    patch = three_way(type(obj), before, to_json(obj), before)
+    if patch and not changes.client_only:
+        if version := getattr(session.options, "resource_version", ""):
+            patch["metadata"] = {"resourceVersion": version}
+        obj = await session.client.patch(*target_of(obj), patch, dry_run=changes.server_only)
+    changes.report(obj, done if patch else "unchanged")

@@ -1,0 +1,114 @@
+"""Asks a cluster what `orchestra.hosts.doctor.cluster` needs to judge it."""
+
+import asyncio
+import time
+from collections.abc import Awaitable
+from typing import Final, TypeVar
+
+from orchestra import __version__
+from orchestra.base.errors import ApiError, Forbidden, NotSupported, OrchestraError, Unauthorized
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.cli.errors import is_unreached
+from orchestra.cli.session import Session
+from orchestra.cli.verbs.member import members_seen
+from orchestra.client import Client
+from orchestra.hosts.doctor import cluster
+from orchestra.hosts.doctor.facts import Offset
+from orchestra.hosts.doctor.findings import Finding
+from orchestra.objects.kinds import NODE, POD
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb.trust_v1_pb2 import SECURE
+
+T = TypeVar("T")
+
+_MASTER_SECONDS: Final = 10
+_OPEN: Final = Finding(
+    "the cluster is open: everybody who reaches a master can run programs on every node",
+    "run `orchestra cluster secure`",
+    False,
+)
+
+
+class ClusterChecks:
+    """One examination of a cluster.
+
+    After `run`, `findings` has what is wrong, `skipped` says what could not be examined and why, and `clock`
+    is how far a master's clock is from ours.
+    """
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self.exists = True
+        self.findings: list[Finding] = []
+        self.skipped: list[str] = []
+        self.clock: Offset | None = None
+
+    async def run(self) -> None:
+        session, began = self._session, time.monotonic()
+        try:
+            version = (await session.client.version()).version
+            members = await self._ask("the masters", members_seen(session))
+            listed = members.members if members else ()
+            self.findings += cluster.master_findings(listed)
+            if listed and not any(each.leader for each in listed):
+                self.skipped.append("nodes and pods (no master leads)")
+                return
+            # A single master has just answered.
+            others = await asyncio.gather(*map(self._version, listed if len(listed) > 1 else ()))
+            await self._contents(dict(filter(None, others)) or {session.settings.server: version})
+        except OrchestraError as error:
+            self._failed(error)
+            return
+        ahead, blur = session.now_ns() / NS_PER_SECOND - time.time(), time.monotonic() - began + 1
+        self.clock = Offset(ahead - blur, ahead + blur)
+
+    def _failed(self, error: OrchestraError) -> None:
+        if is_unreached(error) and not self._session.settings.server_named:
+            self.exists = False
+            self.skipped.append("a cluster (no --server or context names one, and none answers here)")
+            return
+        remedy = "check the address in `orchestra config view`, and run `orchestra doctor` on a master"
+        if isinstance(error, Unauthorized) or not isinstance(error, ApiError):
+            remedy = (
+                "get credentials with `orchestra user create` on a master, and `orchestra config import` them"
+            )
+        # A user who has named no cluster needs no access to the one that happens to run here.
+        self.findings.append(Finding(str(error), remedy, self._session.settings.server_named))
+
+    async def _contents(self, versions: dict[str, str]) -> None:
+        client = self._session.client
+        if status := await self._ask("the master's parts", client.status()):
+            self.findings += cluster.actor_findings(status)
+        nodes = await self._ask("the nodes", client.list(NODE))
+        if nodes is not None:
+            self.findings += cluster.node_findings(nodes.items)
+        self.findings += cluster.version_findings(__version__, versions, nodes.items if nodes else ())
+        if pods := await self._ask("the pods", client.list(POD, "", fields="spec.nodeName=")):
+            self.findings += cluster.pod_findings(pods.items)
+        security = await self._ask("the cluster's security", client.security_status())
+        if security and security.stage != SECURE:
+            self.findings.append(_OPEN)
+
+    async def _ask(self, what: str, request: Awaitable[T]) -> T | None:
+        try:
+            return await request
+        except Unauthorized:
+            raise
+        except Forbidden:
+            self.skipped.append(f"{what} (your role does not allow it)")
+        except NotSupported:
+            self.skipped.append(f"{what} (this master does not tell)")
+        return None
+
+    async def _version(self, member: api.ClusterMember) -> tuple[str, str] | None:
+        if not member.api_address or (member.HasField("active") and not member.active):
+            return None
+        credentials = self._session.credentials
+        client = Client(member.api_address, credentials=credentials, deadline_seconds=_MASTER_SECONDS)
+        try:
+            return member.name, (await client.version()).version
+        except ApiError as error:
+            self.skipped.append(f"the version of master {member.name} ({error})")
+            return None
+        finally:
+            await client.close()

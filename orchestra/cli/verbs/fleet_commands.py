@@ -1,0 +1,215 @@
+"""What the subcommands of `orchestra fleet` do."""
+
+import os
+import shlex
+import sys
+from collections.abc import Sequence
+from functools import partial
+
+from orchestra.aio.waiting import in_daemon_thread
+from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.cli.printing.tables import plain_table
+from orchestra.cli.session import Session
+from orchestra.cli.verbs.fleets import operation, saved_fleet
+from orchestra.hosts.fleet import removal
+from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.changes import Changes, bring
+from orchestra.hosts.fleet.launch import Launch
+from orchestra.hosts.fleet.plans import Member, is_older, key_of
+from orchestra.hosts.fleet.remote import Remote
+from orchestra.hosts.fleet.saved import SavedFleet
+from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.readiness import is_ready
+
+
+def _saved(session: Session, words: Sequence[str] = ()) -> SavedFleet:
+    saved = saved_fleet(session, words)
+    saved.check_is_same()
+    return saved
+
+
+def _ended(remotes: Sequence[Remote], advice: str = "mend what is named above, and run this again") -> int:
+    if failed := [each.label for each in remotes if each.failure]:
+        raise OrchestraError(f"not done on {', '.join(failed)}: {advice}")
+    return 0
+
+
+async def up(session: Session) -> int:
+    """Launches a fleet, or brings it in line with its inventory."""
+    return await _launch(session, _saved(session, session.words), session.options.masters)
+
+
+async def add(session: Session) -> int:
+    """Launches more hosts."""
+    roles = session.options.roles
+    if not set(roles) <= set(ROLES):
+        raise UsageError("--roles takes agent, master, or master,agent")
+    saved = saved_fleet(session, session.words, roles)
+    if not saved.known or not saved.given:
+        raise UsageError(
+            "name the new hosts of a fleet that `orchestra fleet up` has launched from this computer"
+        )
+    return await _launch(session, saved, 0)
+
+
+async def _launch(session: Session, saved: SavedFleet, masters: int) -> int:
+    options = session.options
+    saved.check_context_is_free()
+    async with operation(session, saved, changes=not options.dry_run) as fleet:
+        launch = Launch(fleet, Bundles(options.release, say=fleet.say), Changes(fleet, options.settle))
+        await launch.check(masters, fix=options.fix and not options.dry_run)
+        if options.dry_run:
+            await launch.describe()
+            return _ended(fleet.remotes)
+        # A misspelt host must not stay in the fleet.
+        known = {key_of(host): host for host in saved.known}
+        saved.save([*(known | {key_of(each.host): each.host for each in fleet.working}).values()])
+        await launch.install()
+        await saved.write_context(fleet, use=True)
+    if len({each.installed.release for each in fleet.working}) > 1:
+        session.warn("warning: the hosts run different releases: run `orchestra fleet upgrade`")
+    session.say(f'The context "{saved.name}" is in use. Next: orchestra get nodes')
+    return _ended(fleet.remotes)
+
+
+async def status(session: Session) -> int:
+    """Prints a row for each host. Fails unless all are well."""
+    session.take_no_words()
+    async with operation(session, _saved(session), changes=False) as fleet:
+        await fleet.survey()
+        members, nodes = {}, {}
+        try:
+            members = await fleet.control.members()
+            nodes = {node.metadata.name: node for node in await fleet.control.objects("nodes")}
+        except OrchestraError as error:
+            session.warn(f"error: {error}")
+    rows = [_row(each, members.get(each.name), nodes.get(each.name)) for each in fleet.remotes]
+    session.write(plain_table(["HOST", "NAME", "RELEASE", "MASTER", "NODE", "STATUS"], rows))
+    return int(any(row[-1] != "ok" for row in rows))
+
+
+def _row(remote: Remote, member: Member | None, node: ApiObject) -> list[str]:
+    master, agent = ("Unknown" if role in remote.host.roles else "<none>" for role in (MASTER, AGENT))
+    if member is not None:
+        master = member.role if member.status == "started" else member.status
+    if node is not None:
+        agent = "Ready" if is_ready(node) else "NotReady"
+    faults = {
+        "unreachable": remote.failure,
+        "not installed": not remote.installed.roles,
+        "change interrupted": remote.installed.fallback,
+        "unhealthy": {master, agent} - {"leader", "follower", "Ready", "<none>"},
+    }
+    agent += ",SchedulingDisabled" * (node is not None and node.spec.unschedulable)
+    state = next((name for name, holds in faults.items() if holds), "ok")
+    return [remote.label, remote.name, remote.installed.release or "<none>", master, agent, state]
+
+
+async def upgrade(session: Session) -> int:
+    """Takes hosts to another release."""
+    options, targets = session.options, dict[Remote, str]()
+
+    async def prepare(bundles: Bundles, release: str, remote: Remote) -> None:
+        if not remote.installed.roles or not remote.installed.release:
+            raise OrchestraError("it is not installed: run `orchestra fleet up`")
+        if not options.to and is_older(release, remote.installed.release):
+            raise OrchestraError(
+                f"it runs {remote.installed.release}, and this computer the older {release}: upgrade this "
+                "computer, or name the older release with --to"
+            )
+        if remote.installed.release == release and not remote.installed.fallback:
+            remote.step(f"runs {release} already")
+        elif options.dry_run:
+            remote.step(f"would go from {remote.installed.release} to {release}")
+        else:
+            targets[remote] = await bring(bundles, remote)
+            remote.step("waits for its turn")
+
+    async with operation(session, _saved(session), changes=not options.dry_run) as fleet:
+        await fleet.survey()
+        remotes = fleet.named(session.words)
+        bundles = Bundles(options.to, say=fleet.say)
+        await fleet.each(remotes, partial(prepare, bundles, await bundles.release()))
+        await Changes(fleet, options.settle, options.drain, options.force).upgrade(targets)
+    return _ended(remotes, "`orchestra fleet status` shows the release of each host")
+
+
+async def reboot(session: Session) -> int:
+    """Reboots hosts one by one."""
+    options = session.options
+    if options.all == bool(session.words):
+        raise UsageError("name the hosts to reboot, or use --all")
+    async with operation(session, _saved(session)) as fleet:
+        await fleet.survey()
+        remotes = fleet.named(session.words)
+        await Changes(fleet, options.settle, force=options.force).reboot(remotes)
+    return _ended(remotes)
+
+
+async def remove(session: Session) -> int:
+    """Takes hosts out, one by one."""
+    if not session.words:
+        raise UsageError("name the hosts to remove")
+    options, saved = session.options, _saved(session)
+    async with operation(session, saved) as fleet:
+        await fleet.survey()
+        remotes = fleet.named(session.words)
+        if not options.force:
+            _ended(remotes, "if a host is gone for good, add --force")
+        for remote in sorted(remotes, key=lambda each: not each.failure):
+            is_away, remote.failure = bool(remote.failure), ""
+            work = partial(
+                removal.remove,
+                fleet.control,
+                is_away=is_away,
+                force=options.force,
+                delete_data=options.delete_data,
+            )
+            if not await fleet.one(remote, work):
+                break
+            fleet.remotes.remove(remote)
+            if saved.known:
+                saved.save([each.host for each in fleet.remotes])
+                await saved.write_context(fleet, use=False)
+    return _ended(remotes)
+
+
+async def reset(session: Session) -> int:
+    """Uninstalls all hosts."""
+    session.take_no_words()
+    options, saved = session.options, _saved(session)
+    if not options.yes:
+        hosts = ", ".join(host.target for host in saved.hosts)
+        lost = "objects and volumes" if options.delete_data else "objects"
+        session.warn(f'This ends the cluster "{saved.name}" on {hosts}, and deletes all its {lost}.')
+        if not os.isatty(0):
+            raise UsageError("add --yes to go on")
+        session.warn("Type its name to go on:")
+        if (await in_daemon_thread(sys.stdin.readline)).strip() != saved.name:
+            raise OrchestraError("nothing is changed")
+    async with operation(session, saved) as fleet:
+        await fleet.survey()
+        await fleet.each(fleet.remotes, partial(removal.uninstall, delete_data=options.delete_data))
+        if saved.known:
+            saved.save([each.host for each in fleet.remotes if each.failure])
+    return _ended(fleet.remotes)
+
+
+async def run(session: Session) -> int:
+    """Runs a command on hosts, and prints each one's output in one piece."""
+    if not session.trailing:
+        raise UsageError("name the command after --, as in: orchestra fleet run -- uptime")
+    script = session.trailing[0] if len(session.trailing) == 1 else shlex.join(session.trailing)
+
+    async def work(remote: Remote) -> None:
+        found = await remote.shell.run(script, root=session.options.sudo, seconds=remote.seconds, check=False)
+        remote.note(found.out)
+        remote.note(found.err)
+        if found.code:
+            raise OrchestraError(f"exit code {found.code}")
+
+    async with operation(session, _saved(session), changes=False) as fleet:
+        remotes = fleet.named(session.words)
+        await fleet.each(remotes, work)
+    return int(any(each.failure for each in remotes))

@@ -1,0 +1,68 @@
+"""Turns the flags of `orchestra fleet` into a fleet and the connections to its hosts."""
+
+import getpass
+import os
+import sys
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, nullcontext
+from dataclasses import replace
+from pathlib import Path
+
+from orchestra.base.errors import UsageError
+from orchestra.cli.daemons import agent, master_flags
+from orchestra.cli.daemons.flag_sources import check_values
+from orchestra.cli.session import Session
+from orchestra.hosts.fleet.inventory.files import Host, Inventory, load_inventory, parse_hosts
+from orchestra.hosts.fleet.operation import Operation
+from orchestra.hosts.fleet.plans import OWN_FLAGS
+from orchestra.hosts.fleet.progress import Progress
+from orchestra.hosts.fleet.saved import SavedFleet
+from orchestra.hosts.fleet.ssh.shell import Ssh
+from orchestra.hosts.services.layout import AGENT, MASTER
+
+
+def saved_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str] = ()) -> SavedFleet:
+    """Returns the fleet that the line means, with the hosts of -f or of `words`, which get `roles`."""
+    options = session.options
+    if options.filename and words:
+        raise UsageError("name the hosts in the file of -f or as words, not both")
+    if options.timeout <= 0:
+        raise UsageError("--timeout must be more than 0, such as 5m")
+    if options.filename:
+        given = load_inventory(Path(options.filename))
+    else:
+        hosts = parse_hosts(words) if words else ()
+        given = Inventory("", tuple(replace(host, roles=frozenset(roles)) for host in hosts))
+    saved = SavedFleet(options.context, given, are_words=bool(words))
+    for host in given.hosts:
+        _check_settings(host)
+    return saved
+
+
+@asynccontextmanager
+async def operation(session: Session, saved: SavedFleet, *, changes: bool = True) -> AsyncIterator[Operation]:
+    """Connects to the fleet's hosts as the flags say. Only one command at a time changes a fleet."""
+    options, progress = session.options, Progress(session.out)
+
+    def password(prompt: str) -> str:
+        with progress.paused():
+            return getpass.getpass(prompt)
+
+    piped = sys.stdin.readline().rstrip("\r\n") if options.sudo_password_stdin else ""
+    ask = (lambda _: piped) if piped else password if os.isatty(0) else None
+    with saved.locked() if changes else nullcontext():
+        async with Ssh(options.ssh_config, ask) as ssh:
+            yield Operation(saved.hosts, ssh, progress, options.timeout)
+
+
+def _check_settings(host: Host) -> None:
+    for role, settings, flags in (
+        (MASTER, host.master, master_flags.FLAGS),
+        (AGENT, host.agent, agent.FLAGS),
+    ):
+        where = f"the {role} of {host.target}"
+        check_values(flags, settings, where)
+        if own := [flag for flag in OWN_FLAGS[role] if flag in settings]:
+            raise UsageError(f'{where}: a fleet decides "{own[0]}" itself: take it out of the inventory')
+        if not str(settings.get("data-dir", "/")).startswith("/"):
+            raise UsageError(f'{where}: "data-dir" must begin with /')

@@ -1,0 +1,294 @@
+"""`orchestra up`: a whole cluster on this machine, in the foreground, until Ctrl-C."""
+
+import asyncio
+import sys
+import time
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from orchestra.aio.lifetime import run_until_stopped
+from orchestra.base import log as logging
+from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.cli.command import Command
+from orchestra.cli.daemons import network_flags
+from orchestra.cli.flags import (
+    FILENAME,
+    IMAGES,
+    INSECURE,
+    NETWORK,
+    NODE_EVICTION_GRACE,
+    RECURSIVE,
+    REGISTRIES,
+    Flag,
+)
+from orchestra.cli.images.building_flags import BASE, INCLUDE, PYTHON, registries_file
+from orchestra.cli.session import Session
+from orchestra.cli.verbs.service_addresses import address_lines
+from orchestra.client.waiting.readiness import pod_network_obstacle
+from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
+from orchestra.hosts.local.readiness import serving_nodes, wait_for_nodes
+from orchestra.hosts.local.running import deploy, keep_running
+from orchestra.objects.kinds import (
+    NODE,
+    POD,
+    SERVICE,
+    ApiObject,
+)
+
+if TYPE_CHECKING:
+    from orchestra.client import Client
+
+
+class _Progress:
+    """Prints progress. On a terminal, a line of `show` replaces the one before."""
+
+    def __init__(self) -> None:
+        self._live = sys.stdout.isatty()
+        self._began = time.monotonic()
+        self._shown = ""
+
+    def say(self, line: str) -> None:
+        """Prints a permanent line."""
+        self.clear()
+        print(f"[{time.monotonic() - self._began:5.1f}s] {line}", flush=True)
+
+    def show(self, line: str) -> None:
+        """Prints a temporary line, if it has changed."""
+        if line == self._shown:
+            return
+        self._shown = line
+        if self._live:
+            print(f"\r\x1b[K[{time.monotonic() - self._began:5.1f}s] {line}", end="", flush=True)
+        else:
+            print(f"[{time.monotonic() - self._began:5.1f}s] {line}", flush=True)
+
+    def clear(self) -> None:
+        """Removes the temporary line."""
+        if self._live and self._shown:
+            print("\r\x1b[K", end="", flush=True)
+        self._shown = ""
+
+
+def process(session: Session) -> int:
+    """Runs the cluster."""
+    options = session.options
+    if session.words:
+        raise UsageError(f"up takes no words, got {session.words[0]!r}: give manifests with -f")
+    if not 1 <= options.masters <= MASTERS_MAX:
+        raise UsageError(f"--masters must be between 1 and {MASTERS_MAX}")
+    if not 0 <= options.agents <= 200:
+        raise UsageError("--agents must be between 0 and 200")
+    if not 0 <= options.port <= 65536 - options.masters:
+        raise UsageError(f"--port must be between 0 (any that is free) and {65536 - options.masters}")
+    if options.masters % 2 == 0:
+        session.warn(
+            f"warning: {options.masters} masters tolerate no more failures than {options.masters - 1}: use "
+            "an odd number"
+        )
+    _check_watch(session)
+    objects = _objects(session)
+    if objects is None:
+        return 1
+    logging.configure(options.v)
+    return run_until_stopped(lambda stop: _up(session, objects, stop))
+
+
+def _check_watch(session: Session) -> None:
+    options = session.options
+    if not options.watch:
+        if session.trailing or any(
+            each in session.given for each in ("base", "include", "python", "app-port")
+        ):
+            raise UsageError("a command, --base, --include, --python and --app-port go with --watch FOLDER")
+        return
+    folder = Path(options.watch).resolve()
+    if not folder.is_dir():
+        raise UsageError(f"--watch: {options.watch} is not a folder")
+    if not options.agents or options.images == "ignore" or options.runtime == "host":
+        raise UsageError(
+            "--watch needs a node that runs images: not --agents=0, --images=ignore or --runtime=host"
+        )
+    if options.data_dir and Path(options.data_dir).resolve().is_relative_to(folder):
+        raise UsageError("--data-dir has the cluster's keys and logs: put it outside of the watched folder")
+    if not 0 < options.app_port < 65536:
+        raise UsageError("--app-port must be between 1 and 65535")
+
+
+def _objects(session: Session) -> list[ApiObject] | None:
+    """The objects in the manifests; None, after printing their errors, if there are any."""
+    if not session.options.filename:
+        return []
+    from orchestra.cli.resources.files import load, namespaces_first, set_namespaces
+
+    loaded = load(session.options.filename, recursive=session.options.recursive)
+    session.warn_all((*loaded.warnings, *loaded.problems))
+    set_namespaces(loaded.objects, session.settings.namespace, session.settings.namespace_given)
+    return None if loaded.problems else namespaces_first(loaded.objects)
+
+
+async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Event) -> int:
+    options = session.options
+    progress = _Progress()
+    cluster = LocalCluster(
+        options.agents,
+        masters=options.masters,
+        data_dir=Path(options.data_dir) if options.data_dir else None,
+        port=options.port,
+        exact_port="port" in session.given,
+        capacity=options.capacity,
+        runtime=options.runtime,
+        master_flags=[
+            f"--node-eviction-grace={options.node_eviction_grace:g}s",
+            *["--insecure"] * options.insecure,
+            *network_flags.passed_on(options),
+        ],
+        agent_flags=[
+            f"--network={options.network}",
+            f"--images={options.images}",
+            *[f"--registries={registries_file(session)}"] * ("registries" in session.given),
+        ],
+        keeps_volumes=True,
+        verbosity=options.v,
+        report=progress.say,
+    )
+    failed = False
+    try:
+        async with cluster:
+            progress.say(
+                f"starting {_count(options.masters, 'master')} and {_count(options.agents, 'agent')}, "
+                f"logs in {cluster.data_dir}"
+            )
+            watch = partial(_watch, session, cluster, progress) if options.watch else None
+            await keep_running(cluster, stop, partial(_bring_up, cluster, objects, progress), watch)
+            progress.say("stopping")
+    except OrchestraError as error:
+        progress.clear()
+        print(f"error: {error}", file=sys.stderr)
+        failed = True
+    progress.say("stopped" if cluster.data_dir.exists() else "stopped: no process, port or file is left")
+    return 1 if failed else 0
+
+
+async def _bring_up(cluster: LocalCluster, objects: Sequence[ApiObject], progress: _Progress) -> None:
+    from orchestra.client import Client, Credentials
+
+    async with Client(cluster.server, credentials=Credentials()) as client:
+        await wait_for_nodes(client, cluster, progress.show)
+        progress.say(await _listeners(client, cluster))
+        await deploy(client, cluster, objects, progress.show, progress.say)
+        progress.clear()
+        await _print_state(client, cluster)
+
+
+async def _watch(session: Session, cluster: LocalCluster, progress: _Progress) -> None:
+    from orchestra.cli.errors import sentences
+    from orchestra.cli.images.shipping import shipping
+    from orchestra.cli.verbs.push import workload_name
+    from orchestra.client import Client, Credentials
+    from orchestra.hosts.local.watched_folder import App, Output, WatchedFolder
+
+    options, folder = session.options, Path(session.options.watch).resolve()
+    app = App(folder, workload_name(folder.name), options.include, options.app_port)
+    output = Output(progress.say, session.write, lambda error: progress.say("\n".join(sentences(error))))
+    ship = partial(shipping, session, progress.say, cluster.server)
+    async with Client(cluster.server, credentials=Credentials()) as client:
+        await WatchedFolder(app, cluster, client, ship, output).run()
+
+
+def _count(number: int, what: str) -> str:
+    return f"{number} {what}{'s' * (number != 1)}"
+
+
+async def _listeners(client: "Client", cluster: LocalCluster) -> str:
+    nodes = f"{_count(len(cluster.agents), 'node')} Ready"
+    if len(cluster.masters) == 1:
+        return f"the master listens on {cluster.server}, {nodes}"
+    leader = (await client.status()).leader
+    addresses = ", ".join(
+        f"{name} on {address}{' (leads)' * (name == leader)}" for name, address in cluster.servers.items()
+    )
+    return f"masters listen: {addresses}; {nodes}"
+
+
+async def _print_state(client: "Client", cluster: LocalCluster) -> None:
+    from orchestra.cli.printing.tables import TableOptions, TablePrinter
+
+    for kind in (NODE, POD, SERVICE):
+        found = (await client.list(kind)).items
+        if found:
+            options = TableOptions(wide=kind is not NODE, with_namespace=False)
+            print("\n" + TablePrinter(kind, options).text(found, time.time_ns()), end="")
+    print()
+    has_cluster_ips = not await pod_network_obstacle(client)
+    for service in (await client.list(SERVICE)).items:
+        nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
+        for line in address_lines(service, nodes, has_cluster_ips=has_cluster_ips):
+            print(line)
+    if cluster.server != f"127.0.0.1:{DEFAULT_PORT}":
+        print(f"in another terminal: export ORCHESTRA_SERVER={cluster.server}")
+    print("the cluster runs until Ctrl-C; in another terminal: orchestra get pods -w", flush=True)
+
+
+COMMANDS = (
+    Command(
+        name="up",
+        summary="Run a whole cluster on this machine until Ctrl-C: masters and agents.",
+        usage="[-f FILE] [--watch FOLDER] [options] [-- COMMAND...]",
+        flags=(
+            FILENAME,
+            RECURSIVE,
+            Flag(
+                "masters",
+                f"The number of masters, odd and up to {MASTERS_MAX}: three tolerate the loss of one.",
+                shape="int",
+                default=1,
+            ),
+            Flag("agents", "The number of agents, each a node with its own address.", shape="int", default=3),
+            Flag(
+                "data-dir",
+                "A directory for the cluster's state (default: a temporary one, removed at the end unless "
+                "volumes have data).",
+            ),
+            Flag(
+                "port",
+                "The first master's port on 127.0.0.1; the others follow (default: other ports if one is in "
+                "use).",
+                shape="int",
+                default=DEFAULT_PORT,
+            ),
+            Flag(
+                "capacity",
+                "The capacity of each node: cpu=4,memory=8Gi,pods=110 (default: that of the machine).",
+            ),
+            *network_flags.FLAGS,
+            NODE_EVICTION_GRACE,
+            INSECURE,
+            NETWORK,
+            IMAGES,
+            REGISTRIES,
+            Flag("watch", "A folder to run, and to run anew when a file in it is saved."),
+            Flag("app-port", "The port on which the watched program listens.", shape="int", default=8080),
+            BASE,
+            INCLUDE,
+            PYTHON,
+            Flag("runtime", "How pods are isolated.", default="auto", choices=("auto", "host", "namespaces")),
+        ),
+        examples="""
+    # A cluster that runs the web application
+    orchestra up -f examples/web.yaml
+
+    # A cluster that runs a folder, anew whenever you save a file
+    orchestra up --watch examples/app
+
+    # A cluster that survives the loss of a master
+    orchestra up --masters 3
+
+    # Five nodes, with state that is kept
+    orchestra up --agents 5 --data-dir ./cluster
+    """,
+        process=process,
+        takes_command=True,
+    ),
+)

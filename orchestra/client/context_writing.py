@@ -1,0 +1,82 @@
+"""Writes the configuration file that `contexts` reads. Few commands need this, so it stands apart."""
+
+import binascii
+import os
+import stat
+from errno import EACCES, EBUSY, EPERM, EROFS
+from typing import TYPE_CHECKING, Any
+
+from orchestra.base.errors import OrchestraError
+from orchestra.client.contexts import PEM_KEYS, Config
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+def config_content(config: Config, *, hides_secrets: bool = False) -> dict[str, Any]:
+    """Returns the configuration in the form that its file has."""
+    contexts = {}
+    for name, context in config.contexts.items():
+        entry = {"server": context.server, "namespace": context.namespace}
+        for key, pem in zip(PEM_KEYS, (context.authorities, context.certificate, context.key), strict=True):
+            if pem:
+                entry[key] = (
+                    "DATA+OMITTED" if hides_secrets else binascii.b2a_base64(pem, newline=False).decode()
+                )
+        if context.token:
+            entry["token"] = "REDACTED" if hides_secrets else context.token
+        contexts[name] = entry if hides_secrets else {key: value for key, value in entry.items() if value}
+    return {"current-context": config.current, "contexts": contexts}
+
+
+def config_text(config: Config) -> str:
+    """Returns the text of the configuration's file."""
+    from orchestra.objects.syntax.yaml_writer import yaml_text
+
+    return yaml_text(config_content(config))
+
+
+def save_config(config: Config) -> None:
+    """Writes the configuration file, atomically where possible. A failure raises OrchestraError."""
+    from pathlib import Path
+
+    from orchestra.base.files import file_to_replace
+
+    data = config_text(config).encode()
+    path = file_to_replace(Path(config.path))
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if (
+            any(each.token or each.key for each in config.contexts.values())
+            and path.exists()
+            and path.stat().st_mode & 0o077
+        ):
+            path.chmod(0o600)
+        try:
+            _replace(path, data)
+        except OSError as error:
+            # The folder may be read-only, or the file a mount: then only its content can be replaced.
+            if error.errno not in (EACCES, EPERM, EROFS, EBUSY) or not path.exists():
+                raise
+            path.write_bytes(data)
+    except OSError as error:
+        raise OrchestraError(f"cannot write the configuration {config.path}: {error.strerror}") from error
+
+
+def _replace(path: "Path", data: bytes) -> None:
+    import tempfile
+
+    handle, name = tempfile.mkstemp(dir=path.parent, prefix=".config-")
+    try:
+        with os.fdopen(handle, "wb") as file:
+            file.write(data)
+        if path.exists():
+            before = path.stat()
+            os.chmod(name, stat.S_IMODE(before.st_mode))
+            if (before.st_uid, before.st_gid) != (os.geteuid(), os.getegid()):
+                # With sudo the owner stays the same. Without permission the caller writes to the file.
+                os.chown(name, before.st_uid, before.st_gid)
+        os.replace(name, path)
+    except BaseException:
+        os.unlink(name)
+        raise

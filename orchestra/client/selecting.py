@@ -1,0 +1,30 @@
+"""Lists the pods that a workload or a Service selects."""
+
+from typing import TYPE_CHECKING
+
+from orchestra.base.errors import OrchestraError
+from orchestra.objects.kinds import POD, ApiObject, kind_of
+from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.pb import core
+
+if TYPE_CHECKING:
+    from orchestra.client.client import Client
+
+
+async def pods_of(client: "Client", obj: ApiObject) -> list[core.Pod]:
+    """Returns the object's pods, the ready ones first. It raises OrchestraError without a selector."""
+    selector = strategy_of(kind_of(obj)).pod_selector(obj)
+    if not selector:
+        raise OrchestraError(f'"{obj.metadata.name}" selects no pods')
+    answer = await client.list(POD, obj.metadata.namespace, labels=selector)
+    return sorted(answer.items, key=_readiness)
+
+
+def _readiness(pod: core.Pod) -> tuple[bool, bool, bool, str]:
+    ready = any(c.type == "Ready" and c.status == "True" for c in pod.status.conditions)
+    return (
+        pod.metadata.HasField("deletionTimestamp"),
+        not ready,
+        pod.status.phase != "Running",
+        pod.metadata.name,
+    )

@@ -1,0 +1,249 @@
+"""Takes the pods off a cordoned node, within their disruption budgets, and waits for their replacements."""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.errors import (
+    Conflict,
+    DeadlineExceeded,
+    Forbidden,
+    NotFound,
+    NotSupported,
+    PreconditionFailed,
+    Reported,
+    TooManyRequests,
+    Unavailable,
+)
+from orchestra.client.client import Client
+from orchestra.client.waiting.replacements import UNANSWERED_MAX, WorkloadReader
+from orchestra.client.waiting.watches import gone
+from orchestra.objects.kinds import POD, name_of
+from orchestra.objects.pods.fencing import is_fenced
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.policies.budgets import scalable_controller
+from orchestra.objects.times import ns_of
+from orchestra.objects.workloads.replacements import Owner, Workload, is_daemon, owner_of
+from orchestra.pb import core
+
+Say = Callable[[str], None]
+
+# Concurrent requests.
+_AT_ONCE: Final = 16
+_RETRY_MS: Final = (100, 2000)
+_UNKNOWN: Final = "its new pods may not be ready yet"
+DAEMONS: Final = "DaemonSet-managed Pods (use --ignore-daemonsets to ignore)"
+UNMANAGED: Final = "Pods declare no controller (use --force to override)"
+LOCAL_DATA: Final = "Pods with local storage (use --delete-emptydir-data to override)"
+
+
+@dataclass(frozen=True, slots=True)
+class DrainOptions:
+    """The choices that the flags of `orchestra drain` give.
+
+    `dry_run` is "", "client" or "server". The drain does not wait for pods that were due to be gone by
+    `skip_deleted_before_ns`. After `patience_seconds` it goes on without replacements; with None it never
+    does.
+    """
+
+    force: bool = False
+    ignore_daemonsets: bool = False
+    delete_emptydir_data: bool = False
+    disable_eviction: bool = False
+    pod_selector: str = ""
+    grace_seconds: int | None = None
+    timeout_seconds: float | None = None
+    skip_deleted_before_ns: int = 0
+    dry_run: str = ""
+    patience_seconds: float | None = 0
+
+
+def objection(pod: core.Pod, options: DrainOptions) -> str:
+    """Why a pod keeps a drain with these options from beginning, in kubectl's words; "" if it does not."""
+    if pod.status.phase in FINISHED:
+        return ""
+    if is_daemon(pod):
+        return "" if options.ignore_daemonsets else DAEMONS
+    if not options.force and owner_of(pod) is None:
+        return UNMANAGED
+    local = any(volume.volumeSource.HasField("emptyDir") for volume in pod.spec.volumes)
+    return LOCAL_DATA if local and not options.delete_emptydir_data else ""
+
+
+def refused(pods: Sequence[core.Pod], options: DrainOptions) -> list[str]:
+    """A line for each objection, with the pods that it is about."""
+    having: dict[str, list[str]] = {}
+    for pod in pods:
+        if reason := objection(pod, options):
+            having.setdefault(reason, []).append(name_of(pod))
+    return [f"cannot delete {reason}: {', '.join(names)}" for reason, names in having.items()]
+
+
+async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn: Say) -> None:
+    """Evicts the pods of a node that the caller has cordoned, and waits until they are gone and replaced.
+
+    Raises: Reported for an objection, before any eviction, and when the time is over; ApiError.
+    """
+    answer = await client.list(POD, "", fields=f"spec.nodeName={node}", labels=options.pod_selector)
+    # The agent would create a static pod again.
+    pods = [pod for pod in answer.items if not mirrored(pod)]
+    pods = [p for p in pods if not 0 < ns_of(p.metadata.deletionTimestamp) < options.skip_deleted_before_ns]
+    problems = refused(pods, options)
+    if not problems:
+        if daemons := [name_of(pod) for pod in pods if is_daemon(pod)]:
+            warn(f"Warning: ignoring DaemonSet-managed Pods: {', '.join(daemons)}")
+        problems = await _Evictions(client, options, say, warn).run([p for p in pods if not is_daemon(p)])
+    if problems:
+        raise Reported([f'error: unable to drain node "{node}": {line}' for line in problems])
+
+
+@dataclass(slots=True)
+class _Followed:
+    """A workload with pods on the node. turn: held from a count of its ready pods to the eviction."""
+
+    reader: WorkloadReader
+    ready_before: int | None = None
+    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+class _Evictions:
+    """The evictions of one drain."""
+
+    def __init__(self, client: Client, options: DrainOptions, say: Say, warn: Say) -> None:
+        self._client = client
+        self._options = options
+        self._say = say
+        self._warn = warn
+        self._bound = asyncio.Semaphore(_AT_ONCE)
+        # What each remaining pod or workload waits for.
+        self._left: dict[str, str] = {}
+        self._followed: dict[Owner | None, _Followed] = {}
+        patience = options.patience_seconds
+        self._patient_until = None if patience is None else asyncio.get_running_loop().time() + patience
+
+    async def run(self, pods: Sequence[core.Pod]) -> list[str]:
+        """Returns a line for each pod that is left when the time is over."""
+        self._left = {f"pod {name_of(pod)}": "no master has answered" for pod in pods}
+        try:
+            async with asyncio.timeout(self._options.timeout_seconds), asyncio.TaskGroup() as group:
+                leaving: dict[Owner | None, list[asyncio.Task[None]]] = {}
+                for pod in pods:
+                    self._follow(pod)
+                    leaving.setdefault(owner_of(pod), []).append(group.create_task(self._take_off(pod)))
+                for owner, tasks in leaving.items():
+                    if owner is not None and owner in self._followed:
+                        group.create_task(self._await_replacements(owner, tasks))
+        except TimeoutError:
+            return [f"timed out waiting for {name}: {why}" for name, why in self._left.items()]
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        return []
+
+    def _follow(self, pod: core.Pod) -> None:
+        owner, scalable = owner_of(pod), scalable_controller(pod)
+        if owner and scalable and self._options.patience_seconds != 0 and not self._options.dry_run:
+            self._followed.setdefault(owner, _Followed(WorkloadReader(self._client, scalable[0], owner)))
+
+    async def _await_replacements(self, owner: Owner, leaving: Sequence[asyncio.Task[None]]) -> None:
+        await asyncio.wait(leaving)
+        followed, name = self._followed[owner], f"{owner.kind.lower()} {owner.namespace}/{owner.name}"
+        if not (before := followed.ready_before):
+            return
+
+        def is_over(workload: Workload) -> bool:
+            if not workload.lacks(before) or not workload.coming:
+                return True
+            if self._left[name] == _UNKNOWN:
+                self._warn(f"waiting for the new pods of {name}")
+            self._left[name] = workload.coming
+            return False
+
+        self._left[name] = _UNKNOWN
+        try:
+            async with asyncio.timeout_at(self._patient_until):
+                workload = await followed.reader.until(is_over)
+            why = workload.stuck if workload is not None and workload.lacks(before) else ""
+        except TimeoutError:
+            why = self._left[name]
+        if why:
+            self._warn(f"Warning: not waiting for {name}: {why}")
+        del self._left[name]
+
+    def _is_patient(self) -> bool:
+        return self._patient_until is None or asyncio.get_running_loop().time() < self._patient_until
+
+    async def _take_off(self, pod: core.Pod) -> None:
+        deletes, dry_run = self._options.disable_eviction, self._options.dry_run
+        self._say(f"{'deleting' if deletes else 'evicting'} pod {name_of(pod)}")
+        if dry_run != "client":
+            await self._insist(pod)
+        if not dry_run:
+            self._left[f"pod {name_of(pod)}"] = "it is still stopping"
+            await gone(self._client, pod)
+            self._say(f"pod/{pod.metadata.name} {'deleted' if deletes else 'evicted'}")
+        del self._left[f"pod {name_of(pod)}"]
+
+    async def _insist(self, pod: core.Pod) -> None:
+        """Asks until the pod's budgets allow it. The pod's uid makes a repeated request harmless."""
+        name, backoff, unanswered = f"pod {name_of(pod)}", Backoff(*_RETRY_MS), 0
+        while True:
+            try:
+                return await self._attempt(pod)
+            except (NotFound, PreconditionFailed):
+                return None
+            except (Unavailable, DeadlineExceeded):
+                unanswered += 1
+                if unanswered > UNANSWERED_MAX:
+                    raise
+            except (TooManyRequests, Conflict) as error:
+                if self._left[name] != error.message:
+                    self._left[name] = error.message
+                    self._warn(f"{name} has to wait: {error.message}")
+                if self._options.dry_run:
+                    return None
+            await asyncio.sleep(backoff.next_ms() / 1000)
+
+    async def _attempt(self, pod: core.Pod) -> None:
+        followed = self._followed.get(owner_of(pod))
+        async with followed.turn if followed else contextlib.nullcontext(), self._bound:
+            if followed and (workload := await self._read(followed)):
+                if followed.ready_before is None:
+                    followed.ready_before = len(workload.ready)
+                if self._is_patient() and (why := workload.why_kept(pod)):
+                    raise TooManyRequests(why)
+            await self._request(pod)
+
+    async def _read(self, followed: _Followed) -> Workload | None:
+        try:
+            return await followed.reader.read()
+        except Forbidden as error:
+            if self._patient_until is None:
+                raise
+            if followed.ready_before is None:
+                self._warn(f"Warning: not waiting for replacements: {error.message}")
+            followed.ready_before = 0
+            return None
+
+    async def _request(self, pod: core.Pod) -> None:
+        options, metadata = self._options, pod.metadata
+
+        async def ask(call: Callable[..., Awaitable[object]]) -> None:
+            grace, dry_run = options.grace_seconds, bool(options.dry_run)
+            if grace == 0 and is_fenced(pod):
+                # With 0 it would be replaced while it may still run.
+                grace = 1
+            await call(
+                metadata.namespace, metadata.name, grace_seconds=grace, uid=metadata.uid, dry_run=dry_run
+            )
+
+        if not options.disable_eviction:
+            try:
+                return await ask(self._client.evict)
+            except NotSupported:
+                self._warn(f"Warning: the master is too old for budgets: deleting pod {name_of(pod)}")
+        return await ask(partial(self._client.delete, POD))

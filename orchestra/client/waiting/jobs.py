@@ -1,0 +1,92 @@
+"""Waits for the pods and for the end of a Job, whose pods come and end by design."""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from orchestra.aio.waiting import first_of
+from orchestra.base.errors import OrchestraError
+from orchestra.client.selecting import pods_of
+from orchestra.client.waiting.unready import outcome_of, unready_reasons
+from orchestra.client.waiting.watches import follow, until
+from orchestra.objects.kinds import JOB, POD, ApiObject
+from orchestra.objects.workloads import jobs
+from orchestra.pb import batch, core
+
+if TYPE_CHECKING:
+    from orchestra.client.client import Client
+
+# How long `logs` waits for a first pod, as kubectl does.
+_START_SECONDS = 20.0
+# How long `up` waits for the end: a migration is done by then, and a long computation does not hold it up.
+_END_SECONDS = 10.0
+
+
+def _rests(job: batch.Job | None) -> bool:
+    return job is None or job.spec.suspend or not jobs.is_open(job)
+
+
+def _has_run(pod: core.Pod) -> bool:
+    return pod.status.phase != "Pending" or any(
+        each.restartCount or not each.state.HasField("waiting") for each in pod.status.initContainerStatuses
+    )
+
+
+def _newest_first(objects: Sequence[ApiObject]) -> list[ApiObject]:
+    return sorted(objects, key=lambda obj: -obj.metadata.creationTimestamp.seconds)
+
+
+async def pods_with_logs(client: "Client", job: batch.Job) -> list[core.Pod]:
+    """Returns the Job's pods, its latest attempt first. It waits for a pod that is about to start."""
+    namespace, uid = job.metadata.namespace, job.metadata.uid
+
+    def started(pods: Mapping[str, core.Pod]) -> bool:
+        return any(
+            _has_run(pod) and any(owner.uid == uid for owner in pod.metadata.ownerReferences)
+            for pod in pods.values()
+        )
+
+    pods = await pods_of(client, job)
+    if not _rests(job) and not any(map(_has_run, pods)):
+        # After a timeout, the request for the log says what the pod waits for.
+        with suppress(TimeoutError):
+            await first_of(
+                follow(client, POD, namespace, started, _START_SECONDS),
+                until(client, JOB, namespace, job.metadata.name, _rests),
+            )
+        pods = await pods_of(client, job)
+    return sorted(_newest_first(pods), key=lambda pod: not _has_run(pod))
+
+
+async def newest_job(client: "Client", cron: batch.CronJob) -> ApiObject:
+    """Returns the last Job of a CronJob, and raises OrchestraError if there is none."""
+    for job in _newest_first((await client.list(JOB, cron.metadata.namespace)).items):
+        if any(owner.uid == cron.metadata.uid for owner in job.metadata.ownerReferences):
+            return job
+    name = cron.metadata.name
+    raise OrchestraError(
+        f"cronjob/{name} has no job: orchestra create job NAME --from=cronjob/{name} starts one"
+    )
+
+
+async def wait_for_job(
+    client: "Client", job: batch.Job, show: Callable[[str], None], say: Callable[[str], None]
+) -> None:
+    """Waits a while for the end of a Job, and says how it stands.
+
+    A failed Job is no error here, because an error would end the cluster of `orchestra up`.
+    """
+    namespace, name = job.metadata.namespace, job.metadata.name
+
+    def rests(found: Mapping[str, batch.Job]) -> bool:
+        nonlocal job
+        job = found.get(f"{namespace}/{name}", job)
+        show(f"job/{name}: {job.status.succeeded} of {job.spec.completions or 1} complete")
+        return _rests(found.get(f"{namespace}/{name}"))
+
+    try:
+        await follow(client, JOB, namespace, rests, _END_SECONDS)
+    except TimeoutError:
+        say("\n".join([f"job/{name} has not finished yet", *await unready_reasons(client, job)]))
+    if outcome := outcome_of(job):
+        say(outcome)

@@ -1,0 +1,70 @@
+"""Tells how far pods' images are pulled, and why they are not, while up and rollout status wait."""
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from orchestra.base.errors import ApiError, Forbidden
+from orchestra.base.log import get_logger
+from orchestra.objects.pods.images import PULL_FAILURES, megabytes_pulled
+from orchestra.pb import core
+
+if TYPE_CHECKING:
+    from orchestra.client.client import Client
+
+log = get_logger("cli")
+_LINE_S: Final = 1.0
+_RETRY_S: Final = 1.0
+
+
+class Pulls:
+    """Follows the pulls of pods' images, and reports them to three callbacks.
+
+    `show` gets the progress once a second, `failed` gets each cause of a failure once, and `advanced` is
+    called whenever more bytes have arrived.
+    """
+
+    def __init__(
+        self,
+        show: Callable[[str], None],
+        failed: Callable[[str], None],
+        advanced: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._show, self._failed, self._advanced = show, failed, advanced
+        # The most so far, so that a pull that keeps starting over does not count as advancing.
+        self._arrived: dict[tuple[str, str], float] = {}
+        self._causes: set[str] = set()
+        self._next_line = 0.0
+
+    async def watch(self, client: "Client", namespace: str, labels: str = "") -> None:
+        """Runs until it is cancelled. It raises no ApiError: the caller's wait decides the outcome."""
+        while True:
+            try:
+                async with client.watch("pods", namespace, labels=labels) as events:
+                    async for event in events:
+                        if event.obj is not None and event.type != "DELETED":
+                            self.take(event.obj, time.monotonic())
+            except ApiError as error:
+                log.debug("cannot follow the pulls of pods", error=error)
+                if isinstance(error, Forbidden):
+                    await asyncio.Event().wait()
+            await asyncio.sleep(_RETRY_S)
+
+    def take(self, pod: core.Pod, now: float) -> None:
+        """Looks at a pod's new status."""
+        if pod.metadata.HasField("deletionTimestamp"):
+            return
+        where = f"pod/{pod.metadata.name}"
+        for container in (*pod.status.initContainerStatuses, *pod.status.containerStatuses):
+            reason, message = container.state.waiting.reason, container.state.waiting.message
+            key = pod.spec.nodeName, message.rpartition(": ")[0]
+            if reason in PULL_FAILURES and message not in self._causes:
+                self._causes.add(message)
+                self._failed(f"{where}: {reason}: {message}")
+            elif (arrived := megabytes_pulled(message)) > self._arrived.get(key, 0):
+                self._arrived[key] = arrived
+                self._advanced()
+                if now >= self._next_line:
+                    self._next_line = now + _LINE_S
+                    self._show(f"{where}: {message}")

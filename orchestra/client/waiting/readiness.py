@@ -1,0 +1,114 @@
+"""Waits until an applied object is ready, for `up`, `apply --wait` and the benchmarks."""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, TypeAlias
+
+from orchestra.aio.waiting import first_of
+from orchestra.base.errors import OrchestraError
+from orchestra.client.waiting.pulls import Pulls
+from orchestra.client.waiting.watches import follow
+from orchestra.objects.kinds import (
+    ENDPOINT_SLICE,
+    JOB,
+    NODE,
+    POD,
+    SERVICE,
+    ApiObject,
+    Kind,
+    kind_of,
+)
+from orchestra.objects.pods.network import POD_NETWORK
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.rollouts import keeps_pods, progress_of
+
+if TYPE_CHECKING:
+    from orchestra.client.client import Client
+
+Show: TypeAlias = Callable[[str], None]
+ROLLOUT_SECONDS = 120.0
+
+
+async def wait_for_object(
+    client: "Client", obj: ApiObject, show: Show, say: Show | None = None, *, seconds: float = 0
+) -> None:
+    """Waits until replicas are available, a pod is ready, a Job is complete, or a Service answers.
+
+    `show` gets lines of progress, and `say` gets lines that should stay. It raises OrchestraError after
+    `seconds`, by default ROLLOUT_SECONDS, in which no pull has advanced.
+    """
+    seconds = seconds or ROLLOUT_SECONDS
+    kind = kind_of(obj)
+    namespace, name = obj.metadata.namespace, obj.metadata.name
+    label = f"{kind.singular}/{name}"
+
+    def done(objects: Mapping[str, ApiObject]) -> bool:
+        now = objects.get(f"{namespace}/{name}")
+        if now is None:
+            return False
+        have, want, complete = progress_of(now)
+        show(f"{label}: {have} of {want} available")
+        return complete
+
+    def pod_ready(objects: Mapping[str, ApiObject]) -> bool:
+        now = objects.get(f"{namespace}/{name}")
+        show(f"{label}: {now.status.phase if now is not None else 'waiting'}")
+        return now is not None and (is_ready(now) or now.status.phase in FINISHED)
+
+    def answered(slices: Mapping[str, ApiObject]) -> bool:
+        show(f"{label}: waiting for a ready endpoint")
+        return any(
+            each.metadata.labels.get("kubernetes.io/service-name") == name
+            and any(endpoint.conditions.ready for endpoint in each.endpoints)
+            for each in slices.values()
+        )
+
+    async def until(watched: Kind, enough: Callable[[Mapping[str, ApiObject]], bool]) -> None:
+        def extend() -> None:
+            if not limit.expired():
+                limit.reschedule(asyncio.get_running_loop().time() + seconds)
+
+        async with asyncio.timeout(seconds) as limit:
+            # Of all pods, because this object's may not be ready before others run.
+            pulls = Pulls(show, say or show, extend).watch(client, namespace)
+            await first_of(follow(client, watched, namespace, enough, None), pulls)
+
+    try:
+        if keeps_pods(kind):
+            await until(kind, done)
+        elif kind is JOB:
+            await until(kind, lambda found: _is_job_done(found.get(f"{namespace}/{name}")))
+        elif kind is POD:
+            await until(kind, pod_ready)
+        elif kind is SERVICE and obj.spec.selector:
+            await until(ENDPOINT_SLICE, answered)
+    except TimeoutError:
+        from orchestra.client.waiting.unready import unready_reasons
+
+        lines = [
+            f"{label} is not ready after {seconds:g} s",
+            *await unready_reasons(client, obj),
+        ]
+        raise OrchestraError("\n".join(lines)) from None
+
+
+def _is_job_done(job: ApiObject | None) -> bool:
+    """Returns whether the Job is suspended or complete. It raises OrchestraError if the Job has failed."""
+    from orchestra.client.waiting.unready import outcome_of
+
+    if job is not None and jobs.true_condition(job.status, jobs.FAILED):
+        raise OrchestraError(outcome_of(job))
+    return job is not None and (job.spec.suspend or jobs.end_of(job) is not None)
+
+
+async def pod_network_obstacle(client: "Client") -> str:
+    """Returns why a node has no pod network, or "" if all have one.
+
+    A node knows this before its first pod starts.
+    """
+    conditions = (each for node in (await client.list(NODE)).items for each in node.status.conditions)
+    return next(
+        (each.message for each in conditions if each.type == POD_NETWORK and each.status != "True"), ""
+    )

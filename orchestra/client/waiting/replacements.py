@@ -1,0 +1,66 @@
+"""Follows the workload of an evicted pod through the API."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+from orchestra.base.errors import DeadlineExceeded, Expired, NotFound, Unavailable
+from orchestra.client.client import Client
+from orchestra.objects.kinds import POD, REPLICATION_CONTROLLER, Kind
+from orchestra.objects.workloads.replacements import Owner, Workload
+
+# A change of the controller alone, such as fewer replicas, is noticed after this time.
+_OWNER_SECONDS: Final = 2.0
+# Requests in a row that may go unanswered, as when a master fails.
+UNANSWERED_MAX: Final = 3
+
+
+class WorkloadReader:
+    """Reads one controller and its pods."""
+
+    def __init__(self, client: Client, kind: Kind, owner: Owner) -> None:
+        self._client = client
+        self._kind = kind
+        self._owner = owner
+        self._labels = ""
+        self._revision = 0
+
+    async def read(self) -> Workload | None:
+        """Returns the controller with its pods, or None if the controller is gone."""
+        namespace = self._owner.namespace
+        try:
+            owner = await self._client.get(self._kind, namespace, self._owner.name)
+        except NotFound:
+            return None
+        if owner.metadata.uid != self._owner.uid:
+            return None
+        selector = owner.spec.selector
+        labels = selector if self._kind is REPLICATION_CONTROLLER else selector.matchLabels
+        self._labels = ",".join(f"{key}={value}" for key, value in labels.items())
+        pods = await self._client.list(POD, namespace, labels=self._labels)
+        self._revision = pods.revision
+        return Workload(owner, pods.items)
+
+    async def until(self, holds: Callable[[Workload], bool]) -> Workload | None:
+        """Waits until `holds` is true, or the controller is gone."""
+        unanswered = 0
+        while True:
+            try:
+                workload = await self.read()
+                if workload is None or holds(workload):
+                    return workload
+                await self._changed()
+                unanswered = 0
+            except (Unavailable, DeadlineExceeded):
+                unanswered += 1
+                if unanswered > UNANSWERED_MAX:
+                    raise
+
+    async def _changed(self) -> None:
+        watch = self._client.watch(POD, self._owner.namespace, labels=self._labels, revision=self._revision)
+        with contextlib.suppress(TimeoutError, Expired):
+            async with asyncio.timeout(_OWNER_SECONDS), watch:
+                async for event in watch:
+                    if event.obj is not None:
+                        return

@@ -1,0 +1,146 @@
+"""Explains why pods are not ready, for wait, rollout status and up when they time out."""
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Final
+
+from orchestra.base.errors import OrchestraError
+from orchestra.client.selecting import pods_of
+from orchestra.objects.kinds import (
+    DEPLOYMENT,
+    EVENT,
+    JOB,
+    POD,
+    REPLICA_SET,
+    ApiObject,
+    kind_of,
+)
+from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.selectors import selector_from
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.revisions import newest_of
+from orchestra.objects.workloads.rollouts import keeps_pods
+from orchestra.pb import batch, core
+
+if TYPE_CHECKING:
+    from orchestra.client.client import Client
+
+# The maximum number of reasons to print.
+_LINES_MAX: Final = 5
+
+
+def unready_reason(pod: core.Pod, probe: str = "") -> str:
+    """Returns why a pod is not ready, or "" if it is. `probe` is the message of its last failed probe."""
+    status = pod.status
+    conditions = {condition.type: condition for condition in status.conditions}
+    ready = conditions.get("Ready", core.PodCondition())
+    if ready.status == "True":
+        return ""
+    if pod.metadata.HasField("deletionTimestamp"):
+        return "is being deleted"
+    if status.reason:
+        where = f"node {pod.spec.nodeName}: " if pod.spec.nodeName else ""
+        return f"{where}{_joined(status.reason, status.message)}"
+    scheduled = conditions.get("PodScheduled", core.PodCondition())
+    if scheduled.status != "True":
+        return _joined(scheduled.reason or "waits for the scheduler", scheduled.message)
+    for container in (*status.initContainerStatuses, *status.containerStatuses):
+        why = "" if container.ready else _unready(container, pod.metadata.name, probe)
+        if why:
+            return f"container {container.name}: {why}"
+    if status.phase in ("Succeeded", "Failed"):
+        return f"has ended: {status.phase}"
+    return _joined(ready.reason or "is not ready", ready.message)
+
+
+def _unready(container: core.ContainerStatus, pod: str, probe: str) -> str:
+    """Why a container is not ready; "" for a completed init container."""
+    state, last = container.state, container.lastState
+    ended = state.terminated if state.HasField("terminated") else last.terminated
+    if state.HasField("terminated") and not ended.exitCode:
+        return "" if ended.reason == "Completed" else ended.reason
+    if state.HasField("terminated") or state.waiting.reason == "CrashLoopBackOff":
+        how = f"{state.waiting.reason or ended.reason or 'Error'}, last exit code {ended.exitCode}"
+        why = ended.reason if ended.reason not in ("", "Error") and state.waiting.reason else ""
+        state_text = _joined(f"{how} ({why})" if why else how, ended.message)
+        previous = "" if state.HasField("terminated") else " -p"
+        return f"{state_text} (see: orchestra logs {pod} -c {container.name}{previous})"
+    if state.HasField("running"):
+        return probe or "runs, and is not ready yet"
+    return _joined(state.waiting.reason or "is not started yet", state.waiting.message)
+
+
+def _joined(*words: str) -> str:
+    return ": ".join(" ".join(word.split()) for word in words if word)
+
+
+def outcome_of(job: batch.Job) -> str:
+    """How a Job has ended, "" if it has not."""
+    end, label = jobs.end_of(job), f"job/{job.metadata.name}"
+    if end is None:
+        return ""
+    if end.type == jobs.COMPLETE:
+        return f"{label} is complete"
+    return f"{label} has failed: {end.reason}: {end.message} (see: orchestra logs {label})"
+
+
+def reason_lines(reasons: Mapping[str, str]) -> list[str]:
+    """A line for each reason, with the pods that it applies to."""
+    having: dict[str, list[str]] = {}
+    for name, reason in reasons.items():
+        # Some reasons contain the pod's name.
+        having.setdefault(reason.replace(name, "\0"), []).append(name)
+    lines = []
+    for reason, (first, *others) in having.items():
+        more = f" and {len(others)} more" if others else ""
+        lines.append(f"pod/{first}{more}: {reason.replace(chr(0), first)}")
+    left = len(lines) - _LINES_MAX
+    return [*lines[:_LINES_MAX], *([f"and {left} more reasons: see orchestra get pods"] if left > 0 else [])]
+
+
+async def unready_reasons(client: "Client", obj: ApiObject) -> list[str]:
+    """A line for each reason why the pods of a workload, or a pod, are not ready.
+
+    Errors are ignored, since the lines only explain another error.
+    """
+    kind, metadata = kind_of(obj), obj.metadata
+    if kind not in (POD, JOB) and not keeps_pods(kind):
+        return []
+    try:
+        obj = await client.get(kind, metadata.namespace, metadata.name)
+        pods = await _pods(client, obj)
+        waiting = {pod.metadata.name: unready_reason(pod) for pod in pods}
+        probes = await _probes(client, obj.metadata.namespace) if any(waiting.values()) else {}
+    except OrchestraError:
+        return []
+    reasons = {pod.metadata.name: unready_reason(pod, probes.get(pod.metadata.uid, "")) for pod in pods}
+    lines = reason_lines({name: reason for name, reason in reasons.items() if reason})
+    return lines or [
+        _joined(condition.reason, condition.message)
+        for condition in obj.status.conditions
+        if condition.type == "ReplicaFailure" and condition.status == "True"
+    ]
+
+
+async def _pods(client: "Client", obj: ApiObject) -> Sequence[core.Pod]:
+    """The pod itself, or a workload's pods; of a deployment only those of the newest revision."""
+    if kind_of(obj) is POD:
+        return [obj]
+    pods = await pods_of(client, obj)
+    if kind_of(obj) is JOB:
+        return [pod for pod in pods if pod.status.phase != "Succeeded"]
+    if kind_of(obj) is not DEPLOYMENT:
+        return pods
+    sets = await client.list(
+        REPLICA_SET, obj.metadata.namespace, labels=str(selector_from(obj.spec.selector))
+    )
+    newest = newest_of(obj, sets.items)
+    if newest is None:
+        return []
+    return [pod for pod in pods if any(o.uid == newest.metadata.uid for o in pod.metadata.ownerReferences)]
+
+
+async def _probes(client: "Client", namespace: str) -> dict[str, str]:
+    """The message of the last failed probe, by the pod's uid."""
+    answer = await client.list(EVENT, namespace, fields="reason=Unhealthy,involvedObject.kind=Pod")
+    events = sorted(answer.items, key=lambda event: time_ns(event.lastTimestamp))
+    return {event.involvedObject.uid: event.message for event in events}

@@ -1,0 +1,85 @@
+"""Watches an object, or all objects of a kind, until a condition holds."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
+from typing import TYPE_CHECKING
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.errors import DeadlineExceeded, Expired, NotFound, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
+
+if TYPE_CHECKING:
+    from orchestra.client.client import Client
+
+log = get_logger("up")
+
+
+async def changes(client: "Client", kind: Kind, namespace: str, name: str) -> AsyncIterator[ApiObject | None]:
+    """Yields the object as it is now and after each change, without end. None means that it is absent."""
+    namespace = namespace if kind.namespaced else ""
+    while True:
+        answer = await client.list(kind, namespace, fields=f"metadata.name={name}")
+        yield next(iter(answer.items), None)
+        try:
+            watch = client.watch(kind, namespace, fields=f"metadata.name={name}", revision=answer.revision)
+            async with watch:
+                async for event in watch:
+                    if event.obj is not None:
+                        yield None if event.type == "DELETED" else event.obj
+        except Expired:
+            continue
+
+
+async def until(
+    client: "Client", kind: Kind, namespace: str, name: str, holds: Callable[[ApiObject | None], bool]
+) -> ApiObject | None:
+    """Waits until `holds` is true for the object, and returns it."""
+    async for obj in changes(client, kind, namespace, name):
+        if holds(obj):
+            return obj
+    raise NotFound(f'{kind.resource} "{name}" can no longer be watched', kind=kind.resource, name=name)
+
+
+async def gone(client: "Client", obj: ApiObject) -> None:
+    """Waits until the object with this uid is gone. A new one of the same name does not count."""
+    kind, uid = kind_of(obj), obj.metadata.uid
+    await until(
+        client,
+        kind,
+        obj.metadata.namespace,
+        obj.metadata.name,
+        lambda found: found is None or bool(uid and found.metadata.uid != uid),
+    )
+
+
+async def follow(
+    client: "Client",
+    kind: Kind,
+    namespace: str,
+    enough: Callable[[Mapping[str, ApiObject]], bool],
+    seconds: float | None,
+) -> None:
+    """Watches a kind until `enough` returns true for its objects, which it gets by `namespace/name`.
+
+    It outlasts the loss of a master, and raises TimeoutError after `seconds`.
+    """
+    backoff = Backoff(20, 500)
+    async with asyncio.timeout(seconds):
+        while True:
+            objects: dict[str, ApiObject] = {}
+            try:
+                async for event in client.watch(kind, namespace, bookmarks=True):
+                    if event.obj is None:
+                        # A bookmark: all events of a revision were received.
+                        if enough(objects):
+                            return
+                        continue
+                    key = f"{event.obj.metadata.namespace}/{event.obj.metadata.name}"
+                    if event.type == "DELETED":
+                        objects.pop(key, None)
+                    else:
+                        objects[key] = event.obj
+            except (Unavailable, DeadlineExceeded, Expired) as error:
+                log.debug("restarting a watch", kind=kind.kind, error=error)
+            await asyncio.sleep(backoff.next_ms() / 1000)

@@ -1,0 +1,94 @@
+"""Waits until the nodes of a local cluster are Ready, and until they answer on a Service's node ports."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from orchestra.aio.backoff import Backoff
+from orchestra.aio.waiting import first_of
+from orchestra.base.errors import OrchestraError
+from orchestra.client.waiting.readiness import ROLLOUT_SECONDS, Show
+from orchestra.client.waiting.watches import follow
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.objects.kinds import (
+    ENDPOINT_SLICE,
+    NODE,
+    ApiObject,
+)
+from orchestra.objects.pods.readiness import is_ready
+
+if TYPE_CHECKING:
+    from orchestra.client import Client
+
+
+READY_SECONDS = 60.0
+
+
+async def wait_for_nodes(client: "Client", cluster: LocalCluster, show: Show) -> None:
+    """Waits until the nodes of all agents are Ready. It raises OrchestraError after READY_SECONDS."""
+    wanted = len(cluster.agents)
+
+    def ready(nodes: Mapping[str, ApiObject]) -> bool:
+        count = sum(is_ready(node) for node in nodes.values())
+        show(f"{count} of {wanted} nodes are Ready")
+        return count >= wanted
+
+    show("waiting for the master" if len(cluster.masters) == 1 else "waiting for the masters")
+    try:
+        await first_of(follow(client, NODE, "", ready, READY_SECONDS), cluster.failed.wait())
+        if cluster.failed.is_set():
+            raise cluster.start_error()
+    except TimeoutError:
+        logs = "\n".join(f"{name}: {master.log_tail()}" for name, master in cluster.masters.items())
+        raise OrchestraError(
+            f"the nodes are not Ready after {READY_SECONDS:g} s; the masters' logs end with\n{logs}"
+        ) from None
+
+
+async def serving_nodes(client: "Client", cluster: LocalCluster, service: ApiObject) -> list[str]:
+    """Returns the names of the nodes that answer on a Service's node ports."""
+    if service.spec.externalTrafficPolicy != "Local":
+        return list(cluster.agents)
+    labels = f"kubernetes.io/service-name={service.metadata.name}"
+    slices = (await client.list(ENDPOINT_SLICE, service.metadata.namespace, labels=labels)).items
+    having = {
+        endpoint.nodeName for each in slices for endpoint in each.endpoints if endpoint.conditions.ready
+    }
+    return [name for name in cluster.agents if name in having]
+
+
+async def wait_for_node_ports(
+    cluster: LocalCluster, service: ApiObject, nodes: Sequence[str] | None = None
+) -> list[tuple[str, int]]:
+    """Waits until nodes, by default all, accept connections on a Service's TCP node ports.
+
+    A ready endpoint does not prove this, because agents receive an EndpointSlice slightly later than a
+    client. It returns the addresses, or raises OrchestraError after ROLLOUT_SECONDS.
+    """
+    targets = [
+        (cluster.address(agent), port.nodePort)
+        for port in service.spec.ports
+        if port.nodePort and port.protocol == "TCP"
+        for agent in (cluster.agents if nodes is None else nodes)
+    ]
+    try:
+        async with asyncio.timeout(ROLLOUT_SECONDS):
+            for host, port in targets:
+                await _until_connected(host, port)
+    except TimeoutError:
+        raise OrchestraError(
+            f"service/{service.metadata.name} does not answer on every node after {ROLLOUT_SECONDS:g} s"
+        ) from None
+    return targets
+
+
+async def _until_connected(host: str, port: int) -> None:
+    backoff = Backoff(5, 200)
+    while True:
+        try:
+            _, writer = await asyncio.open_connection(host, port)
+        except OSError:
+            await asyncio.sleep(backoff.next_ms() / 1000)
+        else:
+            writer.close()
+            return

@@ -1,0 +1,52 @@
+"""Brings up a local cluster whose processes have started, and keeps it running until it is told to stop."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, TypeAlias
+
+from orchestra.aio.waiting import first_of
+from orchestra.client.waiting.jobs import wait_for_job
+from orchestra.client.waiting.readiness import Show, wait_for_object
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.readiness import serving_nodes, wait_for_node_ports
+from orchestra.objects.kinds import JOB, SERVICE, ApiObject, kind_of
+
+if TYPE_CHECKING:
+    from orchestra.client import Client
+
+Step: TypeAlias = Callable[[], Awaitable[None]]
+
+
+async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Step, then: Step | None) -> None:
+    """Runs `bring_up` and after it `then`, and returns once `stop` is set, which cancels either.
+
+    It raises the error of a step, and OrchestraError when too few masters are left.
+    """
+    bringing_up = asyncio.ensure_future(bring_up())
+    await first_of(stop.wait(), asyncio.shield(bringing_up))
+    if not bringing_up.done():
+        bringing_up.cancel()
+        await asyncio.wait([bringing_up])
+        return
+    bringing_up.result()
+    await first_of(stop.wait(), cluster.failed.wait(), *([then()] if then else []))
+    if cluster.failed.is_set():
+        raise cluster.start_error()
+
+
+async def deploy(
+    client: "Client", cluster: LocalCluster, objects: Sequence[ApiObject], show: Show, say: Show
+) -> None:
+    """Applies the objects, and waits until each is ready and each Service answers on its nodes.
+
+    `show` gets lines of progress, and `say` gets lines that should stay.
+    """
+    for obj in objects:
+        answer, outcome = await client.apply(obj)
+        say(f"{kind_of(answer).singular}/{answer.metadata.name} {outcome}")
+    for obj in objects:
+        wait = wait_for_job if kind_of(obj) is JOB else wait_for_object
+        await wait(client, obj, show, say)
+        if kind_of(obj) is SERVICE and obj.spec.selector:
+            kept = await client.get(SERVICE, obj.metadata.namespace, obj.metadata.name)
+            await wait_for_node_ports(cluster, kept, await serving_nodes(client, cluster, kept))

@@ -1,0 +1,206 @@
+"""Runs a folder on a local cluster, and runs it anew when a file is saved, for `orchestra up --watch`."""
+
+import asyncio
+import codecs
+import json
+import re
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from typing import Any, Final, NamedTuple, Protocol
+
+import watchfiles
+
+from orchestra.aio.waiting import first_of
+from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.client import Client
+from orchestra.client.waiting.unready import unready_reason
+from orchestra.client.waiting.watches import follow
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.images.building.build import Recipe, build
+from orchestra.images.building.folders import UNASKED
+from orchestra.images.building.images import Image
+from orchestra.images.oci.references import Reference
+from orchestra.images.workplace import workplace
+from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.manifests import load_documents
+
+# An editor saves in several steps.
+_QUIET_MS: Final = 50
+# Steps of every start, which are not worth a line.
+_STARTING: Final = re.compile(r"ContainerCreating($|: pulling)|(scheduler|is not ready|yet)$")
+_NAMESPACE: Final = "default"
+
+
+class App(NamedTuple):
+    """The program in a watched folder."""
+
+    folder: Path
+    # The name of its image, its Deployment and its Service.
+    name: str
+    # Paths in the folder that are watched although a build leaves such files out by default.
+    include: Sequence[str]
+    # The port on which it listens.
+    port: int
+
+
+class Output(NamedTuple):
+    """The callbacks through which the user learns what happens."""
+
+    # Gets a line about the program's state.
+    say: Callable[[str], None]
+    # Gets what the program prints.
+    write: Callable[[str], None]
+    # Gets the error that keeps a version from running.
+    failed: Callable[[Exception], None]
+
+
+class Shipper(Protocol):
+    """Decides how an image is built, and stores it with the masters."""
+
+    async def recipe(self, source: Path) -> Recipe:
+        """Returns how the folder is built."""
+        ...
+
+    async def send(self, image: Image, name: Reference) -> str:
+        """Stores the image, and returns in words how much has travelled."""
+        ...
+
+
+class WatchedFolder:
+    """Builds a folder's image whenever a file is saved, and runs it as a Deployment behind a Service."""
+
+    def __init__(
+        self,
+        app: App,
+        cluster: LocalCluster,
+        client: Client,
+        open_shipper: Callable[[], AbstractAsyncContextManager[Shipper]],
+        output: Output,
+    ) -> None:
+        self._folder, self._name, self._include, self._port = app
+        self._cluster = cluster
+        self._client = client
+        self._open_shipper = open_shipper
+        self._say, self._write, self._failed = output
+        self._saved = asyncio.Event()
+        self._image = ""
+        self._address = ""
+        self._state = ""
+        # The tasks that pass on pods' output, by the pod's name and its count of restarts.
+        self._outputs: dict[tuple[str, int], asyncio.Task[None]] = {}
+
+    async def run(self) -> None:
+        """Runs until it is cancelled. It raises OrchestraError if it cannot begin or cannot watch."""
+        ports = [{"name": "http", "port": 80, "targetPort": "http"}]
+        spec = {"type": "NodePort", "selector": {"app": self._name}, "ports": ports}
+        service = await self._apply("v1", "Service", spec)
+        host = self._cluster.address(next(iter(self._cluster.agents)))
+        self._address = f"http://{host}:{service.spec.ports[0].nodePort}"
+        try:
+            # The watch starts before the first build, so that no save is missed.
+            await first_of(
+                self._notice_saves(),
+                self._run_versions(),
+                follow(self._client, POD, _NAMESPACE, self._report, None),
+            )
+        finally:
+            for task in self._outputs.values():
+                task.cancel()
+            if self._outputs:
+                await asyncio.wait(self._outputs.values())
+
+    async def _notice_saves(self) -> None:
+        included = [self._folder / each for each in self._include]
+
+        def matters(_: object, name: str) -> bool:
+            parts = Path(name).parts[len(self._folder.parts) :]
+            return not any(map(UNASKED.fullmatch, parts)) or any(map(Path(name).is_relative_to, included))
+
+        try:
+            async for _ in watchfiles.awatch(
+                self._folder, watch_filter=matters, step=_QUIET_MS, ignore_permission_denied=True
+            ):
+                self._saved.set()
+        except (OSError, ExceptionGroup) as error:
+            raise OrchestraError(f"cannot watch {self._folder}: {error!r}") from error
+
+    async def _run_versions(self) -> None:
+        async with self._open_shipper() as ship:
+            recipe = await ship.recipe(self._folder)
+            while True:
+                try:
+                    await self._run_version(ship, recipe)
+                except (OrchestraError, OSError) as error:
+                    self._failed(error)
+                    self._say(f"save a file in {self._folder} to try again")
+                await self._saved.wait()
+                self._saved.clear()
+
+    async def _run_version(self, ship: Shipper, recipe: Recipe) -> None:
+        with workplace(self._say) as place:
+            image, command = await build(recipe, place)
+            exact = f"{self._name}@{image.descriptor.digest}"
+            if exact == self._image:
+                return
+            sent = await ship.send(image, Reference("", self._name, "latest"))
+        self._say(f"{self._name}: {sent}, starting `{shlex.join(command)}`")
+        port = {"name": "http", "containerPort": self._port}
+        labels = {"app": self._name}
+        pod = {
+            "terminationGracePeriodSeconds": 1,
+            "containers": [{"name": self._name, "image": exact, "ports": [port]}],
+        }
+        spec = {
+            "selector": {"matchLabels": labels},
+            # An old version that still answers would hide that the new one fails.
+            "strategy": {"type": "Recreate"},
+            "revisionHistoryLimit": 2,
+            "template": {"metadata": {"labels": labels}, "spec": pod},
+        }
+        self._image, self._state = exact, ""
+        try:
+            await self._apply("apps/v1", "Deployment", spec)
+        except OrchestraError:
+            self._image = ""
+            raise
+
+    async def _apply(self, version: str, kind: str, spec: Mapping[str, Any]) -> ApiObject:
+        metadata = {"name": self._name, "namespace": _NAMESPACE}
+        text = json.dumps({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec})
+        loaded = load_documents(text.encode(), "--watch")
+        if loaded.problems:
+            raise UsageError(str(loaded.problems[0]))
+        return (await self._client.apply(loaded.objects[0].obj))[0]
+
+    def _report(self, pods: Mapping[str, ApiObject]) -> bool:
+        """Says what becomes of the newest version. It returns False, so that the watch goes on."""
+        runs, state = set(), self._state
+        for pod in pods.values():
+            if pod.spec.containers[0].image != self._image or pod.metadata.HasField("deletionTimestamp"):
+                continue
+            for status in pod.status.containerStatuses:
+                if not status.state.HasField("waiting") or status.lastState.HasField("terminated"):
+                    runs.add((pod.metadata.name, status.restartCount))
+            why = unready_reason(pod)
+            if not why:
+                state = f"{self._name} runs; its port {self._port} ($PORT) answers at  {self._address}"
+            elif not _STARTING.search(why):
+                state = f"{self._name}: {why}"
+        if state != self._state:
+            self._state = state
+            self._say(state)
+        self._outputs = {run: task for run, task in self._outputs.items() if run in runs or not task.done()}
+        for run in runs - self._outputs.keys():
+            self._outputs[run] = asyncio.create_task(self._print_output(run[0]))
+        return False
+
+    async def _print_output(self, pod: str) -> None:
+        decoder = codecs.getincrementaldecoder("utf-8")("replace")
+        try:
+            async with self._client.logs(_NAMESPACE, pod, follow=True) as output:
+                async for data in output:
+                    self._write(decoder.decode(data))
+        except OrchestraError as error:
+            self._say(f"cannot show the output of {pod}: {error}")
