@@ -123,7 +123,6 @@ MOVED_NAMES = {
     },
     "control.controllers.settings": {"NS_PER_MS": "base.units"},
     "hosts.local.readiness": {
-        "follow": "client.waiting.watches",
         "log": "client.waiting.watches",
         "pod_network_obstacle": "client.waiting.readiness",
         "wait_for_object": "client.waiting.readiness",
