@@ -7,15 +7,15 @@ from tests.simulation.group.mutants import MUTANTS, caught
 WORLDS_MAX = 60
 # Where the search for a bug begins, to save time. If that world does not show it, the others follow.
 LIKELY_WORLDS = {
-    "votes_twice_after_a_restart": 16,
+    "votes_twice_after_a_restart": 17,
     "votes_for_an_older_log": 2,
-    "votes_for_everyone": 4,
+    "votes_for_everyone": 3,
     "commits_an_older_terms_entry": 2,
     "keeps_conflicting_entries": 2,
     "tells_everyone_the_whole_commit_index": 9,
     "one_majority_while_voters_change": 3,
     "reads_without_asking_anyone": 31,
-    "reads_before_its_own_term_is_committed": 5,
+    "reads_before_its_own_term_is_committed": 8,
     "reads_before_it_is_applied": 8,
     "takes_a_failed_sync_for_done": 2,
     "replays_the_entry_that_was_replaced": 9,

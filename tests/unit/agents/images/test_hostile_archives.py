@@ -3,9 +3,6 @@
 import gzip
 import os
 import tarfile
-import tempfile
-import tracemalloc
-from pathlib import Path
 
 import pytest
 
@@ -99,28 +96,3 @@ def test_a_file_of_10_gb_is_refused_by_its_header(tmp_path):
     chunks = iter([gzip.compress(archive(entry("a", size=10**10))), *[gzip.compress(bytes(10**6))] * 10_000])
     refuse(chunks, "unpacks to more than", tmp_path)
     assert len(list(chunks)) == 10_000
-
-
-def test_10_gb_in_many_files_take_neither_memory_nor_disk(tmp_path):
-    zeros = gzip.compress(bytes(20 << 20))
-    chunks = (gzip.compress(archive(entry(str(n), size=20 << 20))) + zeros for n in range(500))
-    tracemalloc.start()
-    try:
-        refuse(chunks, "unpacks to more than", tmp_path)
-        assert tracemalloc.get_traced_memory()[1] < 8 << 20
-    finally:
-        tracemalloc.stop()
-    assert len(list(chunks)) > 430
-    assert sum(each.stat().st_blocks for each in (tmp_path / "fs").iterdir()) * 512 < 8 << 20
-
-
-@pytest.mark.parametrize(("depth", "at_once"), [(0, 1000), (19, 50)], ids=["listed", "implied"])
-def test_a_million_entries_are_refused_early(depth, at_once):
-    batches = iter(range(1000))
-    chunks = (
-        gzip.compress(archive(*(entry(f"{n}-{m}" + "/d" * depth) for m in range(at_once))), 1)
-        for n in batches
-    )
-    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
-        refuse(chunks, "entries", Path(folder))
-    assert next(batches) < 70

@@ -55,6 +55,8 @@ class CrashingDisk:
         size = self._rng.choice((len(inode.safe), len(inode.content)))
         safe = inode.safe[:size].ljust(size, b"\0")
         new = bytes(inode.content[:size]).ljust(size, b"\0")
+        if safe == new:
+            return safe
         sectors = range(0, size, SECTOR_BYTES)
         kept = (self._rng.choice((safe, new))[at : at + SECTOR_BYTES] for at in sectors)
         return b"".join(kept)
