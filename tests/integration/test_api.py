@@ -8,7 +8,6 @@ import contextlib
 import socket
 import time
 from collections.abc import AsyncIterator
-from functools import partial
 from typing import Any
 
 import grpc
@@ -17,7 +16,6 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
-from orchestra.aio.rpc.limits import SESSION_KEEPALIVE
 from orchestra.base.clock import ManualClock
 from orchestra.base.errors import BadRequest, DeadlineExceeded, NotFound, Unavailable
 from orchestra.base.units import NS_PER_SECOND
@@ -30,17 +28,13 @@ from orchestra.pb import api_v1_pb2_grpc as api_grpc
 from orchestra.pb import core, meta
 from orchestra.store.kv.memory import MemoryStore
 from tests.integration.api_master import Master, serving
+from tests.integration.clusters import patient_client
 from tests.waiting import DEADLINE_SECONDS, until
-
-# No test here examines the keep-alive, so a master that stands still on a busy machine drops nobody.
-_FAR_KEEPALIVE = SESSION_KEEPALIVE._replace(timeout_ms=int(DEADLINE_SECONDS * 1000))
-patiently_serving = partial(serving, keepalive=_FAR_KEEPALIVE)
-patient_client = partial(Client, deadline_seconds=DEADLINE_SECONDS, retry_seconds=DEADLINE_SECONDS)
 
 
 @pytest.fixture
 async def master() -> AsyncIterator[Master]:
-    async with patiently_serving() as running:
+    async with serving() as running:
         yield running
 
 
@@ -118,14 +112,14 @@ def big(number: int) -> core.Namespace:
 async def test_a_watch_resumes_after_the_master_restarted() -> None:
     # Outside the ephemeral range, so that no outgoing connection takes it before the master restarts.
     store, port = MemoryStore(), free_port()
-    async with patiently_serving(store, port) as before:
+    async with serving(store, port) as before:
         client = patient_client(before.address)
         await client.create(pod("one"))
         watch = client.watch("pods", "default")
         (first,) = await following(watch, 1)
         waiting = asyncio.create_task(anext(watch))
         await before.server.stop(0)
-    async with patiently_serving(store, port) as after:
+    async with serving(store, port) as after:
         await after.objects.create(pod("two"))
         async with asyncio.timeout(DEADLINE_SECONDS):
             second = await waiting
@@ -262,7 +256,7 @@ async def test_the_client_knows_the_masters_time(client: Client) -> None:
     """This machine's clock may be hours off."""
     began_ns = time.time_ns()
     ahead = ManualClock(began_ns + 5 * 3600 * NS_PER_SECOND)
-    async with patiently_serving(clock=ahead) as master, patient_client(master.address) as other:
+    async with serving(clock=ahead) as master, patient_client(master.address) as other:
         assert began_ns <= other.now_ns() <= time.time_ns()
         made = await other.create(core.ConfigMap(metadata=meta.ObjectMeta(name="a", namespace="default")))
         age_ns = other.now_ns() - ns_of(made.metadata.creationTimestamp)
