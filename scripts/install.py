@@ -12,6 +12,7 @@ import hashlib
 import os
 import re
 import shutil
+import ssl
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator
@@ -247,7 +248,9 @@ def _grpc_js() -> None:
         folder.mkdir(exist_ok=True)
         for source in sources:
             shutil.copy(source, folder)
-        _run("npm", "ci", "--prefix", folder, "--ignore-scripts", "--no-audit", "--no-fund")
+        # Node.js ignores the machine's own certificate authorities unless it is told where they are.
+        environment = {"NODE_EXTRA_CA_CERTS": ssl.get_default_verify_paths().cafile or "", **os.environ}
+        _run("npm", "ci", "--prefix", folder, "--ignore-scripts", "--no-audit", "--no-fund", env=environment)
 
     _provide("node")
     _make("grpc-js", sources, install)
