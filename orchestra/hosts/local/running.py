@@ -5,7 +5,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, TypeAlias
 
 from orchestra.aio.waiting import first_of
-from orchestra.client.waiting.jobs import wait_for_job
 from orchestra.client.waiting.readiness import Show, wait_for_object
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import serving_nodes, wait_for_node_ports
@@ -41,6 +40,9 @@ async def deploy(
 
     `show` gets lines of progress, and `say` gets lines that should stay.
     """
+    # This import is slow, and by now the cluster's processes are already running.
+    from orchestra.client.waiting.jobs import wait_for_job
+
     for obj in objects:
         answer, outcome = await client.apply(obj)
         say(f"{kind_of(answer).singular}/{answer.metadata.name} {outcome}")
