@@ -45,6 +45,7 @@ DEBIAN = {
         "nginx": "nginx-light",
         "curl": "curl",
         "faketime": "faketime",
+        "openssl": "openssl",
         "pg_ctlcluster": "postgresql",
     },
     "ssh": {"ssh": "openssh-client", "sshd": "openssh-server", "sudo": "sudo", "tcsh": "tcsh"},

@@ -18,6 +18,7 @@ from orchestra.store.kv.etcd.connection import ATTEMPT_SECONDS
 from orchestra.store.kv.etcd_access import EtcdAccess
 from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.integration.etcd_server import EtcdServer
+from tests.needs import require
 from tests.waiting import DEADLINE_SECONDS, until, until_read
 
 EVERYTHING = Range(b"\0", b"\0")
@@ -25,6 +26,7 @@ ROOT_USER = EtcdAccess(user="root", password="secret")
 
 
 def openssl(*arguments: str) -> None:
+    require("openssl")
     subprocess.run(["openssl", *arguments], check=True, capture_output=True, timeout=60)
 
 

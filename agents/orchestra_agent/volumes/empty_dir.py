@@ -1,4 +1,4 @@
-"""emptyDir: a directory that lives as long as the pod, on the node's disk or in memory.
+"""An emptyDir volume is a directory that lives as long as the pod, on the node's disk or in memory.
 
 Source: Kubernetes, "Volumes", emptyDir.
 """

@@ -1,4 +1,4 @@
-"""hostPath: a file or directory of the node itself.
+"""A hostPath volume is a file or directory of the node itself.
 
 Source: Kubernetes, "Volumes", hostPath.
 """

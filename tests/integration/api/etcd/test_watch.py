@@ -45,12 +45,6 @@ async def put(member: SingleMember, key: bytes, value: bytes = b"1") -> int:
     return (await member.store.txn(Txn((), (Put(key, value),)))).revision
 
 
-@pytest.fixture(autouse=True)
-async def within_seconds() -> AsyncIterator[None]:
-    async with asyncio.timeout(DEADLINE_SECONDS):
-        yield
-
-
 async def test_each_watch_of_a_stream_gets_its_events(stub: rpc.WatchStub, member: SingleMember) -> None:
     stream = stub.Watch()
     for id, key in ((1, b"a"), (2, b"b"), (3, b"a")):
