@@ -67,7 +67,8 @@ class _Machine:
         self._power = threading.RLock()
         # Undoes the boot. None while the machine is off.
         self._running: ExitStack | None = None
-        self._bare_files = set(machine_files.written(folder))
+        # What the machine has after its first boot. The boot makes a mount point for a checkout below /var.
+        self._bare_files: set = set()
         self._bare_state: set[str] = set()
 
     def power_on(self) -> None:
@@ -76,7 +77,8 @@ class _Machine:
                 return
             process = self._boot(undo)
             self._running = undo.pop_all()
-            self._bare_state = self._bare_state or self._state()
+            if not self._bare_state:
+                self._bare_files, self._bare_state = set(machine_files.written(self._folder)), self._state()
             threading.Thread(target=self._watch, args=(process, self._running), daemon=True).start()
 
     def power_off(self) -> None:
