@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, Self, TypeVar
 
 from yarl import URL
 
+from orchestra.aio.waiting import to_its_end
 from orchestra.images.distribution.endpoints import Endpoint
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.distribution.session import Session, location_of, read_up_to
@@ -56,8 +57,7 @@ class Registry:
 
     async def close(self) -> None:
         """Closes the connections to all endpoints."""
-        for session in self._sessions:
-            await session.close()
+        await to_its_end(asyncio.gather(*(session.close() for session in self._sessions)))
 
     async def manifest(self, repository: str, version: str) -> Fetched:
         """Fetches a manifest or an index, and verifies it if `version` is a digest."""

@@ -6,6 +6,7 @@ from contextlib import aclosing
 from typing import Final
 
 from orchestra.aio.rpc.contract import Tls
+from orchestra.aio.waiting import to_its_end
 from orchestra.base.errors import OrchestraError, Unavailable
 from orchestra.images.distribution.client import download
 from orchestra.images.distribution.endpoints import master_endpoint
@@ -52,11 +53,15 @@ class Peers:
                     self._seen.add(name)
                     yield session
         finally:
-            for task in greetings:
-                task.cancel()
-            await asyncio.gather(*greetings, return_exceptions=True)
-            for session in self._sessions:
-                await session.close()
+            # A master that stops cancels its transfers, also those that are just ending.
+            await to_its_end(self._close(greetings))
+
+    async def _close(self, greetings: Sequence[asyncio.Task[tuple[Session, str]]]) -> None:
+        for task in greetings:
+            task.cancel()
+        await asyncio.gather(*greetings, return_exceptions=True)
+        for session in self._sessions:
+            await session.close()
 
     async def send(self, digest: str, size: int, copies: int) -> None:
         """Uploads a piece until `copies` other masters have it on disk. Raises: Unavailable, OSError."""
