@@ -25,6 +25,8 @@ from tests.integration.examples import EXAMPLES, apply
 from tests.integration.machine import comm
 from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read
 
+pytestmark = pytest.mark.long
+
 
 def alive(pods: Mapping[str, ApiObject], app: str) -> list[ApiObject]:
     return [

@@ -22,6 +22,8 @@ from tests.integration.clusters import PATIENT_COMMAND, cluster_of, until_object
 from tests.integration.test_cluster import ready
 from tests.waiting import until
 
+pytestmark = pytest.mark.long
+
 WAIT_SECONDS = 240
 # Each row goes to `a`, then to `z`. A copy that is not of one moment has more rows in `z`, which it reads later.
 WRITER = """

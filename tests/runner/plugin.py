@@ -27,7 +27,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--files-at-once",
         type=int,
         metavar="N",
-        help="how many files run side by side; by default twice the cores and one, because tests mostly wait",
+        help="how many files run side by side; by default three for each core and one more, because tests mostly wait",
     )
     group.addoption(
         "--repeat-failures",
@@ -90,7 +90,7 @@ class _Run:
             return None
         # Without namespaces, files would take each other's ports.
         at_once = option.files_at_once or (
-            2 * len(os.sched_getaffinity(0)) + 1 if enclosure.has_namespaces() else 1
+            3 * len(os.sched_getaffinity(0)) + 1 if enclosure.has_namespaces() else 1
         )
         # Workers share this folder, so it must exist before they do.
         self._config._tmp_path_factory.getbasetemp()

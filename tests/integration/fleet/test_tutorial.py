@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.clusters import PATIENT_COMMAND
+from tests.integration.fleet.laptop import Laptop
 from tests.integration.fleet.machines import Machines
-from tests.integration.fleet.test_fleet import Laptop
 from tests.needs import needs_pod_network
 from tests.waiting import until
 

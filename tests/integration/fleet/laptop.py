@@ -1,0 +1,58 @@
+"""The computer from which a test types `orchestra fleet`, and what the tests of fleets share."""
+
+import asyncio
+import os
+import re
+import shlex
+import shutil
+import sys
+from pathlib import Path
+
+from tests.integration.fleet.wheels import wheel_of
+
+ROOT = Path(__file__).parents[3]
+ROLLED_OUT = "orchestra rollout status deployment/web --timeout=5m"
+# A busy machine must not count as a lost one.
+INVENTORY = "master: {node-eviction-grace: 30s}\nhosts: [%s]\n"
+
+
+class Laptop:
+    """Has a checkout's examples, and knows the machines by name."""
+
+    def __init__(self, folder, machines):
+        self.home = folder / "laptop"
+        (self.home / "bin").mkdir(parents=True)
+        (self.home / "examples").symlink_to(ROOT / "examples")
+        # ssh finds ~/.ssh/config by the user's account, not by HOME.
+        ssh = shlex.join([shutil.which("ssh"), "-F", str(machines.ssh_config)])
+        (self.home / "bin/ssh").write_text(f'#!/bin/sh\nexec {ssh} "$@"\n')
+        (self.home / "bin/ssh").chmod(0o755)
+        names = (f"resolve = {name}:30080:{machines.address(name)}\n" for name in machines.names)
+        (self.home / ".curlrc").write_text("".join(names))
+
+    async def type(self, line, code=0):
+        path = f"{self.home}/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
+        process = await asyncio.create_subprocess_shell(
+            line,
+            cwd=self.home,
+            env={"HOME": str(self.home), "PATH": path},
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+        )
+        said = (await process.communicate())[0].decode()
+        sys.stdout.write(f"$ {line}\n{said}")
+        assert process.returncode == code, said
+        return said
+
+    async def releases(self):
+        rows = [line.split() for line in (await self.type("orchestra fleet status")).splitlines()[1:]]
+        return {row[0]: re.match(r"[\d.]+", row[2])[0] for row in rows}
+
+    async def upgrade(self, version, flags="", edits=None, code=0):
+        wheel = await asyncio.to_thread(wheel_of, self.home, version, edits or {})
+        return await self.type(f"orchestra fleet upgrade --to {wheel.name} --settle 0s {flags}", code)
+
+
+def assert_bare(machines, *names):
+    assert {name: left for name in names or machines.names if (left := machines.traces(name))} == {}
