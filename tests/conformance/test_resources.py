@@ -9,6 +9,7 @@ import pytest
 from orchestra.objects.kinds import POD
 from tests.conformance.place import SLEEP, Place, condition, container, is_over, is_running, pod
 from tests.conformance.resources import has, patch_of, resources
+from tests.needs import needs_root
 from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -38,6 +39,7 @@ async def test_resize_that_has_no_room_waits(place: Place) -> None:
     assert condition(resized, "PodResizePending") is None
 
 
+@needs_root
 async def test_memory_that_is_in_use_is_not_taken_away(place: Place) -> None:
     eat = "import time; b = bytearray(60 << 20); print('full', flush=True); time.sleep(1000)"
     amounts = resources(memory="10Mi", memory_limit="100Mi")
@@ -56,6 +58,7 @@ async def test_memory_that_is_in_use_is_not_taken_away(place: Place) -> None:
     assert kept.status.containerStatuses[0].restartCount == 0
 
 
+@needs_root
 async def test_who_takes_more_memory_than_its_limit_is_oom_killed(place: Place) -> None:
     eater = container(
         sys.executable, "-c", "b = bytearray(200 << 20)", resources={"limits": {"memory": "64Mi"}}
@@ -76,6 +79,7 @@ async def top(place: Place, line: str, holds: Callable[[list[list[str]]], bool])
     return await until(shown, holds, what=line)
 
 
+@needs_root
 async def test_top_shows_what_pods_and_nodes_use(place: Place) -> None:
     busy = container(
         "/bin/sh", "-c", "while :; do :; done", name="busy", resources={"limits": {"cpu": "100m"}}

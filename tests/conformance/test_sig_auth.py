@@ -16,6 +16,7 @@ from orchestra.objects.kinds import CLUSTER_ROLE_BINDING, CONFIG_MAP, SERVICE_AC
 from tests.conformance.place import Manifest, Place, container, pod, shell
 from tests.conformance.verbs import every_verb, status_verbs
 from tests.conformance.volumes import AT, mount
+from tests.needs import needs_root
 from tests.signing_requests import signing_request
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -117,6 +118,7 @@ async def test_mount_an_api_token(place: Place) -> None:
     assert (await place.client.review_token(token)).name == user_of(place, "robot")
 
 
+@needs_root
 async def test_mount_projected_token(place: Place) -> None:
     """Mount projected service account token"""
     source = {"serviceAccountToken": {"path": "token", "audience": "vault"}}

@@ -17,6 +17,7 @@ from tests.conformance.place import (
     restarts,
     shell,
 )
+from tests.needs import needs_root
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -273,6 +274,7 @@ async def test_termination_message_from_file(place: Place) -> None:
     assert (ended.exitCode, ended.message) == (3, "x" * 4093 + "end"), "the last 4 KiB"
 
 
+@needs_root
 async def test_termination_message_non_root_non_default_path(place: Place) -> None:
     """termination message: non-root, non-default path"""
     script = "echo -n $(id -u) >/dev/termination-custom-log"

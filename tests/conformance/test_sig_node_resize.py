@@ -14,10 +14,12 @@ from tests.conformance.place import (
     pod,
 )
 from tests.conformance.resources import MIB, has, held, patch_of, resources, status_of
+from tests.needs import needs_root
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 
+@needs_root
 async def test_resize_burstable_6_containers(place: Place) -> None:
     """resize: burstable, 6 containers"""
     before = {

@@ -20,6 +20,7 @@ from tests.conformance.volumes import (
     reader,
     secret,
 )
+from tests.needs import needs_root
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -81,6 +82,7 @@ async def test_multiple_volumes(place: Place, flavour: Flavour) -> None:
 
 
 @each("ConfigMap as non-root", "Projected configMap as non-root")
+@needs_root
 async def test_as_non_root(place: Place, flavour: Flavour) -> None:
     await place.create(flavour.make("it", data="value-1"))
     manifest = reader("id -u; look it/data", flavour.volume("it", "it"), securityContext=NON_ROOT)
@@ -90,6 +92,7 @@ async def test_as_non_root(place: Place, flavour: Flavour) -> None:
 @each(
     "Secret non-root with defaultMode and fsGroup", "Projected secret non-root with defaultMode and fsGroup"
 )
+@needs_root
 async def test_non_root_with_default_mode_and_group(place: Place, flavour: Flavour) -> None:
     await place.create(flavour.make("it", data="value-1"))
     manifest = reader("id -u; look it/data", flavour.volume("it", "it", 0o440), securityContext=GROUP)
@@ -97,6 +100,7 @@ async def test_non_root_with_default_mode_and_group(place: Place, flavour: Flavo
 
 
 @each("ConfigMap mappings as non-root", "Projected configMap mappings as non-root")
+@needs_root
 async def test_mappings_as_non_root(place: Place, flavour: Flavour) -> None:
     await place.create(flavour.make("it", one="value-1", two="value-2"))
     volume = flavour.volume("it", "it", items=[{"key": "two", "path": "path/to/second"}])

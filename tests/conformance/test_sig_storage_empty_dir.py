@@ -6,6 +6,7 @@ import pytest
 
 from tests.conformance.place import Manifest, Place, pod, shell
 from tests.conformance.volumes import AT, mount
+from tests.needs import needs_root
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -27,6 +28,7 @@ def writer(script: str, source: Manifest, **spec: Any) -> Manifest:
         for medium in ("default", "tmpfs")
     ],
 )
+@needs_root
 async def test_modes(place: Place, who: str, mode: str, medium: str) -> None:
     user = 0 if who == "root" else 1001
     script = f"echo content >file; chmod {mode} file; stat -c '%a %u' file; cat file; stat -f -c %T ."
@@ -71,6 +73,7 @@ async def test_size_limit(place: Place) -> None:
 
 
 @pytest.mark.beyond
+@needs_root
 async def test_group(place: Place) -> None:
     """Not in the list: what is made in a volume belongs to the pod's fsGroup."""
     script = "stat -c '%A %g' .; mkdir -p in; echo x >in/file; stat -c %g in/file"

@@ -23,6 +23,7 @@ from scripts.tour import until_old_pods_are_gone
 from tests.integration.clusters import PATIENT, cluster_of, quiet, until_objects
 from tests.integration.examples import EXAMPLES, apply
 from tests.integration.machine import comm
+from tests.needs import needs_root
 from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read
 
 pytestmark = pytest.mark.long
@@ -179,6 +180,7 @@ async def test_a_machine_that_is_shut_down_gives_its_pods_away_without_a_failed_
         init_says.unlink()
 
 
+@needs_root
 async def test_a_lost_agents_pods_are_replaced_and_it_gives_up_the_old_ones_when_it_returns() -> None:
     async with cluster_of(3, master_flags=(), keep=False) as (cluster, client):
         await apply(client, "replicaset.yaml")
@@ -205,6 +207,7 @@ async def test_a_lost_agents_pods_are_replaced_and_it_gives_up_the_old_ones_when
         assert not lost & {pod.metadata.uid for pod in after}
 
 
+@needs_root
 async def test_pods_of_a_killed_spawner_begin_anew_on_their_node() -> None:
     # However slow the machine is: its agent needs longer for another spawner.
     async with cluster_of(2, master_flags=["--node-eviction-grace=1ms"]) as (cluster, client):

@@ -14,6 +14,7 @@ import pytest_asyncio
 from orchestra.cli.main import run as orchestra
 from tests.integration.clusters import cluster_of
 from tests.integration.test_pod_streams import run
+from tests.needs import needs_root
 from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -65,6 +66,7 @@ def content(tree: Path) -> dict[str, object]:
     return found
 
 
+@needs_root
 async def test_directory_is_the_same_after_a_round_trip(server: str, tmp_path: Path) -> None:
     tree = made(tmp_path)
     assert await cp(server, str(tree), "box:/srv/in") == (0, "")
@@ -75,6 +77,7 @@ async def test_directory_is_the_same_after_a_round_trip(server: str, tmp_path: P
     assert (back / "sparse").stat().st_blocks * 512 < 1_000_000, "holes stay holes"
 
 
+@needs_root
 async def test_file_is_copied_to_another_name(server: str, tmp_path: Path) -> None:
     (tmp_path / "one").write_text("1")
     assert await cp(server, str(tmp_path / "one"), "box:/srv/in/two") == (0, "")
@@ -102,6 +105,7 @@ async def test_errors_of_copies(server: str, tmp_path: Path) -> None:
     assert (await cp(server, "one", "two"))[0] == 2
 
 
+@needs_root
 async def test_existing_links_and_pipes_are_written_to(server: str, tmp_path: Path) -> None:
     async def inside(script: str) -> str:
         out = io.StringIO()
@@ -138,6 +142,7 @@ async def test_existing_links_and_pipes_are_written_to(server: str, tmp_path: Pa
     os.close(reader)
 
 
+@needs_root
 async def test_blocked_copy_can_be_interrupted(server: str, tmp_path: Path) -> None:
     (tmp_path / "large").write_bytes(bytes(1_000_000))
     assert await cp(server, str(tmp_path / "large"), "box:/srv/in/large") == (0, "")

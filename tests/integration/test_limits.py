@@ -21,7 +21,11 @@ from orchestra_agent.runtime.spawner import process_tags
 from orchestra_agent.runtime.spawner.cgroups import Cgroups, node_group
 from orchestra_agent.runtime.spawner.forker import Forker
 from tests.integration.machine import PATH, SLEEP, Machine, groups_named
+from tests.needs import needs_root
 from tests.waiting import until
+
+# Only root gets control groups.
+pytestmark = needs_root
 
 ROOT = Path(__file__).parents[2]
 MIB = 1 << 20

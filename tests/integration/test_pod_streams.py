@@ -18,6 +18,7 @@ from orchestra.objects.codec import from_manifest
 from orchestra.objects.kinds import POD
 from tests.integration.clusters import cluster_of, patient_client
 from tests.integration.machine import processes_with
+from tests.needs import needs_root
 from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -115,6 +116,7 @@ async def ended(marker: str) -> None:
     await until(lambda: processes_with(marker), lambda found: not found)
 
 
+@needs_root
 async def test_debug_sees_the_nodes_files_and_processes(cluster: LocalCluster, tmp_path: Path) -> None:
     (tmp_path / "note").write_text("on the node")
     out, err = io.StringIO(), io.StringIO()

@@ -255,6 +255,7 @@ async def test_a_sandbox_closed_while_its_containers_start_leaves_nothing(machin
         assert isinstance(result, RuntimeFailure) or not _lives(result)  # type: ignore[arg-type]
 
 
+@needs_root
 async def test_a_restarted_agent_recovers_running_containers_and_exits(tmp_path: Path) -> None:
     first = await LocalRuntime.open(tmp_path, "auto")
     await first.recover()

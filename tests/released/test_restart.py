@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.access import load
+from tests.needs import needs_root
 from tests.released.conftest import unpack
 from tests.released.group import MASTERS, SERVER, pods, reset_agent, start_agent, start_master
 from tests.released.site import Site
@@ -35,6 +36,7 @@ async def statuses(site: Site) -> list[list[str]]:
     return [line.split()[1:3] for line in members.splitlines()]
 
 
+@needs_root
 async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_path: Path) -> None:
     before = released_objects(release)
     unpack(release / "agent.tar.gz", tmp_path)

@@ -83,8 +83,6 @@ def _be_init(work: Callable[[], None]) -> int:
 
 
 def _run(work: Callable[[], None]) -> int:
-    # A shell starts background jobs with SIGINT ignored, and the programs that tests interrupt would inherit that.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
     work()
     return 0
 

@@ -5,6 +5,7 @@ processes and may lose a race: with --repeat-failures it runs again alone, and t
 """
 
 import os
+import signal
 from collections import Counter
 from collections.abc import Generator
 from contextlib import ExitStack
@@ -40,6 +41,10 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "online: the file fetches packages, so it keeps the machine's network")
     config.addinivalue_line("markers", "long: the file takes minutes, so it starts before the others")
     config.pluginmanager.register(_Run(config))
+    # A shell starts background jobs with SIGINT ignored. Then nobody could interrupt the run, and the programs
+    # that tests interrupt would inherit that.
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def _in_first_tier(item: pytest.Item) -> bool:

@@ -14,6 +14,7 @@ from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.media_types import DOCKER_MANIFEST, OCI_MANIFEST
 from tests.integration.access.secure_master import secure_master
 from tests.integration.registry.calls import ask, pull, push
+from tests.needs import needs
 from tests.waiting import until
 
 
@@ -71,6 +72,7 @@ async def test_a_web_page_is_no_local_caller(master):
             assert (await ask(master.address, method, path, **headers)).status == 403
 
 
+@needs("skopeo", "umoci")
 async def test_skopeo_copies_both_formats_both_ways(tmp_path):
     async def run(line, code=0):
         done = await asyncio.to_thread(
@@ -106,6 +108,7 @@ async def test_skopeo_copies_both_formats_both_ways(tmp_path):
         assert "auth" in await run(f"{copy} --src-cert-dir ca --src-no-creds {image}:oci dir:no", 1)
 
 
+@needs("curl")
 async def test_curl_reaches_the_registry_and_grpc_over_tls(master, tmp_path):
     (tmp_path / "ca.crt").write_bytes(await master.owner.authorities())
     grpc = "--no-alpn --http2-prior-knowledge -H content-type:application/grpc --data-binary @-"
