@@ -176,6 +176,8 @@ async def test_a_write_waits_for_a_slow_login(guarded: EtcdServer) -> None:
 
 
 async def test_a_user_whose_tokens_expire(guarded: EtcdServer) -> None:
+    if subprocess.check_output(["etcd", "--version"], text=True).startswith("etcd Version: 3.4.16\n"):  # noqa: ASYNC221
+        pytest.skip("this test hangs with conda-forge's etcd 3.4.16, and passes with Debian's 3.4.23")
     async with await EtcdStore.open(
         [guarded.address], access=ROOT_USER, timeout_seconds=DEADLINE_SECONDS
     ) as store:

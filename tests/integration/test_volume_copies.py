@@ -20,6 +20,7 @@ from orchestra.objects.volumes.copies import read_copies
 from tests.conformance.place import keeper, message
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, until_objects
 from tests.integration.test_cluster import ready
+from tests.needs import needs_root
 from tests.waiting import until
 
 pytestmark = pytest.mark.long
@@ -174,6 +175,7 @@ async def test_a_move_survives_the_death_of_the_master_and_of_both_agents():
 
 
 @pytest.mark.parametrize("kind", ["Deployment", "StatefulSet"])
+@needs_root
 async def test_the_pod_of_a_dead_machine_goes_on_from_the_replica_and_newer_data_is_kept(kind):
     flags = ("--node-lease=10s", "--node-eviction-grace=12s")
     async with cluster_of(2, master_flags=flags, keep=False) as (cluster, client):

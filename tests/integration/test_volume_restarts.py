@@ -10,6 +10,7 @@ from orchestra_agent.reset import reset
 from tests.conformance.claims import claim, user
 from tests.conformance.place import Place
 from tests.integration.clusters import PATIENT, patient_client
+from tests.needs import needs_root
 from tests.waiting import until
 
 
@@ -31,6 +32,7 @@ async def _start_writer(cluster: LocalCluster) -> None:
         assert len(await place.all(PERSISTENT_VOLUME)) == 1
 
 
+@needs_root
 async def test_data_outlives_its_agent_and_its_cluster() -> None:
     said: list[str] = []
     flags = [PATIENT]
