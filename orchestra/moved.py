@@ -113,6 +113,14 @@ MOVED = {
     "store.memory": "store.kv.memory",
     "store.watch_hub": "store.kv.watch_hub",
 }
+# `from orchestra.machine import notify` looks for the module below the package's new path. So a module that
+# has left a moved package gets a second row, which starts with that path.
+_ROWS = MOVED | {
+    f"{MOVED[package]}.{module}": new
+    for old, new in MOVED.items()
+    for package, _, module in [old.rpartition(".")]
+    if package in MOVED
+}
 # Single names that have left a module. Today's path of that module: {name: "module" or "module:new name"}.
 MOVED_NAMES = {
     "api.grpc.wire": {"envelope": "objects.envelopes", "envelope_of": "objects.envelopes"},
@@ -149,10 +157,10 @@ def new_path(name: str) -> str | None:
     if not name.startswith("orchestra."):
         return None
     path = old = name.removeprefix("orchestra.")
-    while old and old not in MOVED:
+    while old and old not in _ROWS:
         # For a.b.c, the rows are tried in this order: "a.b.c", "a.b.", "a.b", "a.", "a".
         old = old[:-1] if old.endswith(".") else old[: old.rfind(".") + 1]
-    return f"orchestra.{MOVED[old]}{path[len(old) :]}" if old else None
+    return f"orchestra.{_ROWS[old]}{path[len(old) :]}" if old else None
 
 
 class _Alias:

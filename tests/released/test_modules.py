@@ -17,6 +17,10 @@ MODULES = [line.split() for line in (RELEASED / "0.4.0" / "modules.txt").read_te
 def test_an_old_path_yields_the_module_of_today() -> None:
     assert len(MODULES) > 500
     for path, *names in MODULES:
+        if new_path(path):
+            # `from package import module` comes first, because the other form would leave it nothing to find.
+            package, _, last = path.rpartition(".")
+            assert hasattr(__import__(package, fromlist=[last]), last), path
         module = importlib.import_module(path)
         assert module.__name__ == module.__spec__.name == (new_path(path) or path)
         assert module is sys.modules[module.__name__]
