@@ -26,4 +26,7 @@ def main() -> int:
         # There are neither threads nor children, and the output is written: Python's exit only takes time.
         sys.stderr.flush()
         os._exit(code)
+    from orchestra.base.exiting import skip_last_collections
+
+    skip_last_collections()
     return code

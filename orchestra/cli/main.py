@@ -314,4 +314,7 @@ def _help(verb: str, rest: list[str]) -> str:
 
 
 if __name__ == "__main__":
+    from orchestra.base.exiting import skip_last_collections
+
+    skip_last_collections()
     sys.exit(main())

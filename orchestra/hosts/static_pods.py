@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from orchestra.base.exiting import skip_last_collections
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.manifests import load_documents
@@ -58,4 +59,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    skip_last_collections()
     main()

@@ -16,6 +16,7 @@ from orchestra.aio.rpc.contract import Code, Tls
 from orchestra.aio.rpc.metadata import AUTHORIZATION
 from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.base.errors import BadRequest, OrchestraError
+from orchestra.base.exiting import skip_last_collections
 from orchestra.base.local_sockets import other_end
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import parse_join_string
@@ -83,4 +84,5 @@ def main() -> Outcome:
 
 
 if __name__ == "__main__":
+    skip_last_collections()
     sys.exit(main())

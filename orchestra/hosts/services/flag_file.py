@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import yaml
 
+from orchestra.base.exiting import skip_last_collections
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_errors import explain_without_text
 
@@ -75,6 +76,7 @@ def _word(node: yaml.Node) -> str:
 
 
 if __name__ == "__main__":
+    skip_last_collections()
     try:
         json.dump({"entries": entries(sys.stdin.buffer.read().decode())}, sys.stdout)
     except Unreadable as error:

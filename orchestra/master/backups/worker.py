@@ -9,6 +9,7 @@ import threading
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.exiting import skip_last_collections
 from orchestra.master.backups import plan
 from orchestra.master.backups.job import Job, Outcome
 from orchestra.master.backups.places import Place, open_place
@@ -71,4 +72,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    skip_last_collections()
     main()

@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.exiting import skip_last_collections
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra_agent.volumes.copier.frames import Frames
 from orchestra_agent.volumes.copier.pause import paused
@@ -51,4 +52,5 @@ def main(home: str, lock: str, descriptor: str, command: str) -> None:
 
 
 if __name__ == "__main__":
+    skip_last_collections()
     main(*sys.argv[1:])
