@@ -3,6 +3,8 @@
 Judges go into a cache (ORCHESTRA_TOOLS, by default ~/.cache/orchestra) and need no root. So do Go, Node.js and
 etcd, from conda-forge, where the machine lacks them. The other programs are Debian's: root installs them with
 apt, after a question unless CI is set or there is no terminal.
+
+This file imports only the standard library, so that it can work while scripts/setup makes .venv.
 """
 
 import argparse
@@ -184,8 +186,9 @@ def _provide(program: str) -> None:
     _say(f"fetching {package} from conda-forge into {TOOLS} (once)")
     # It is a process of its own because py-rattler's threads crash a Python that shuts down.
     code = "import sys; from scripts.install import fetch; fetch(*sys.argv[1:])"
+    _run(ROOT / "scripts/setup")
     try:
-        _run(sys.executable, "-c", code, package, TOOLS / "conda" / program)
+        _run(ROOT / ".venv/bin/python", "-c", code, package, TOOLS / "conda" / program)
     except BaseException:
         shutil.rmtree(TOOLS / "conda" / program, ignore_errors=True)
         raise
@@ -222,8 +225,9 @@ def _go_program(name: str) -> None:
     def build() -> None:
         _provide("go")
         _say(f"building {name} (once)")
-        # Without debug information the build is a quarter shorter.
-        flags = ("-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags=-s -w")
+        # Nobody debugs or times a judge, so it is built in half the time. A benchmark's program is optimized.
+        compiler = "-dwarf=false -N -l" if module == _JUDGES else "-dwarf=false"
+        flags = ("-buildvcs=false", f"-gcflags=all={compiler}", "-ldflags=-s -w")
         _run(
             "nice",
             "go",
@@ -233,7 +237,7 @@ def _go_program(name: str) -> None:
             TOOLS / f"{name}.new",
             package,
             cwd=module,
-            env={**os.environ, "CGO_ENABLED": "0"},
+            env={**os.environ, "CGO_ENABLED": "0", "GOGC": "400"},
         )
         (TOOLS / f"{name}.new").replace(TOOLS / name)
 

@@ -1,5 +1,6 @@
 """Installed from a source distribution, with the oldest packages that it allows, every program can be loaded."""
 
+import os
 import re
 import shutil
 import subprocess
@@ -37,8 +38,11 @@ def test_generated_code_takes_every_version_that_is_allowed() -> None:
 
 
 def test_the_oldest_packages_do(tmp_path: Path) -> None:
+    # pip reads 0 as "do not compile". Unlike the flag, the variable also reaches the environment of the build.
+    environment = {**os.environ, "PIP_COMPILE": "0"}
+
     def run(*words: str, at: Path = tmp_path) -> str:
-        done = subprocess.run(words, cwd=at, capture_output=True, text=True, check=False)
+        done = subprocess.run(words, cwd=at, env=environment, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -56,7 +60,6 @@ def test_the_oldest_packages_do(tmp_path: Path) -> None:
         "--python",
         python,
         "install",
-        "--no-compile",
         "--quiet",
         "--disable-pip-version-check",
     )
