@@ -14,12 +14,13 @@ import contextlib
 import inspect
 import reprlib
 import time
-from collections.abc import AsyncIterable, Callable, Iterator
+from collections.abc import AsyncIterable, Callable
 from typing import Any, Self
 
 DEADLINE_SECONDS = 120
 _FIRST_PAUSE_SECONDS = 0.002
 _LONGEST_PAUSE_SECONDS = 0.1
+_LONGEST_REST_SECONDS = 0.5
 _SHOWN = reprlib.Repr()
 _SHOWN.maxstring = _SHOWN.maxother = 4000
 _SHOWN.maxlist = _SHOWN.maxdict = _SHOWN.maxset = _SHOWN.maxtuple = 50
@@ -78,12 +79,16 @@ def _variables_of(function: object) -> dict[str, object]:
     return found
 
 
-def _pauses() -> Iterator[float]:
-    """Yields pauses that grow, so that a short wait ends soon and a long one costs little processor time."""
-    pause = _FIRST_PAUSE_SECONDS
-    while True:
-        yield pause
-        pause = min(pause * 1.3, _LONGEST_PAUSE_SECONDS)
+class _Pauses:
+    """The pauses between looks. They grow, so that a short wait ends soon and a long one costs little."""
+
+    def __init__(self) -> None:
+        self._next = _FIRST_PAUSE_SECONDS
+
+    def after(self, look_seconds: float) -> float:
+        pause, self._next = self._next, min(self._next * 1.3, _LONGEST_PAUSE_SECONDS)
+        # A look that starts a process is dear, and repeating it at once would starve what it waits for.
+        return max(pause, min(3 * look_seconds, _LONGEST_REST_SECONDS))
 
 
 async def until(
@@ -100,9 +105,10 @@ async def until(
     wait at once.
     """
     __tracebackhide__ = True
-    pauses = _pauses()
+    pauses, now = _Pauses(), asyncio.get_running_loop().time
     async with Wait(holds, what, seconds, look) as wait:
         while True:
+            began = now()
             try:
                 seen = look()
                 seen = await seen if inspect.isawaitable(seen) else seen
@@ -110,7 +116,7 @@ async def until(
                     return seen
             except retry_on as error:
                 wait.last = error
-            await asyncio.sleep(next(pauses))
+            await asyncio.sleep(pauses.after(now() - began))
 
 
 def until_blocking(
@@ -124,7 +130,8 @@ def until_blocking(
     """Does what `until` does, for a test without an event loop."""
     __tracebackhide__ = True
     wait, end = Wait(holds, what, seconds, look), time.monotonic() + seconds
-    for pause in _pauses():
+    pauses = _Pauses()
+    while True:
         began = time.monotonic()
         try:
             if wait.is_over(seen := look()):
@@ -132,10 +139,8 @@ def until_blocking(
         except retry_on as error:
             wait.last = error
         if time.monotonic() >= end:
-            break
-        # A look that starts a process is dear, and repeating it at once would starve what it waits for.
-        time.sleep(max(pause, min(time.monotonic() - began, 2 * _LONGEST_PAUSE_SECONDS)))
-    raise wait.in_vain()
+            raise wait.in_vain()
+        time.sleep(pauses.after(time.monotonic() - began))
 
 
 async def until_read(
