@@ -28,7 +28,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--files-at-once",
         type=int,
         metavar="N",
-        help="how many files run side by side; by default three for each core and one more, because tests mostly wait",
+        help="the most files that run side by side while the processor has room; by default five for each core",
     )
     group.addoption(
         "--repeat-failures",
@@ -94,13 +94,13 @@ class _Run:
             self._config.add_cleanup(stack.close)
             return None
         # Without namespaces, files would take each other's ports.
-        at_once = option.files_at_once or (
-            3 * len(os.sched_getaffinity(0)) + 1 if enclosure.has_namespaces() else 1
+        at_most = option.files_at_once or (
+            5 * len(os.sched_getaffinity(0)) if enclosure.has_namespaces() else 1
         )
         # Workers share this folder, so it must exist before they do.
         self._config._tmp_path_factory.getbasetemp()
         try:
-            workers.run(_by_file(session.items), at_once, self._finished)
+            workers.run(_by_file(session.items), at_most, self._finished)
             if len(self._suspects) <= FLAKY_MAX:
                 for item in list(self._suspects):
                     self._repeat(item)

@@ -15,6 +15,7 @@ from multiprocessing.connection import Connection, Pipe, wait
 import pytest
 
 from tests.runner import enclosure
+from tests.runner.pacing import LOOK_SECONDS, IdleMeter, Turn, next_turn
 
 # How long tests may take to clean up after Ctrl-C.
 _TEARDOWN_SECONDS = 30.0
@@ -67,8 +68,8 @@ def _work(items: list[pytest.Item], pipe: Connection) -> None:
 class _Worker:
     """The parent's end of a process that runs tests of one file."""
 
-    def __init__(self, items: list[pytest.Item]) -> None:
-        self.unfinished = deque(items)
+    def __init__(self, items: list[pytest.Item], turn: Turn) -> None:
+        self.unfinished, self.turn = deque(items), turn
         self.pipe, far_end = Pipe(duplex=False)
         online = items[0].get_closest_marker("online") is not None
         with far_end:
@@ -101,19 +102,25 @@ def _crash(item: pytest.Item, status: int) -> Reports:
     return [pytest.TestReport(item.nodeid, item.location, {}, "failed", why, "call")]
 
 
-def run(files: Iterable[list[pytest.Item]], at_once: int, finished: Finished) -> None:
-    """Runs each list of tests in a new process, `at_once` lists at a time, and calls `finished` after each test.
+def run(files: Iterable[list[pytest.Item]], at_most: int, finished: Finished) -> None:
+    """Runs each list of tests in a new process, and calls `finished` after each test.
 
-    If a process dies, its current test fails, and a new process takes the rest.
+    The long lists belong in front, and `pacing` decides when each starts. If a process dies, its current test
+    fails, and a new process takes the rest.
     """
     waiting = deque(files)
     running: dict[Connection, _Worker] = {}
+    meter = IdleMeter()
     try:
         while waiting or running:
-            while waiting and len(running) < at_once:
-                worker = _Worker(waiting.popleft())
+            while waiting and (
+                turn := next_turn(
+                    [each.turn for each in running.values()], len(meter.cores), at_most, meter.take()
+                )
+            ):
+                worker = _Worker(waiting.popleft() if turn is Turn.REGULAR else waiting.pop(), turn)
                 running[worker.pipe] = worker
-            for pipe in wait(running):
+            for pipe in wait(running, LOOK_SECONDS):
                 worker = running[pipe]
                 if (result := worker.receive()) is None:
                     status = running.pop(pipe).close()
