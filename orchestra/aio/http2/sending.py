@@ -56,9 +56,10 @@ class Sender:
         """What is to be written to the socket. To be called until it returns nothing."""
         out = self.out
         if not self._paused:
-            self._flush_left = self._limits.flush_bytes
             if self.turns and not out:
                 self.pump()
+            # This comes after the pump, so that the next window that opens yields output at once.
+            self._flush_left = self._limits.flush_bytes
         data = b"".join(out)
         out.clear()
         if self._paused:

@@ -9,6 +9,7 @@ from orchestra.aio.http2 import frames
 from orchestra.aio.http2.connection import Connection, Stream
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.hpack import encode
+from orchestra.aio.http2.limits import Limits
 
 REQUEST = encode(((b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/a")))
 HEAD = encode(((b":status", b"200"),))
@@ -101,3 +102,18 @@ def test_nothing_is_kept_of_a_reset_stream(by_peer: bool) -> None:
     server.data()
     server.end.receive(more(0, 1000), 0.0)
     assert server.data() == []
+
+
+def test_a_wider_window_brings_output_at_once_after_an_output_of_the_largest_size() -> None:
+    """A link writes only when there is output, so the rest of a large message would wait for the next ping."""
+    size = Limits().flush_bytes
+    server = Answering(1, 0)
+    sender = server.end.sender
+    server.end.receive(more(0, 4 * size), 0.0)
+    sender.send_data(server.streams[0], bytes(4 * size))
+    server.end.receive(more(1, 2 * size), 0.0)
+    # The second output fills the stream's window exactly, so a link asks for no third.
+    assert min(len(sender.take_output()), len(sender.take_output())) > size
+    assert not sender.turns
+    server.end.receive(more(1, size), 0.0)
+    assert sender.has_output
