@@ -10,6 +10,7 @@ from tests.needs import needs_root
 from tests.released.conftest import RELEASED
 from tests.released.group import MASTERS, SERVER, pods, reset_agent, start_agent, start_master
 from tests.released.site import ROOT, Site
+from tests.waiting import until
 
 COMMITS = {"0.3.0": "cc5876a1", "0.4.0": "59b1a1ee"}
 pytestmark = [needs_root, pytest.mark.long]
@@ -118,7 +119,9 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
             # Containers are started and ended by a spawner that began as the released one.
             await site.printed("rollout", "restart", "-n", "shop", "deploy/front", "-s", SERVER)
             await site.printed(*status)
-            assert not (await pods(site)).keys() & {name for name in before if name.startswith("front")}
+            # A rollout is complete while the last of the old pods is still ending.
+            replaced = {name for name in before if name.startswith("front")}
+            await until(lambda: pods(site), replaced.isdisjoint, what="the old pods to go")
         finally:
             for node in ("n1", "n2"):
                 await reset_agent(site, node)
