@@ -39,7 +39,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "online: the file fetches packages, so it keeps the machine's network")
-    config.addinivalue_line("markers", "long: the file takes minutes, so it starts before the others")
+    config.addinivalue_line("markers", "long: the file takes half a minute or more, so it starts early")
     config.pluginmanager.register(_Run(config))
     # A shell starts background jobs with SIGINT ignored. Then nobody could interrupt the run, and the programs
     # that tests interrupt would inherit that.

@@ -28,6 +28,13 @@ async def test_beside_a_bare_false_it_shows_the_variables_of_the_condition() -> 
         await until(lambda: len(ready) == 2, seconds=1)
 
 
+@pytest.mark.parametrize(("look_seconds", "second_look_ends"), [(0.1, 0.5), (2, 4.5)])
+async def test_a_dear_look_is_followed_by_a_rest(look_seconds: float, second_look_ends: float) -> None:
+    answers = itertools.count()
+    await until(lambda: asyncio.sleep(look_seconds, next(answers)))
+    assert time.monotonic() == pytest.approx(second_look_ends)
+
+
 async def test_a_look_that_hangs_ends_at_the_deadline_too() -> None:
     with pytest.raises(AssertionError, match="last saw: 'nothing at all'"):
         await until(asyncio.Event().wait)
