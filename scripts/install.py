@@ -225,7 +225,7 @@ def _go_program(name: str) -> None:
     def build() -> None:
         _provide("go")
         _say(f"building {name} (once)")
-        # Nobody debugs or times a judge, so it is built in half the time. A benchmark's program is optimized.
+        # Nobody debugs or times a judge, so its build saves that work. A benchmark's program is optimized.
         compiler = "-dwarf=false -N -l" if module == _JUDGES else "-dwarf=false"
         flags = ("-buildvcs=false", f"-gcflags=all={compiler}", "-ldflags=-s -w")
         _run(

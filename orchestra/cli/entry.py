@@ -18,15 +18,14 @@ def main() -> int:
     """
     if sys.getfilesystemencoding() != "utf-8" and not sys.flags.utf8_mode:
         os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])
+    from orchestra.base.exiting import skip_last_collections
     from orchestra.cli.main import main as run
 
+    skip_last_collections()
     signal.signal(signal.SIGINT, signal.default_int_handler)
     code = run()
     if "asyncio" not in sys.modules:
         # There are neither threads nor children, and the output is written: Python's exit only takes time.
         sys.stderr.flush()
         os._exit(code)
-    from orchestra.base.exiting import skip_last_collections
-
-    skip_last_collections()
     return code

@@ -56,6 +56,5 @@ class IdleMeter:
     def _idle_seconds(self) -> float:
         rows = map(str.split, Path("/proc/stat").read_text().splitlines())
         # The fourth and fifth numbers are the idle time and the time spent waiting for a disk.
-        return sum(int(row[4]) + int(row[5]) for row in rows if row[0] in self.cores) / os.sysconf(
-            "SC_CLK_TCK"
-        )
+        ticks = sum(int(row[4]) + int(row[5]) for row in rows if row[0] in self.cores)
+        return ticks / os.sysconf("SC_CLK_TCK")
