@@ -29,7 +29,7 @@ class Turn(Enum):
 
 
 def next_turn(running: list[Turn], cores: int, at_most: int, idle_cores: float) -> Turn | None:
-    """Returns why another file starts beside those that run, or None if none does."""
+    """Decides whether another file starts now. Returns its kind of turn, or None if it has to wait."""
     if len(running) >= at_most:
         return None
     if running.count(Turn.REGULAR) <= cores:
