@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import json
-import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TYPE_CHECKING, Final
@@ -256,7 +255,6 @@ async def _run_program(order: JoinOrder) -> tuple[int, str]:
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-P", "-m", "orchestra_agent.identity.join",
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
     )  # fmt: skip
     try:
         said, _ = await process.communicate(json.dumps(order).encode())

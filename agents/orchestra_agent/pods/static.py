@@ -39,7 +39,7 @@ def read_pods(paths: Mapping[Path, str], node: str) -> dict[Path, core.Pod | str
     A separate process parses them, to spare the agent the memory of the YAML parser. Bound: 60 s.
     """
     request = json.dumps({"node": node, "uids": {str(path): uid for path, uid in paths.items()}})
-    command = [sys.executable, "-X", "utf8", "-m", "orchestra.hosts.static_pods"]
+    command = [sys.executable, "-P", "-X", "utf8", "-m", "orchestra.hosts.static_pods"]
     try:
         done = subprocess.run(command, input=request.encode(), capture_output=True, timeout=60, check=True)
         results = json.loads(done.stdout)

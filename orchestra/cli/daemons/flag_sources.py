@@ -229,7 +229,6 @@ def _read_file(path: str) -> list[tuple[str, str, object]]:
             [sys.executable, "-P", "-m", "orchestra.hosts.services.flag_file"],
             input=_read_text(path).encode(),
             capture_output=True,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
             timeout=_PARSE_SECONDS,
             check=True,
         )

@@ -62,11 +62,8 @@ class LocalProcess:
         try:
             with self.log_path.open("ab") as output:
                 self.process = await asyncio.create_subprocess_exec(
-                    sys.executable,
-                    "-X",
-                    "utf8",
-                    "-m",
-                    "orchestra.cli.main",
+                    # -P: no file of the current folder is taken for a module.
+                    *(sys.executable, "-P", "-X", "utf8", "-m", "orchestra.cli.main"),
                     *self.arguments,
                     stdin=read_end,
                     stdout=output,
