@@ -12,7 +12,7 @@ from typing import Final
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
-from orchestra.objects.pods.network import HOST, PODS, VXLAN
+from orchestra.objects.pods.network import HOST, NO_RANGE, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.kernel import netlink
@@ -91,7 +91,7 @@ class NodeNetwork:
         self._unable = obstacles.missing_privilege(settings.network, runtime.isolation)
         # The value of the Node's network label.
         self.label = HOST if self._unable else VXLAN if settings.network == VXLAN else PODS
-        self._why_not = self._unable or "no master has given the node a range of pod addresses"
+        self._why_not = self._unable or NO_RANGE
         # The ranges with which the setup has failed on this machine. They are not tried again.
         self._refused: tuple[Family, ...] = ()
         self._peers = PeerRoutes(always_vxlan=self.label == VXLAN)

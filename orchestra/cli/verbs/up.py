@@ -1,9 +1,11 @@
 """`orchestra up`: a whole cluster on this machine, in the foreground, until Ctrl-C."""
 
 import asyncio
+import os
+import shlex
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,6 +14,7 @@ from orchestra.aio.lifetime import run_until_stopped
 from orchestra.base import log as logging
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
+from orchestra.cli.config import DEFAULT_NAMESPACE, settle
 from orchestra.cli.daemons import network_flags
 from orchestra.cli.flags import (
     FILENAME,
@@ -26,10 +29,12 @@ from orchestra.cli.flags import (
 from orchestra.cli.images.building_flags import BASE, INCLUDE, PYTHON, registries_file
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.service_addresses import address_lines
+from orchestra.client.contexts import load_config
 from orchestra.client.waiting.readiness import pod_network_obstacle
 from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
 from orchestra.hosts.local.readiness import serving_nodes, wait_for_nodes
 from orchestra.hosts.local.running import deploy, keep_running
+from orchestra.hosts.local.shortcomings import find_shortcomings
 from orchestra.objects.kinds import (
     NODE,
     POD,
@@ -91,8 +96,32 @@ def process(session: Session) -> int:
     objects = _objects(session)
     if objects is None:
         return 1
+    if options.fix:
+        _install_nft(session)
     logging.configure(options.v)
     return run_until_stopped(lambda stop: _up(session, objects, stop))
+
+
+def _install_nft(session: Session) -> None:
+    """Installs nft if it is missing, as `fleet up --fix` does. Raises: OrchestraError."""
+    from orchestra.hosts.doctor.here import apply_fix, own_facts
+    from orchestra.hosts.doctor.host import missing_nft
+    from orchestra.hosts.doctor.purpose import Purpose
+
+    if os.geteuid():
+        raise UsageError(
+            "only root can install nft and make a pod network: run this as root, or without --fix"
+        )
+    for finding in missing_nft(own_facts(Purpose())):
+        if not finding.fix:
+            raise OrchestraError(
+                "there is no apt-get, dnf or apk here: install the package nftables yourself"
+            )
+        session.warn("installing the package nftables")
+        try:
+            apply_fix(finding)
+        except OrchestraError as error:
+            raise OrchestraError(f"cannot install the package nftables: {error}") from None
 
 
 def _check_watch(session: Session) -> None:
@@ -124,7 +153,10 @@ def _objects(session: Session) -> list[ApiObject] | None:
 
     loaded = load(session.options.filename, recursive=session.options.recursive)
     session.warn_all((*loaded.warnings, *loaded.problems))
-    set_namespaces(loaded.objects, session.settings.namespace, session.settings.namespace_given)
+    settings = session.settings
+    # The namespace of a context is one of another cluster.
+    namespace = settings.namespace if settings.namespace_given else DEFAULT_NAMESPACE
+    set_namespaces(loaded.objects, namespace, settings.namespace_given)
     return None if loaded.problems else namespaces_first(loaded.objects)
 
 
@@ -177,6 +209,9 @@ async def _bring_up(cluster: LocalCluster, objects: Sequence[ApiObject], progres
     async with Client(cluster.server, credentials=Credentials()) as client:
         await wait_for_nodes(client, cluster, progress.show)
         progress.say(await _listeners(client, cluster))
+        # Before the applications start, because they may fail for these reasons.
+        for text in await find_shortcomings(client):
+            progress.say(f"warning: {text}")
         await deploy(client, cluster, objects, progress.show, progress.say)
         progress.clear()
         await _print_state(client, cluster)
@@ -226,9 +261,29 @@ async def _print_state(client: "Client", cluster: LocalCluster) -> None:
         nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
         for line in address_lines(service, nodes, has_cluster_ips=has_cluster_ips):
             print(line)
-    if cluster.server != f"127.0.0.1:{DEFAULT_PORT}":
-        print(f"in another terminal: export ORCHESTRA_SERVER={cluster.server}")
-    print("the cluster runs until Ctrl-C; in another terminal: orchestra get pods -w", flush=True)
+    print("\n".join(how_to_reach(cluster.server, cluster.data_dir, os.environ)), flush=True)
+
+
+def how_to_reach(server: str, data_dir: Path, environment: Mapping[str, str]) -> list[str]:
+    """The last lines of `up`: how commands reach the masters at `server`, and where they go otherwise.
+
+    The current context stays, since terminals that work on its cluster would change clusters unnoticed, and
+    again at Ctrl-C.
+    """
+    settings, lines = settle(environment=environment), []
+    # Without its context, a command has neither the credentials nor the namespace of the other cluster.
+    context = load_config(environment).current
+    own_config = shlex.quote(str(data_dir / "config.yaml"))
+    variables = f"ORCHESTRA_SERVER={server}" + f" ORCHESTRA_CONFIG={own_config}" * bool(context)
+    is_elsewhere = settings.server != server and settings.server_named
+    if is_elsewhere:
+        source = "$ORCHESTRA_SERVER" if environment.get("ORCHESTRA_SERVER") else f'the context "{context}"'
+        lines.append(f"warning: commands go to ANOTHER cluster, {settings.server}, because {source} says so")
+    if settings.server != server or settings.namespace != DEFAULT_NAMESPACE:
+        lines.append(f"to reach this cluster in another terminal: export {variables}")
+    # This command is safe to copy by itself.
+    flags = f" --server={server} -n {DEFAULT_NAMESPACE}" * is_elsewhere
+    return [*lines, f"the cluster runs until Ctrl-C; in another terminal: orchestra get pods -w{flags}"]
 
 
 COMMANDS = (
@@ -264,6 +319,7 @@ COMMANDS = (
             ),
             *network_flags.FLAGS,
             NODE_EVICTION_GRACE,
+            Flag("fix", "As root: install nft, which the pod network needs, if it is missing.", shape="bool"),
             INSECURE,
             NETWORK,
             IMAGES,

@@ -136,7 +136,8 @@ def _data(facts: Facts, purpose: Purpose) -> Iterator[Finding]:
         yield Finding(problem, "mount a disk there", False)
 
 
-def _network_tools(facts: Facts) -> Iterator[Finding]:
+def missing_nft(facts: Facts) -> Iterator[Finding]:
+    """Yields a finding if the machine lacks nft. Its fix installs the package."""
     if "nft" not in facts.programs:
         command = next((line for name, line in _INSTALL_NFT.items() if name in facts.programs), "")
         yield Finding(
@@ -145,6 +146,10 @@ def _network_tools(facts: Facts) -> Iterator[Finding]:
             False,
             command and f"export DEBIAN_FRONTEND=noninteractive; {command}",
         )
+
+
+def _network_tools(facts: Facts) -> Iterator[Finding]:
+    yield from missing_nft(facts)
     if facts.missing_modules:
         yield Finding(
             f"the kernel lacks modules that the pod network uses: {', '.join(facts.missing_modules)}",

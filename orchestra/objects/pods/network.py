@@ -9,6 +9,8 @@ NETWORK_LABEL: Final = "orchestra.dev/network"
 PODS, VXLAN, HOST = "pods", "vxlan", "host"
 # This condition of a node is True while new pods get addresses of their own and the kernel serves Services.
 POD_NETWORK: Final = "PodNetwork"
+# The cause in that condition until the node has been able to try.
+NO_RANGE: Final = "no master has given the node a range of pod addresses"
 # The label that names a node's zone, for Services with a trafficDistribution.
 ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 

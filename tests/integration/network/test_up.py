@@ -34,12 +34,14 @@ OTHERS = {
 async def up(folder: Path, *through: str) -> AsyncIterator[dict[str, list[SplitResult]]]:
     """Runs the manifests of a folder. Yields the addresses that it prints, by Service."""
     process = await asyncio.create_subprocess_exec(
-        *through, sys.executable, "-c", ORCHESTRA, "up", "--agents=2", f"--port={free_port()}",
+        *through, sys.executable, "-P", "-c", ORCHESTRA, "up", "--agents=2", f"--port={free_port()}",
         PATIENT, "-f", ".", cwd=folder, stdout=asyncio.subprocess.PIPE,
     )  # fmt: skip
     assert process.stdout is not None
     try:
         lines = (await until_heard(process.stdout, b"until Ctrl-C")).decode().splitlines()
+        said = "\n".join(lines)
+        assert ("Cluster IPs and DNS do not work" in said) == ("public images" in said) == bool(through)
         found = [line.split() for line in lines if " answers at " in line]
         yield {words[0]: [urlsplit(url) for url in words[3:]] for words in found}
     finally:
@@ -53,6 +55,8 @@ async def up(folder: Path, *through: str) -> AsyncIterator[dict[str, list[SplitR
 async def test_it_prints_where_each_service_answers(tmp_path: Path, user: str) -> None:
     tmp_path.chmod(0o755)
     shutil.copy(EXAMPLES / "guestbook.yaml", tmp_path)
+    for name in ("asyncio", "yaml", "orchestra"):
+        (tmp_path / f"{name}.py").write_text("raise SystemExit('a file of the current folder has run')")
     for name, own in OTHERS.items():
         spec = {"type": "NodePort", "selector": {"app": "guestbook-store"}, **own}
         manifest = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
