@@ -240,24 +240,3 @@ asyncio.run(main())
     said, _ = await process.communicate()
     assert said.startswith(b"1 memory\n")
     assert b"annot fork" in said
-
-
-async def test_without_control_groups_memory_is_limited_by_process(tmp_path: Path) -> None:
-    forker = Forker(process_tags.new_node_tag(), None).open()
-    forker.cgroups.remove("")
-    forker.cgroups = Cgroups()
-    sandbox = forker.open_sandbox({"pod": "p"})
-    for name, mebibytes, code in (("small", 50, 0), ("large", 200, 1)):
-        eat = f"b = bytearray({mebibytes} << 20)"
-        request = {
-            "id": 1, "container": f"p/{name}/1", "argv": [sys.executable, "-c", eat], "env": PATH, "cwd": "/",
-            "log": str(tmp_path / name), "log_bytes_max": 10_000, "log_files_max": 2,
-            "limits": {"memory": 64 * MIB},
-        }  # fmt: skip
-        process = forker.start(sandbox, request)
-        status = (await asyncio.to_thread(os.waitpid, process.pid, 0))[1]
-        for capture in process.captures:
-            capture.drain()
-        assert os.waitstatus_to_exitcode(status) == code
-    assert "MemoryError" in (tmp_path / "large").read_text()
-    forker.close_sandbox(sandbox)

@@ -31,7 +31,7 @@ if overlay == "no":
 pod = PodRootfs.make(node, "p", {"/etc/hostname": "of-the-pod\\n"})
 os.dup2(os.open("/", os.O_PATH), 99)
 request = dict(
-    container="p/c/1", base=base, layers=[here + "/image"], scratch=here + "/data", cgroup_files=(), memory=0,
+    container="p/c/1", base=base, layers=[here + "/image"], scratch=here + "/data", cgroup_files=(),
     cwd=directory, argv=["sh", "-ec", script], env={"PATH": "/bin:/usr/bin"},
 )
 child.run(

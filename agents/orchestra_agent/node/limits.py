@@ -1,6 +1,6 @@
 """Which resource limits this node can enforce, and how to enable the others."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -52,7 +52,11 @@ def condition(groups: ControlGroups, why: str, now_ns: int) -> core.NodeConditio
     if groups.missing_controllers:
         found.status = "False"
         found.reason = "MissingControllers" if groups.version else "NoControlGroups"
-        found.message = f"limits of {', '.join(groups.missing_controllers)} are not enforced: {why}"
+        found.message = f"the kernel enforces no limits of {', '.join(groups.missing_controllers)}: {why}"
+        if "memory" in groups.missing_controllers:
+            found.message += (
+                "; the node measures memory instead, so a container can pass its limit for a moment"
+            )
     else:
         found.status, found.reason = "True", "ControlGroupsInUse"
         found.message = "control groups hold pods to their limits"
@@ -60,6 +64,5 @@ def condition(groups: ControlGroups, why: str, now_ns: int) -> core.NodeConditio
 
 
 def not_enforced(limits: Limits, lacking: Sequence[str]) -> list[str]:
-    """The names of a container's limits that this node does not enforce."""
-    wanted: Mapping[str, int] = {"memory": limits.memory, "cpu": limits.cpu_limit}
-    return [name for name, amount in wanted.items() if amount and name in lacking]
+    """The names of a container's limits that this node does not enforce. The spawner holds memory."""
+    return ["cpu"] if limits.cpu_limit and "cpu" in lacking else []

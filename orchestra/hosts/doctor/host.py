@@ -70,6 +70,8 @@ def _control_groups(facts: Facts) -> Iterator[Finding]:
         return
     for name in missing:
         problem = f"the kernel's {name} controller is off, so limits on {name} do not hold"
+        if name == "memory":
+            problem = "the kernel's memory controller is off, so a pod can pass its limit before it is ended"
         if name == "memory" and facts.boot_file and _MEMORY_ON not in facts.kernel_line:
             remedy = f"add `{_MEMORY_WORDS}` to the first line of {facts.boot_file}, and reboot"
             if _MEMORY_ON in facts.boot_line:

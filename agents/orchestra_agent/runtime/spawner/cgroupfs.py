@@ -10,6 +10,8 @@ import time
 from collections.abc import Collection, Iterator
 
 CONTROLLERS = ("memory", "cpu", "cpuacct", "pids")
+# Of version 1. Only containers that are not privileged have a group there.
+DEVICES = "devices"
 # Those that enforce limits.
 LIMITING = frozenset(("memory", "cpu", "pids"))
 # systemd sets one of them to "1" on a group that it delegates.
@@ -84,7 +86,7 @@ def mounts(proc: str) -> Iterator[tuple[str, str, str]]:
             yield "", fields[4], fields[3]
         elif kind == "cgroup":
             for name in options.split(","):
-                if name in CONTROLLERS:
+                if name in CONTROLLERS or name == DEVICES:
                     yield name, fields[4], fields[3]
 
 

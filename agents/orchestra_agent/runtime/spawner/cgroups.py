@@ -17,12 +17,11 @@ import contextlib
 import ctypes
 import errno
 import os
-import resource
 import signal
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
-from orchestra_agent.runtime.spawner import cgroupfs, syscalls
+from orchestra_agent.runtime.spawner import cgroupfs, device_rules, syscalls
 from orchestra_agent.runtime.spawner.state import Serializable
 
 TYPE_CHECKING = False
@@ -74,6 +73,8 @@ class Cgroups(Serializable):
         self.can_fork_into = False
         # The directory of the node's group by controller; version 2 has one, under "".
         self._node_groups: dict[str, str] = {}
+        # The same for the devices controller of version 1, "" without it.
+        self._devices = ""
 
     @classmethod
     def empty(cls) -> Self:
@@ -87,7 +88,7 @@ class Cgroups(Serializable):
         """
         made = cls()
         own = cgroupfs.own_groups(proc)
-        v1 = {key: group for key, (_, group) in own.items() if key}
+        v1 = {key: group for key, (_, group) in own.items() if key in cgroupfs.CONTROLLERS}
         v2 = cgroupfs.read(f"{own[''][0]}/cgroup.controllers").split() if "" in own else []
         reasons = []
         for each in [version] if version else cgroupfs.preferred_versions(v2, v1):
@@ -146,6 +147,26 @@ class Cgroups(Serializable):
             missing = ", ".join(self.missing_controllers)
             self.missing = f"no {missing} controller" if missing else ""
             return
+
+    def find_devices_controller(self, node_tag: int) -> None:
+        """Finds where `deny_devices` makes its groups, if version 1 has the controller."""
+        own = cgroupfs.own_groups("/proc/self")
+        if self.version != 2 and not self._devices and cgroupfs.DEVICES in own:
+            self._devices = f"{own[cgroupfs.DEVICES][1]}/{node_group(node_tag)}"
+
+    def deny_devices(self, group: str, rules: Sequence[device_rules.Rule]) -> bool:
+        """Lets a container's group, which need not exist yet, use no other devices. Whether that was done."""
+        try:
+            if self.version == 2:
+                self.make(group, {})
+                device_rules.attach_program(self._path("", group), rules)
+            elif self._devices:
+                cgroupfs.make(f"{self._devices}/{group}")
+                device_rules.write_list(f"{self._devices}/{group}", rules)
+        except OSError:
+            # The agent is not root, or the kernel has no such programs.
+            return False
+        return self.version == 2 or bool(self._devices)
 
     @property
     def missing_controllers(self) -> list[str]:
@@ -228,7 +249,8 @@ class Cgroups(Serializable):
         # In version 1 moving a whole process waits for every processor, which takes milliseconds; moving one
         # thread, through `tasks`, does not.
         name = "cgroup.procs" if self.version == 2 else "tasks"
-        return [f"{node}/{group}/{name}" for node in self._node_groups.values()]
+        devices = [self._devices] if self._devices and os.path.isdir(f"{self._devices}/{group}") else []
+        return [f"{node}/{group}/{name}" for node in (*self._node_groups.values(), *devices)]
 
     def fork(self, group: str) -> tuple[int, list[str]]:
         """Forks: (pid or 0 in the child, files through which the child has still to join the group).
@@ -296,7 +318,7 @@ class Cgroups(Serializable):
 
         wait: for processes that are still exiting, at most 0.5 s. Otherwise such a group goes with its pod's.
         """
-        for node in self._node_groups.values():
+        for node in filter(None, (*self._node_groups.values(), self._devices)):
             cgroupfs.remove(f"{node}/{group}" if group else node, _REMOVE_S if wait else 0)
 
 
@@ -337,19 +359,13 @@ def _can_fork_into(group: str) -> bool:
         cgroupfs.remove(trial, _REMOVE_S)
 
 
-def join(files: Iterable[str], oom_score: int, memory: int) -> None:
-    """Moves this process, which has one thread, into its group, and sets its OOM score. Raises: OSError.
-
-    memory: the container's limit in bytes, where no group enforces it. Then each process may allocate twice
-    as much: RLIMIT_DATA counts reserved memory too, such as stacks, of which little is ever used.
-    """
+def join(files: Iterable[str], oom_score: int) -> None:
+    """Moves this process, which has one thread, into its group, and sets its OOM score. Raises: OSError."""
     for file in files:
         cgroupfs.write(file, "0")
     # A score below the spawner's own needs privilege; the container runs without it too.
     with contextlib.suppress(PermissionError):
         cgroupfs.write("/proc/self/oom_score_adj", str(oom_score))
-    if memory:
-        resource.setrlimit(resource.RLIMIT_DATA, (2 * memory, 2 * memory))
 
 
 def clear(node_tag: int, proc: str = "/proc/self") -> None:

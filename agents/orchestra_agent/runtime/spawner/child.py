@@ -106,7 +106,7 @@ def run(
             stage = "volumes"
             volumes = rootfs.build(own_root, pod, request)
         # Before the root changes: the container sees /sys/fs/cgroup read-only.
-        cgroups.join(request["cgroup_files"], request.get("oom_score", 0), request["memory"])
+        cgroups.join(request["cgroup_files"], request.get("oom_score", 0))
         # A late import would run a file of the container with all privileges.
         sys.meta_path.clear()
         if enter >= 0:

@@ -171,6 +171,8 @@ class Spawner(state.Serializable):
             if process.ended:
                 del self._supervisor.processes[process.id]
         self._forker.close_sandbox(self._sandboxes.pop(pod))
+        self._supervisor.limit_memory(pod, 0)
+        self._supervisor.memory_volumes.pop(pod, None)
         self._agent.send({"id": self._closing.pop(pod), "ok": True})
 
     # -- requests: each method answers the `op` of its name, which later versions keep ------------------
@@ -190,7 +192,10 @@ class Spawner(state.Serializable):
 
     def _do_open(self, request: dict[str, Any]) -> dict[str, Any]:
         if request["pod"] not in self._sandboxes:
-            self._sandboxes[request["pod"]] = self._forker.open_sandbox(request)
+            sandbox = self._sandboxes[request["pod"]] = self._forker.open_sandbox(request)
+            self._supervisor.limit_memory(sandbox.pod, _memory_of(request))
+            if sandbox.rootfs is not None:
+                self._supervisor.memory_volumes[sandbox.pod] = [sandbox.rootfs.path, *sandbox.tmpfs]
         return {"ok": True}
 
     def _do_network(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -230,6 +235,7 @@ class Spawner(state.Serializable):
         if target and (target not in processes or processes[target].wait_status is not None):
             raise ProcessLookupError(3, f"the target container does not run: {target}")
         self._add(self._forker.start(sandbox, request, processes[target] if target else None))
+        self._supervisor.limit_memory(group_of(request["container"]), _memory_of(request))
 
     def _do_execute(self, request: dict[str, Any]) -> None:
         main = self._supervisor.processes[request["container"]]
@@ -268,7 +274,10 @@ class Spawner(state.Serializable):
         return {"ok": True}
 
     def _do_limit(self, request: dict[str, Any]) -> dict[str, Any]:
-        self._forker.cgroups.limit(group_of(request["name"]), request["limits"])
+        group = group_of(request["name"])
+        self._supervisor.check_memory(group, _memory_of(request))
+        self._forker.cgroups.limit(group, request["limits"])
+        self._supervisor.limit_memory(group, _memory_of(request))
         return {"ok": True}
 
     def _do_stats(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -349,6 +358,12 @@ class Spawner(state.Serializable):
     def _do_shutdown(self, request: dict[str, Any]) -> dict[str, Any]:
         self._supervisor.stop_all()
         return {"ok": True}
+
+
+def _memory_of(request: dict[str, Any]) -> int:
+    """The memory limit in a request, 0 for none."""
+    limit: int = request.get("limits", {}).get("memory", 0)
+    return limit
 
 
 # Every class that the state may have in it.

@@ -12,6 +12,7 @@ import time
 from orchestra_agent.runtime.spawner import (
     cgroups,
     child,
+    device_rules,
     namespaces,
     privilege,
     process_tags,
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
 
 # Descriptors that are left for the spawner itself: one start takes seven for a while.
 _DESCRIPTORS_RESERVED = 24
+_CAP_MKNOD = 1 << 27
 
 
 class Forker(Serializable):
@@ -60,6 +62,7 @@ class Forker(Serializable):
     def open(self) -> Self:
         """Makes the node's control group, and opens the spawner's PID namespace."""
         self.cgroups = cgroups.Cgroups.of(self._node_tag)
+        self.cgroups.find_devices_controller(self._node_tag)
         self.pid_namespaces.open()
         return self
 
@@ -70,6 +73,7 @@ class Forker(Serializable):
             self.node_rootfs.prepare_images()
         if not self.cgroups.version:
             self.cgroups = cgroups.Cgroups.of(self._node_tag)
+        self.cgroups.find_devices_controller(self._node_tag)
 
     def next_tag(self) -> int:
         """A tag for a new container. The counter starts again after four million."""
@@ -154,6 +158,7 @@ class Forker(Serializable):
         try:
             if self.node_rootfs is not None:
                 self.node_rootfs.read_mounts()
+                self._deny_devices(request)
             request["filter"] = privilege.profile_of(request.get("security"), self.data)
             started = self._start_preforked(sandbox, request, tag, ends.inner) if target is None else None
             if started is not None:
@@ -196,6 +201,17 @@ class Forker(Serializable):
         ]
         return process
 
+    def _deny_devices(self, request: dict[str, Any]) -> None:
+        """Keeps a container that is not privileged from the node's devices."""
+        security = request.get("security")
+        if not security or security["privileged"]:
+            return
+        if not self.cgroups.deny_devices(
+            cgroups.group_of(request["container"]), device_rules.rules_of(request)
+        ):
+            # Then it has only the devices that are mounted for it: images have none.
+            security["capabilities"] &= ~_CAP_MKNOD
+
     def _start_preforked(
         self, sandbox: Sandbox, request: dict[str, Any], tag: int, inner: tuple[int, int, int]
     ) -> tuple[int, int, int] | None:
@@ -210,7 +226,7 @@ class Forker(Serializable):
         files = self.cgroups.join_files(cgroups.group_of(request["container"]))
         try:
             pid, pause_pid = self.preforked.start(
-                {**request, "cgroup_files": files, "memory": self._unenforced_memory(request)},
+                {**request, "cgroup_files": files},
                 (tag, self.next_tag()),
                 sandbox.namespaces,
                 node,
@@ -283,13 +299,6 @@ class Forker(Serializable):
             process.deadline = time.monotonic() + request["timeout_ms"] / 1000
         return process
 
-    def _unenforced_memory(self, request: dict[str, Any]) -> int:
-        """The container's memory limit if no control group enforces it, else 0."""
-        if "memory" not in self.cgroups.missing_controllers:
-            return 0
-        limits: dict[str, int] = request.get("limits", {})
-        return limits.get("memory", 0)
-
     def _fork(
         self,
         sandbox: Sandbox,
@@ -300,7 +309,6 @@ class Forker(Serializable):
     ) -> tuple[int, int]:
         """(pid, status descriptor) of a process that runs child.run. Raises: OSError."""
         status_r, status_w = os.pipe2(os.O_CLOEXEC)
-        request["memory"] = self._unenforced_memory(request)
         try:
             pid, cgroup_files = self.cgroups.fork(cgroups.group_of(request["container"]))
             if pid == 0:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import signal
 import time
 from collections.abc import Callable
 
-from orchestra_agent.runtime.spawner import process_tags
+from orchestra_agent.runtime.spawner import memory_limits, process_tags
 from orchestra_agent.runtime.spawner.capture import Capture
 from orchestra_agent.runtime.spawner.connection import AgentLink
 from orchestra_agent.runtime.spawner.descriptors import close_all
@@ -37,7 +38,7 @@ class Supervisor(StatePart):
     has ended.
     """
 
-    TRANSIENT = ("_agent", "_on_end", "_on_start", "_poller")
+    TRANSIENT = ("_agent", "_memory", "_on_end", "_on_start", "_poller")
     STATE_FIELDS: ClassVar = {"processes": "_processes", "is_stopping": "_stopping"}
 
     def __init__(
@@ -61,6 +62,11 @@ class Supervisor(StatePart):
         self._check_at, self._recheck_s = 0.0, RECHECK_S
         # Whether everything is being killed, so that the spawner can end.
         self.is_stopping = False
+        # The memory limits that no control group holds, in bytes by the group of a pod or a container.
+        self._memory_limits: dict[str, int] = {}
+        # By pod: its file systems in memory, which count towards its limit.
+        self.memory_volumes: dict[str, list[str]] = {}
+        self._memory = memory_limits.MemoryWatch()
 
     @property
     def all_ended(self) -> bool:
@@ -153,6 +159,7 @@ class Supervisor(StatePart):
         """Seconds until `check_ending` or `check_deadlines` has something to do."""
         now = time.monotonic()
         found = [process.deadline - now for process in self.processes.values() if process.deadline]
+        found += self._memory.timeouts(self._memory_limits)
         if self._ending:
             found.append(self._check_at - now)
         elif self.is_stopping:
@@ -160,7 +167,10 @@ class Supervisor(StatePart):
         return found
 
     def check_deadlines(self) -> None:
-        """Kills commands that have run for too long."""
+        """Kills commands that have run for too long, and containers that use too much memory."""
+        for process in self._memory.over_limit(self._memory_limits, self.memory_volumes, self._limited):
+            process.oom_killed = True
+            self.kill(process)
         now = time.monotonic()
         for process in list(self.processes.values()):
             if process.deadline and process.deadline <= now and not process.timed_out:
@@ -235,7 +245,8 @@ class Supervisor(StatePart):
         if process.log is not None:
             process.log.close()
         process.ended = True
-        process.oom_killed = self._forker.cgroups.finish(process.group)
+        process.oom_killed |= self._forker.cgroups.finish(process.group)
+        self.limit_memory(process.group, 0)
         if process.failure is None:
             self._agent.send({"event": "exit", **process.describe()})
         else:
@@ -261,6 +272,36 @@ class Supervisor(StatePart):
             "id": process.request, "ok": True, "code": code, "timed_out": process.timed_out,
             "output": process.output.decode(errors="replace"),
         })  # fmt: skip
+
+    # -- memory limits without a memory controller -----------------------------------------------
+
+    def limit_memory(self, group: str, limit: int) -> None:
+        """Holds a pod or a container to so many bytes, if no control group does. 0: no limit."""
+        # Evictions hold the limit of the node's own group.
+        if group and limit and "memory" in self._forker.cgroups.missing_controllers:
+            self._memory_limits[group] = limit
+            self._memory.measure_soon()
+        else:
+            self._memory_limits.pop(group, None)
+
+    def check_memory(self, group: str, limit: int) -> None:
+        """Refuses a new limit for which `limit_memory` would kill at once. Raises: OSError, EBUSY."""
+        if limit and "memory" in self._forker.cgroups.missing_controllers:
+            inside = memory_limits.processes_in(group, self._limited(group))
+            if memory_limits.used_by(inside.values(), limit) > limit:
+                raise OSError(errno.EBUSY, "more memory is in use")
+
+    def _limited(self, *more: str) -> dict[Process, list[int]]:
+        """The processes of each running container that has such a limit, or is in a group of `more`."""
+        groups, cgroups = {*self._memory_limits, *more}, self._forker.cgroups
+        running = (each for each in self.processes.values() if not (each.inside or each.ended or each.killed))
+        limited = [each for each in running if each.pod in groups or each.group in groups]
+        if cgroups.version:
+            return {each: cgroups.processes(each.group) for each in limited}
+        tagged: dict[int, list[int]] = {}
+        for pid, mark in process_tags.tagged():
+            tagged.setdefault(mark, []).append(pid)
+        return {each: tagged.get(process_tags.mark_of(each.tag), []) for each in limited}
 
     # -- kills -----------------------------------------------------------------------------------
 

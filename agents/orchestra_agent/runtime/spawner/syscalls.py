@@ -41,6 +41,10 @@ _CAPABILITY_VERSION_3 = 0x20080522
 # These have the same number on every architecture.
 _SYS_OPEN_TREE, _SYS_MOVE_MOUNT, _SYS_MOUNT_SETATTR = 428, 429, 442
 _SYS_PIDFD_SEND_SIGNAL, _SYS_PIDFD_OPEN = 424, 434
+# By the beginning of the machine's name: for programs of 32 and of 64 bits.
+_SYS_BPF = {("x86_64", "i686"): (357, 321), ("aarch64", "arm"): (386, 280), ("riscv",): (280, 280)}
+_BPF_PROG_LOAD, _BPF_PROG_ATTACH = 5, 8
+_BPF_PROG_TYPE_CGROUP_DEVICE, _BPF_CGROUP_DEVICE, _BPF_F_ALLOW_MULTI = 15, 6, 2
 _MFD_CLOEXEC = 1
 _OPEN_TREE_CLONE, _MOVE_MOUNT_F_EMPTY_PATH = 1, 4
 _AT_RECURSIVE = 0x8000
@@ -239,6 +243,31 @@ def filter_system_calls(program: bytes) -> None:
     """Installs a seccomp filter: classic BPF instructions of 8 bytes each."""
     head = struct.pack("@HP", len(program) // 8, _address(program))
     _check(_libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, _address(head), 0, 0), "seccomp")
+
+
+def filter_devices(group: int, program: bytes) -> None:
+    """Attaches a BPF program of the type CGROUP_DEVICE to an open control group, beside any others."""
+    # union bpf_attr for each command. The kernel wants a licence, and takes an empty one.
+    licence = b"\0"
+    load = struct.pack(
+        "=IIQQ", _BPF_PROG_TYPE_CGROUP_DEVICE, len(program) // 8, *map(_address, (program, licence))
+    )
+    fd = _bpf(_BPF_PROG_LOAD, load)
+    try:
+        _bpf(_BPF_PROG_ATTACH, struct.pack("=IIII", group, fd, _BPF_CGROUP_DEVICE, _BPF_F_ALLOW_MULTI))
+    finally:
+        os.close(fd)
+
+
+def _bpf(command: int, attributes: bytes) -> int:
+    # A 64-bit kernel may run a Python of 32 bits, which has other numbers.
+    machine, is_wide = os.uname().machine, struct.calcsize("P") == 8
+    number = next((pair[is_wide] for names, pair in _SYS_BPF.items() if machine.startswith(names)), 0)
+    if not number:
+        raise OSError(errno.ENOSYS, f"bpf: its number on {machine} is unknown")
+    result: int = _libc.syscall(number, ctypes.c_long(command), attributes, ctypes.c_size_t(len(attributes)))
+    _check(result, "bpf")
+    return result
 
 
 def _address(data: bytes) -> int:

@@ -44,15 +44,15 @@ def test_limits_enforced_condition() -> None:
     assert condition(ControlGroups(2), "", 1).status == "True"
     found = condition(ControlGroups(2, "no memory controller", ("memory",)), "why", 1)
     assert (found.status, found.reason) == ("False", "MissingControllers")
-    assert found.message == "limits of memory are not enforced: why"
-    found = condition(ControlGroups(0, "no control groups", ("memory", "cpu", "pids")), "why", 1)
+    assert found.message.startswith("the kernel enforces no limits of memory: why; the node measures memory")
+    found = condition(ControlGroups(0, "no control groups", ("cpu", "pids")), "why", 1)
     assert (found.reason, found.message) == (
-        "NoControlGroups", "limits of memory, cpu, pids are not enforced: why"
+        "NoControlGroups", "the kernel enforces no limits of cpu, pids: why"
     )  # fmt: skip
 
 
 def test_limits_that_are_not_enforced() -> None:
     assert not_enforced(Limits(cpu_request=100), ["memory", "cpu", "pids"]) == []
-    assert not_enforced(Limits(cpu_limit=100, memory=1), ["memory"]) == ["memory"]
+    assert not_enforced(Limits(cpu_limit=100, memory=1), ["memory"]) == []
     assert not_enforced(Limits(cpu_limit=100, memory=1), []) == []
-    assert not_enforced(Limits(cpu_limit=100, memory=1), ["memory", "cpu", "pids"]) == ["memory", "cpu"]
+    assert not_enforced(Limits(cpu_limit=100, memory=1), ["memory", "cpu", "pids"]) == ["cpu"]
