@@ -51,6 +51,7 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.shutdown import RESTART_SECONDS, AgentShutdown
 from orchestra_agent.streams.server import StreamServer
 from orchestra_agent.volumes.folders import DiskFolders
+from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
 from orchestra_agent.volumes.keeper import VolumeKeeper
 
 if TYPE_CHECKING:
@@ -99,6 +100,7 @@ class Agent:
         """
         settings = self._settings
         settings.data_dir.mkdir(parents=True, exist_ok=True)
+        thaw_abandoned(settings.data_dir / LOCK_FILE)
         mended = await asyncio.to_thread(move_damaged_files, settings.data_dir)
         linger_s = settings.linger_seconds
         if linger_s is None:

@@ -20,7 +20,8 @@ from orchestra_agent.volumes.removal import mounts_below, remove_tree
 # What agents create in their data directory. Other files are kept.
 _FOLDERS: Final = ("pods", "images", "kept", "manifests", "spawner", "identity", "identity.damaged")
 _FILES: Final = (
-    "spawner.sock", "spawner.tag", "spawner.tag.copy", "spawner.log", "spawner.partial", "agent.lock"
+    "spawner.sock", "spawner.tag", "spawner.tag.copy", "spawner.log", "spawner.partial", "pause.lock",
+    "agent.lock",
 )  # fmt: skip
 
 

@@ -31,7 +31,10 @@ _PERIOD_DEFAULT_S = 10
 
 
 class Prober:
-    """The probes of one run of a container. tell: takes the results."""
+    """The probes of one run of a container. tell: takes the results.
+
+    was_paused: whether a volume's copy has paused the pod since a time of the loop. No failure counts then.
+    """
 
     def __init__(
         self,
@@ -39,11 +42,13 @@ class Prober:
         run: int,
         handlers: HandlerRunner,
         tell: Callable[[ProbeResult], Awaitable[None]],
+        was_paused: Callable[[float], bool] = lambda since: False,
     ) -> None:
         self._container = container
         self.run = run
         self.handlers = handlers
         self._tell = tell
+        self._was_paused = was_paused
         self._tasks: dict[Probe, asyncio.Task[None]] = {}
 
     def start(self, started_up: bool, age_ns: int) -> None:
@@ -86,7 +91,7 @@ class Prober:
             outcome = await self._probe(probe, timeout)
             if outcome.passed:
                 wait = period
-            if outcome.passed or loop.time() - counted_at >= period * 0.9:
+            if outcome.passed or (loop.time() - counted_at >= period * 0.9 and not self._was_paused(began)):
                 counted_at = loop.time()
                 result = ProbeResult(
                     self._container.name, self.run, kind, outcome.passed, outcome.message, outcome.errored

@@ -199,7 +199,8 @@ class Runs:
             if found is not None:
                 found.stop()
             handlers = self._handlers(order.container, order.run)
-            found = Prober(self.spec(order.container), order.run, handlers, self._tell)
+            was_paused = partial(self._context.volumes.was_paused, self.pod.metadata.uid)
+            found = Prober(self.spec(order.container), order.run, handlers, self._tell, was_paused)
             self._probers[order.container] = found
         found.start(order.started_up, order.age_ns)
 

@@ -5,7 +5,6 @@ import contextlib
 import json
 import socket
 import sys
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +16,7 @@ from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.streams.call import StreamCall
+from orchestra_agent.volumes import freezer
 from orchestra_agent.volumes.catalog import VolumeCatalog
 
 _WAIT_S: Final = 60.0
@@ -64,6 +64,26 @@ def _make_home(home: Path, data_dir: Path) -> None:
         SystemDisk().sync_directory(folder)
 
 
+class _Pause:
+    """The agent's part in the pause of a volume's pods: it names their processes, and spares their probes."""
+
+    def __init__(self, context: WorkerContext, volume: str) -> None:
+        self._context, self._volume = context, volume
+        self._paused = contextlib.ExitStack()
+        self.lock = context.settings.data_dir / freezer.LOCK_FILE
+
+    async def begin(self) -> list[int]:
+        """Returns a process of each container that is to pause."""
+        pods = self._context.volumes.users(self._volume)
+        self._paused.enter_context(self._context.volumes.pausing(pods))
+        return await self._context.runtime.pids(pods)
+
+    def close(self) -> None:
+        """Ends the pause, also if the processes that should have done so were killed."""
+        freezer.thaw_abandoned(self.lock)
+        self._paused.close()
+
+
 async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) -> None:
     """Waits until an encoded CopyCommand is safe, runs a copier for it, and sends the result on `call`.
 
@@ -75,22 +95,20 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     try:
         if command.verb == CopyCommand.RECEIVE:
             await asyncio.to_thread(_make_home, home, settings.data_dir)
-        paths = home, settings.data_dir / "pause.lock"
-        result = await _run(call, paths, encoded, lambda: context.runtime.pids(catalog.users(command.volume)))
+        with contextlib.closing(_Pause(context, command.volume)) as pause:
+            result = await _run(call, home, encoded, pause)
     except OSError as error:
         raise OrchestraError(f"{error.filename or 'the copier'}: {error.strerror}") from error
     await call.send(result=result)
 
 
-async def _run(
-    call: StreamCall, paths: tuple[Path, Path], command: bytes, pids: Callable[[], Awaitable[list[int]]]
-) -> bytes:
+async def _run(call: StreamCall, home: Path, command: bytes, pause: _Pause) -> bytes:
     async with contextlib.AsyncExitStack() as stack:
         control, their_control = map(stack.enter_context, socket.socketpair())
         data, their_data = map(stack.enter_context, socket.socketpair())
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-X", "utf8", "-m", "orchestra_agent.volumes.copier"),
-            *(*paths, str(their_control.fileno()), command.hex()),
+            *(home, pause.lock, str(their_control.fileno()), command.hex()),
             stdin=their_data.fileno(),
             stdout=their_data.fileno(),
             pass_fds=[their_control.fileno()],
@@ -99,7 +117,7 @@ async def _run(
         stack.push_async_callback(_end, process)
         their_control.close()
         their_data.close()
-        talking = asyncio.create_task(_talk(*await _streams(control, stack), pids))
+        talking = asyncio.create_task(_talk(*await _streams(control, stack), pause))
         stack.callback(talking.cancel)
         await _pass_frames(call, *await _streams(data, stack))
         return await talking
@@ -139,9 +157,7 @@ async def _pass_frames(call: StreamCall, reader: asyncio.StreamReader, writer: a
             await call.send(data=data)
 
 
-async def _talk(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, pids: Callable[[], Awaitable[list[int]]]
-) -> bytes:
+async def _talk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, pause: _Pause) -> bytes:
     with contextlib.closing(writer):
         async for line in reader:
             message = json.loads(line)
@@ -149,6 +165,8 @@ async def _talk(
                 return bytes.fromhex(message["result"])
             if "error" in message:
                 raise OrchestraError(message["error"])
-            if "pause" in message:
-                writer.write(json.dumps(await pids()).encode() + b"\n")
+            if message.get("pause"):
+                writer.write(json.dumps(await pause.begin()).encode() + b"\n")
+            elif "pause" in message:
+                pause.close()
     raise OrchestraError("the process that copies has died: see the agent's log")

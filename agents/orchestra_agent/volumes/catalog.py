@@ -1,7 +1,8 @@
 """The persistent volumes and claims that the master has sent to this node, and the pods that use them."""
 
 import asyncio
-from collections.abc import Callable
+import contextlib
+from collections.abc import Callable, Iterator
 
 from orchestra.objects.volumes import are_bound
 from orchestra.pb import agent_v1_pb2 as wire
@@ -22,6 +23,9 @@ class VolumeCatalog:
         self.failures: dict[str, str] = {}
         self._listed: VolumeCatalog | None = None
         self._used: dict[str, set[str]] = {}
+        # The pods of each pause that is under way, and the loop's time at the end of each pod's last one.
+        self._pauses: list[set[str]] = []
+        self._paused_until: dict[str, float] = {}
         self._listeners: list[Callable[[], None]] = []
 
     def subscribe(self, changed: Callable[[], None]) -> Callable[[], None]:
@@ -112,3 +116,18 @@ class VolumeCatalog:
             self._used[uid] = volumes
         if before != volumes:
             self._notify()
+
+    @contextlib.contextmanager
+    def pausing(self, pods: set[str]) -> Iterator[None]:
+        """Notes that a copy pauses these pods during a `with` block."""
+        self._pauses.append(pods)
+        try:
+            yield
+        finally:
+            self._pauses.remove(pods)
+            ends = self._paused_until | dict.fromkeys(pods, asyncio.get_running_loop().time())
+            self._paused_until = {uid: end for uid, end in ends.items() if uid in self._used}
+
+    def was_paused(self, uid: str, since: float) -> bool:
+        """Whether a copy has paused a pod at any moment since a time of the loop."""
+        return any(uid in pods for pods in self._pauses) or self._paused_until.get(uid, since - 1) >= since

@@ -80,13 +80,13 @@ class PersistentVolumes:
 
     def take(self, node: str) -> None:
         """Makes the pod a user of its claims' volumes. Raises: VolumeFailure, NotKnownYet."""
-        pod = self._pod
+        pod, was_first = self._pod, {volume.metadata.name for volume in self._bound.values()} - self._shared
         self._bound = {
             name: bound_volume(self._catalog, node, pod, name) for name in volumes.claim_names(pod)
         }
         names = {volume.metadata.name for volume in self._bound.values()}
         self._catalog.use(pod.metadata.uid, names)
-        self._shared = {name for name in names if len(self._catalog.users(name)) > 1}
+        self._shared = {name for name in names - was_first if len(self._catalog.users(name)) > 1}
 
     def resume(self) -> None:
         """Makes the pod a user of the volumes that an earlier agent has provided."""
@@ -117,12 +117,11 @@ class PersistentVolumes:
             not wanted.volumeSource.persistentVolumeClaim.readOnly and "ro" not in volume.spec.mountOptions
         )
         is_folder = volume.spec.persistentVolumeSource.HasField("local") and volume.spec.volumeMode != "Block"
-        if group >= 0 and is_writable and is_folder:
+        # A running program may depend on the modes that it has given its files.
+        if group >= 0 and is_writable and is_folder and volume.metadata.name not in self._shared:
             from orchestra_agent.volumes.ownership import give_to_group
 
-            # A running program may depend on the modes that it has given its files.
-            trusts_top = volume.metadata.name in self._shared
-            trusts_top |= self._pod.spec.securityContext.fsGroupChangePolicy == "OnRootMismatch"
+            trusts_top = self._pod.spec.securityContext.fsGroupChangePolicy == "OnRootMismatch"
             give_to_group(Path(f"{self._spawner_root}{path}"), group, trusts_top=trusts_top)
         link = self._directory.link(wanted.name)
         link.parent.mkdir(parents=True, exist_ok=True)

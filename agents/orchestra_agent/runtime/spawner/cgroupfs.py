@@ -9,7 +9,7 @@ import os
 import time
 from collections.abc import Collection, Iterator
 
-CONTROLLERS = ("memory", "cpu", "cpuacct", "pids")
+CONTROLLERS = ("memory", "cpu", "cpuacct", "pids", "freezer")
 # Of version 1. Only containers that are not privileged have a group there.
 DEVICES = "devices"
 # Those that enforce limits.

@@ -117,7 +117,8 @@ class Cgroups(Serializable):
                 self._node_groups[key] = f"{group}/{name}"
                 self._controllers.append(key)
         self.version = 1 if self._node_groups else 0
-        if missing:
+        # No limit depends on the freezer, and the pause of a copy has another way.
+        if missing := [key for key in missing if key != "freezer"]:
             self.missing = f"no {', '.join(missing)} controller: {why}"
 
     def _open_v2(self, top: str, own: str, name: str) -> None:
@@ -285,6 +286,12 @@ class Cgroups(Serializable):
         except OSError:
             return False
         return True
+
+    def thaw(self, group: str) -> None:
+        """Ends the pause of a volume's copy, because in version 1 a frozen process does not die."""
+        if freezer := self._node_groups.get("freezer"):
+            with contextlib.suppress(OSError):
+                cgroupfs.write(f"{freezer}/{group}/freezer.state", "THAWED")
 
     def oom_kills(self, group: str) -> int:
         """How many of a group's processes the OOM killer has ended."""

@@ -309,6 +309,8 @@ class Supervisor(StatePart):
         """Kills all processes of a container, or a command. `check_ending` kills those that were missed."""
         process.killed = True
         process.kill()
+        if not process.inside:
+            self._forker.cgroups.thaw(process.group)
         self._check_at, self._recheck_s = 0.0, RECHECK_S
         if process.own_pids:
             return

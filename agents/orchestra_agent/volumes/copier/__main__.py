@@ -2,15 +2,17 @@
 
 Its arguments are the volume's directory, the lock file for pauses, the descriptor of a socket to the agent,
 and the command in hex. Frames go through stdin and stdout. The socket carries lines of JSON: the copier asks
-the agent for the processes to pause, and ends with `result` or `error`.
+the agent for the processes to pause, says when they go on, and ends with `result` or `error`.
 """
 
+import contextlib
 import ctypes
 import json
+import resource
 import signal
 import socket
 import sys
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
@@ -29,14 +31,20 @@ def main(home: str, lock: str, descriptor: str, command: str) -> None:
     The process dies with the agent, so that it cannot act on an outdated order.
     """
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL))
+    # A walk keeps a descriptor open for each level of folders.
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     agent = socket.socket(fileno=int(descriptor)).makefile("rw")
 
     def tell(**message: object) -> None:
         print(json.dumps(message), file=agent, flush=True)
 
-    def pause() -> AbstractContextManager[None]:
+    @contextlib.contextmanager
+    def pause() -> Iterator[None]:
         tell(pause=True)
-        return paused(json.loads(agent.readline()), Path(lock))
+        with paused(json.loads(agent.readline()), Path(lock)):
+            yield
+        tell(pause=False)
 
     # This empty message fails if the agent has died before the prctl took effect.
     tell()

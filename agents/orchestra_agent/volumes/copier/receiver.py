@@ -115,11 +115,14 @@ class _Writer:
         names = path.split(b"/") if path else [b"."]
         if path and (b"\0" in path or {b"", b".", b".."} & set(names) or len(names) > tree.DEPTH_MAX):
             raise OrchestraError(f"the other node has sent {path[:200]!r}, which is no path in a volume")
-        with contextlib.ExitStack() as stack:
-            fd = stack.enter_context(opened(self._root, _ITSELF | os.O_DIRECTORY))
+        fd = os.open(self._root, _ITSELF | os.O_DIRECTORY)
+        try:
             for name in names[:-1]:
-                fd = stack.enter_context(opened(name, _ITSELF | os.O_DIRECTORY, fd))
+                fd, parent = os.open(name, _ITSELF | os.O_DIRECTORY, dir_fd=fd), fd
+                os.close(parent)
             yield handle_of(fd).encode() + b"/" + names[-1]
+        finally:
+            os.close(fd)
 
     @contextlib.contextmanager
     def _changing(self, path: bytes) -> Iterator[bytes]:
@@ -200,6 +203,9 @@ def _remove(place: bytes) -> None:
 
 def _set_attributes(found: tree.Found, entry: Entry) -> None:
     handle = found.handle
+    if stat.S_ISDIR(found.status.st_mode):
+        # An agent that is not root cannot set the attributes of a read-only directory.
+        os.chmod(handle, 0o700)
     # The owner is set first, because chown clears the setuid bit and capabilities.
     os.chown(handle, entry.uid, entry.gid)
     if (present := tree.attributes_of(handle)) != list(entry.attributes):
@@ -209,4 +215,4 @@ def _set_attributes(found: tree.Found, entry: Entry) -> None:
             os.setxattr(handle, attribute.name, attribute.value)
     if not stat.S_ISLNK(found.status.st_mode):
         os.chmod(handle, stat.S_IMODE(entry.mode))
-    os.utime(handle, ns=(entry.atime_ns, entry.mtime_ns))
+    os.utime(handle, ns=tree.times_of(entry))

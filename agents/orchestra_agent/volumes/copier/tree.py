@@ -13,14 +13,19 @@ from typing import Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb.trees_v1_pb2 import Attribute, Entry, KnownHashes
 
 BLOCK_BYTES: Final = 64 << 10
-DEPTH_MAX: Final = 400
+# No path of PATH_MAX bytes is deeper.
+DEPTH_MAX: Final = 2048
 HASH: Final = struct.Struct(">Q16s")
 _ZEROS: Final = bytes(BLOCK_BYTES)
 # The SELinux label is not copied, because each node's own policy sets it.
 _LABEL: Final = "security.selinux"
+_NS_MAX: Final = (1 << 63) - 1
+# The earliest date that ext4 and XFS keep, in 1901.
+_EARLIEST_NS: Final = (1 - (1 << 31)) * NS_PER_SECOND
 
 Tree = dict[bytes, Entry]
 
@@ -69,38 +74,74 @@ def naming(path: bytes) -> Iterator[None]:
 
 def walk(root: Path) -> Iterator[Found]:
     """Yields everything in a tree, sorted by name, each directory before its content."""
-    with opened(root, os.O_PATH | os.O_DIRECTORY) as fd:
-        yield from _walk(fd, b"", {})
+    linked: dict[tuple[int, int], bytes] = {}
+    # The open files from the root down, each with its path and the names in it that are still to come.
+    levels: list[tuple[int, bytes, list[bytes]]] = [(os.open(root, os.O_PATH | os.O_DIRECTORY), b"", [])]
+    try:
+        while levels:
+            fd, path, names = levels[-1]
+            with naming(path):
+                found = _look_at(fd, path, linked)
+                yield found
+                if stat.S_ISDIR(found.status.st_mode):
+                    names += sorted(os.listdir(found.handle.encode()), reverse=True)
+            _open_next(levels)
+    finally:
+        for fd, _, _ in levels:
+            os.close(fd)
 
 
-def _walk(fd: int, path: bytes, linked: dict[tuple[int, int], bytes]) -> Iterator[Found]:
-    if path.count(b"/") >= DEPTH_MAX:
-        raise OrchestraError(f"directories are nested more than {DEPTH_MAX} deep")
-    with naming(path):
-        status = os.fstat(fd)
-        is_directory, first = stat.S_ISDIR(status.st_mode), path
-        if status.st_nlink > 1 and not is_directory:
-            first = linked.setdefault((status.st_dev, status.st_ino), path)
-        entry = _entry(fd, path, status) if first == path else Entry(path=path, same_as=first)
-        yield Found(entry, handle_of(fd), status)
-        for name in sorted(os.listdir(handle_of(fd).encode())) if is_directory else ():
-            # The pod may have removed it since.
-            with contextlib.suppress(FileNotFoundError), opened(name, os.O_PATH | os.O_NOFOLLOW, fd) as child:
-                yield from _walk(child, os.path.join(path, name), linked)
+def _open_next(levels: list[tuple[int, bytes, list[bytes]]]) -> None:
+    """Closes the levels that are done, and opens the next file as the last level, if there is one."""
+    while levels:
+        fd, path, names = levels[-1]
+        if not names:
+            os.close(levels.pop()[0])
+            continue
+        if len(levels) > DEPTH_MAX:
+            raise OrchestraError(f"directories are nested more than {DEPTH_MAX} deep")
+        name = names.pop()
+        # The pod may have removed it since.
+        with naming(inner := os.path.join(path, name)), contextlib.suppress(FileNotFoundError):
+            levels.append((os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=fd), inner, []))
+            return
+
+
+def _look_at(fd: int, path: bytes, linked: dict[tuple[int, int], bytes]) -> Found:
+    status, first = os.fstat(fd), path
+    if status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode):
+        first = linked.setdefault((status.st_dev, status.st_ino), path)
+    entry = _entry(fd, path, status) if first == path else Entry(path=path, same_as=first)
+    return Found(entry, handle_of(fd), status)
 
 
 def _entry(fd: int, path: bytes, status: os.stat_result) -> Entry:
+    (mtime_far, mtime_ns), (atime_far, atime_ns) = _split(status.st_mtime_ns), _split(status.st_atime_ns)
     return Entry(
         path=path,
         mode=status.st_mode,
         uid=status.st_uid,
         gid=status.st_gid,
-        mtime_ns=status.st_mtime_ns,
-        atime_ns=status.st_atime_ns,
+        mtime_ns=mtime_ns,
+        mtime_far_seconds=mtime_far,
+        atime_ns=atime_ns,
+        atime_far_seconds=atime_far,
         size=status.st_size if stat.S_ISREG(status.st_mode) else 0,
         target=os.readlink(b"", dir_fd=fd) if stat.S_ISLNK(status.st_mode) else b"",
         device=status.st_rdev,
         attributes=attributes_of(handle_of(fd)),
+    )
+
+
+def _split(time_ns: int) -> tuple[int, int]:
+    return (0, time_ns) if abs(time_ns) <= _NS_MAX else divmod(time_ns, NS_PER_SECOND)
+
+
+def times_of(entry: Entry) -> tuple[int, int]:
+    """The times of an entry's last access and modification, in nanoseconds."""
+    return (
+        entry.atime_far_seconds * NS_PER_SECOND + entry.atime_ns,
+        entry.mtime_far_seconds * NS_PER_SECOND + entry.mtime_ns,
     )
 
 
@@ -145,7 +186,7 @@ def compared(entry: Entry) -> bytes:
     """Serializes everything in which a copy must equal its original, which is all but the access time."""
     copy = Entry()
     copy.CopyFrom(entry)
-    copy.atime_ns = 0
+    copy.atime_ns = copy.atime_far_seconds = 0
     return copy.SerializeToString(deterministic=True)
 
 
@@ -153,8 +194,18 @@ def checksum(tree: Tree) -> str:
     """The SHA-256 of all names, attributes and contents."""
     total = hashlib.sha256()
     for path in sorted(tree):
-        total.update(hashlib.sha256(compared(tree[path])).digest())
+        total.update(hashlib.sha256(compared(_with_common_date(tree[path]))).digest())
     return total.hexdigest()
+
+
+def _with_common_date(entry: Entry) -> Entry:
+    """Makes all dates before 1902 alike, and all after 2262: file systems cut them off differently."""
+    if not entry.mtime_far_seconds and entry.mtime_ns >= _EARLIEST_NS:
+        return entry
+    near = Entry()
+    near.CopyFrom(entry)
+    near.mtime_far_seconds, near.mtime_ns = 0, _NS_MAX if entry.mtime_far_seconds > 0 else _EARLIEST_NS
+    return near
 
 
 def load_hashes(file: Path) -> dict[str, bytes]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from functools import partial
 from typing import Any
 
 from orchestra.pb import core
@@ -10,6 +11,7 @@ from orchestra_agent.life.plans import NS, Probe
 from orchestra_agent.pods.handlers import HandlerRunner
 from orchestra_agent.pods.probes import Prober
 from orchestra_agent.runtime.contract import CommandResult
+from orchestra_agent.volumes.catalog import VolumeCatalog
 
 SECONDS = 60
 
@@ -26,7 +28,8 @@ class Asked:
         self.answers: asyncio.Queue[ProbeResult] = asyncio.Queue()
         # Only exec handlers use the runtime.
         target = HandlerRunner(None, "u/c/1", "127.0.0.1", ())  # type: ignore[arg-type]
-        self.prober = Prober(container, 1, target, self.answers.put)
+        self.catalog = VolumeCatalog()
+        self.prober = Prober(container, 1, target, self.answers.put, partial(self.catalog.was_paused, "u"))
 
     async def answer(self, *, started_up: bool = True, age_s: int = 0) -> ProbeResult:
         self.prober.start(started_up, age_s * NS)
@@ -55,6 +58,15 @@ async def test_early_failures_do_not_count() -> None:
     asyncio.get_running_loop().call_later(0.1, server.listen)
     with server:
         assert (await asked.answer(started_up=False)).passed
+
+
+async def test_a_failure_during_the_pause_of_a_copy_does_not_count() -> None:
+    server = socket.socket()
+    server.bind(("127.0.0.1", 0))
+    asked = Asked(Probe.LIVENESS, server.getsockname()[1], periodSeconds=1)
+    asyncio.get_running_loop().call_later(0.3, server.listen)
+    with server, asked.catalog.pausing({"u"}):
+        assert (await asked.answer(age_s=1)).passed
 
 
 async def test_liveness_probe_begins_after_a_period() -> None:

@@ -5,9 +5,11 @@ import io
 import mmap
 import os
 import random
+import signal
 import stat
 import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
 
@@ -16,13 +18,16 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.trees_v1_pb2 import Block, Entry
-from orchestra_agent.runtime.spawner import process_tags
-from orchestra_agent.volumes.copier import sender
+from orchestra_agent.runtime.spawner import cgroupfs, process_tags
+from orchestra_agent.runtime.spawner.cgroups import Cgroups, node_group
+from orchestra_agent.volumes import freezer
+from orchestra_agent.volumes.copier import sender, tree
 from orchestra_agent.volumes.copier.frames import Frames
 from orchestra_agent.volumes.copier.pause import paused
 from orchestra_agent.volumes.copier.tree import BLOCK_BYTES
 from orchestra_agent.volumes.copier.verbs import carry_out
 from orchestra_agent.volumes.removal import remove_tree
+from tests.needs import needs_root
 
 FILE, LINK = stat.S_IFREG | 0o644, stat.S_IFLNK | 0o777
 
@@ -82,6 +87,48 @@ def test_a_copy_keeps_owners_modes_times_links_and_attributes(home):
     copy(home, "copy")
     assert (home / "copy/hard").stat().st_atime_ns == 5
     assert facts(home / "copy") == facts(data)
+
+
+@pytest.mark.parametrize("year", [-5000, 1700, 1950, 2300, 9999])
+def test_any_date_is_copied_also_to_a_file_system_that_cuts_it_off(home, year):
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as wide:
+        (home / "data").rmdir()
+        (home / "data").symlink_to(wide)
+        time_ns = (year - 1970) * 31_556_952 * 10**9 + 7
+        for path in (home / "data/file", home / "direct"):
+            path.touch()
+            os.utime(path, ns=(time_ns, time_ns))
+        made = copy(home, "copy")
+    ours, direct = (home / "copy/file").stat(), (home / "direct").stat()
+    assert (ours.st_mtime_ns, ours.st_atime_ns) == (direct.st_mtime_ns, direct.st_atime_ns)
+    assert run(home, "COPY", source="copy", target="restored").checksum == made.checksum
+
+
+def test_sockets_and_paths_beyond_path_max_are_copied(home, monkeypatch):
+    names = ["n" * 255] * 20 + ["d"] * 400
+    monkeypatch.chdir(home / "data")
+    for name in names:
+        os.mkdir(name)
+        os.chdir(name)
+    os.mknod("socket", stat.S_IFSOCK | 0o640)
+    copy(home, "copy")
+    os.chdir(home / "copy")
+    for name in names:
+        os.chdir(name)
+    assert stat.S_ISSOCK(os.stat("socket").st_mode)
+    remove_tree(home)
+
+
+def test_a_walk_passes_over_what_vanishes_under_it(home):
+    for name in ("a/inner", "b", "c"):
+        (home / "data" / name).mkdir(parents=True)
+    seen = []
+    for found in tree.walk(home / "data"):
+        seen.append(found.entry.path)
+        if found.entry.path == b"a":
+            remove_tree(home / "data/a")
+            remove_tree(home / "data/b")
+    assert seen == [b"", b"a", b"c"]
 
 
 def test_only_changed_blocks_travel_and_holes_stay(home):
@@ -244,3 +291,60 @@ def test_a_pause_that_takes_too_long_ends_and_spoils_the_copy(container, tmp_pat
     process, _ = container
     with pytest.raises(OrchestraError, match="takes longer"), paused([process.pid], tmp_path / "lock", 0.05):
         echo(process)
+
+
+@pytest.fixture(params=sorted({"", "freezer"} & set(cgroupfs.own_groups("/proc/self"))))
+def switch(request, container):
+    """Puts the container into a group, in each version that has a freezer here."""
+    _, tag = container
+    top, node = cgroupfs.own_groups("/proc/self")[request.param][1], node_group(tag)
+    cgroupfs.make(group := f"{top}/{node}/pod/main.1")
+    for pid in (pids := process_tags.members(tag)):
+        cgroupfs.write(f"{group}/cgroup.procs", str(pid))
+    yield (found := freezer.switch_of(pids[0]))
+    freezer.thaw([found])
+    for pid in process_tags.members(tag):
+        cgroupfs.write(f"{top}/cgroup.procs", str(pid))
+    cgroupfs.remove(f"{top}/{node}", 5)
+
+
+@needs_root
+def test_a_container_with_a_group_is_frozen_and_not_stopped(container, switch, tmp_path):
+    process, _ = container
+    with paused([process.pid], tmp_path / "lock", 600):
+        freezer.thaw_abandoned(tmp_path / "lock")
+        assert freezer.is_frozen(switch)
+        assert os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOHANG) is None
+    echo(process)
+
+
+@needs_root
+def test_a_container_goes_on_when_the_process_that_froze_it_is_killed(container, switch, tmp_path):
+    process, _ = container
+
+    def kill_the_pause():
+        children = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
+        (pausing,) = (pid for pid in children if "copier.pause" in Path(f"/proc/{pid}/cmdline").read_text())
+        os.kill(int(pausing), signal.SIGKILL)
+
+    with pytest.raises(OrchestraError), paused([process.pid], tmp_path / "lock", 600):
+        kill_the_pause()
+    assert not freezer.is_frozen(switch)
+    echo(process)
+
+
+@needs_root
+def test_the_spawner_can_kill_a_frozen_container(container, tmp_path):
+    process, tag = container
+    groups = Cgroups.of(tag)
+    try:
+        groups.make("pod", {})
+        groups.make("pod/main.1", {})
+        for file in groups.join_files("pod/main.1"):
+            cgroupfs.write(file, str(process.pid))
+        with paused([process.pid], tmp_path / "lock", 600):
+            process.kill()
+            groups.thaw("pod/main.1")
+            assert process.wait(60) == -signal.SIGKILL
+    finally:
+        groups.remove("", wait=True)

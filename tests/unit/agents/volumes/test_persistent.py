@@ -8,11 +8,13 @@ import pytest
 
 from orchestra.objects import volumes
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra.pb import core
+from orchestra.pb import core, storage
 from orchestra_agent.volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.folders import DiskFolders
 from orchestra_agent.volumes.keeper import VolumeKeeper
 from orchestra_agent.volumes.ownership import give_to_group
+from orchestra_agent.volumes.persistent import PersistentVolumes, VolumeAccess
 from orchestra_agent.volumes.system_mounts import format_if_blank, nfs_arguments
 from tests.conformance.claims import volume
 from tests.conformance.place import message
@@ -61,6 +63,22 @@ def test_fs_group_stays_in_the_volume(tmp_path: Path) -> None:
         0o600,
         0o600,
     ]
+
+
+def test_fs_group_changes_nothing_while_another_pod_uses_the_volume(tmp_path: Path) -> None:
+    (key := tmp_path / "data/key").parent.mkdir()
+    key.touch(0o600)
+    catalog, made = VolumeCatalog(), message(volume("v", "n1", local={"path": str(key.parent)}))
+    catalog.volumes["v"] = made
+    catalog.claims["", "c"] = storage.PersistentVolumeClaim(spec={"volumeName": "v"})
+    pod = core.Pod(metadata={"uid": "second"})
+    pod.spec.volumes.add(name="v").volumeSource.persistentVolumeClaim.claimName = "c"
+    for others, mode in (({"v"}, 0o600), (set(), 0o660)):
+        catalog.use("first", others)
+        taken = PersistentVolumes(pod, PodDirectory.of(tmp_path, pod), VolumeAccess(catalog), "")
+        taken.take("n1")
+        taken.provide(pod.spec.volumes[0], os.getegid())
+        assert key.stat().st_mode & 0o777 == mode
 
 
 @pytest.mark.parametrize("at", [0, 1 << 16, (16 << 20) - 1])
