@@ -1,13 +1,16 @@
 """A folder in an S3-like store, as a place for backups."""
 
+import base64
 import contextlib
 import hashlib
+import io
 import re
 import ssl
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any
-from xml.etree.ElementTree import ParseError, fromstring
+from xml.etree.ElementTree import Element, ParseError, SubElement, fromstring, tostring
 
 import aiohttp
 from aiohttp_s3_client import S3Client
@@ -18,6 +21,9 @@ from orchestra.master.backups.credentials import load_credentials
 from orchestra.master.backups.settings import BucketAddress
 
 _TIMEOUT = aiohttp.ClientTimeout(connect=30, sock_read=120)
+# A part is held in memory. S3 takes at most 5 GB in one request, and 10,000 parts.
+PART_BYTES = 16 << 20
+_PARTS_MAX = 10_000
 _PAGES_MAX = 200
 _PAGE_BYTES_MAX = 8 << 20
 _REMEDIES = {
@@ -53,14 +59,40 @@ class Bucket:
         raise OrchestraError(f"{self._address}: has too many objects: give backups a folder of their own")
 
     async def put(self, name: str, source: Path) -> None:
-        """Uploads a file in one request, with a checksum that the store verifies."""
+        """Uploads a file, in parts if it is large. The object appears only when it is whole."""
+        size = source.stat().st_size
+        part_bytes = max(PART_BYTES, -(-size // _PARTS_MAX))
         with source.open("rb") as file:
-            digest, size = hashlib.file_digest(file, "sha256").hexdigest(), file.tell()
-            file.seek(0)
-            async with self._request(
-                "write", "PUT", name, data=file, data_length=size, content_sha256=digest
-            ):
-                pass
+            if size <= part_bytes:
+                await self._send(name, file.read())
+            else:
+                await self._put_parts(name, iter(partial(file.read, part_bytes), b""))
+
+    async def _put_parts(self, name: str, parts: Iterable[bytes]) -> None:
+        async with self._request("write", "POST", name, b"", params={"uploads": ""}) as response:
+            upload = {"uploadId": fromstring(await _body(response)).findtext("{*}UploadId", "")}
+        try:
+            listing = Element("CompleteMultipartUpload")
+            for number, data in enumerate(parts, 1):
+                part = SubElement(listing, "Part")
+                SubElement(part, "PartNumber").text = str(number)
+                SubElement(part, "ETag").text = await self._send(name, data, partNumber=str(number), **upload)
+            async with self._request("write", "POST", name, tostring(listing), params=upload) as response:
+                # S3 answers 200 before it joins the parts, and reports a failure in the body.
+                if (answer := fromstring(await _body(response))).tag.endswith("Error"):
+                    raise OrchestraError(f"cannot write {self._address}/{name}: {answer.findtext('{*}Code')}")
+        except OrchestraError as error:
+            try:
+                async with self._request("delete the parts of", "DELETE", name, params=upload):
+                    pass
+            except OrchestraError as also:
+                raise OrchestraError(f"{error}; {also}") from error
+            raise
+
+    async def _send(self, name: str, data: bytes, **query: str) -> str:
+        """Uploads an object or one of its parts, and returns the ETag."""
+        async with self._request("write", "PUT", name, data, params=query) as response:
+            return response.headers.get("ETag", "")
 
     async def get(self, name: str, target: Path) -> None:
         """Downloads an object to `target`."""
@@ -76,7 +108,7 @@ class Bucket:
 
     @contextlib.asynccontextmanager
     async def _request(
-        self, verb: str, method: str, name: str, **options: Any
+        self, verb: str, method: str, name: str, body: bytes | None = None, **options: Any
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Sends a request for the object `name`, or for the bucket itself if that is "".
 
@@ -85,6 +117,13 @@ class Bucket:
         address = self._address
         path = f"{address.bucket}/{address.prefix}{name}" if name else address.bucket
         failed = f"cannot {verb} {address}/{name} at {address.endpoint}"
+        if body is not None:
+            # A bucket with Object Lock refuses a body without Content-MD5. The signature covers the SHA-256.
+            md5 = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
+            options["headers"] = {"Content-MD5": md5, "Content-Type": "application/octet-stream"}
+            options.update(
+                data=io.BytesIO(body), data_length=len(body), content_sha256=hashlib.sha256(body).hexdigest()
+            )
         try:
             # A backup goes to the endpoint that was named, and nowhere else.
             async with self._client.request(method, path, allow_redirects=False, **options) as response:
@@ -140,5 +179,8 @@ async def open_bucket(address: BucketAddress) -> AsyncIterator[Bucket]:
         tls = ssl.create_default_context(cafile=address.ca_file or None)
     except OSError as error:
         raise OrchestraError(f"--s3-ca-file: {address.ca_file} is no file with a certificate") from error
+    # These are curl's rules under every Python. From 3.13 on, the default refuses an authority without the
+    # extension keyUsage, which a plain `openssl req -x509` leaves out.
+    tls.verify_flags = tls.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), timeout=_TIMEOUT) as session:
         yield Bucket(S3Client(session, address.endpoint, credentials=credentials), address)

@@ -1,18 +1,28 @@
 """What a backup deletes, and what goes wrong in a place."""
 
+import base64
+import hashlib
+import random
 import shutil
+import ssl
+import subprocess
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from orchestra.base.errors import OrchestraError
 from orchestra.master.backups.job import Job, Outcome
 from orchestra.master.backups.places import open_place
 from orchestra.master.backups.plan import Backup
+from orchestra.master.backups.s3 import PART_BYTES
+from orchestra.master.backups.settings import BucketAddress
 from orchestra.master.backups.worker import carry_out
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.replication.backup import write_backup
 from orchestra.store.replication.member import Member
 from tests.integration.access.secure_master import secure_master, typed
+from tests.needs import needs
 
 SERIES = "a" * 12
 
@@ -72,3 +82,41 @@ async def test_refusals_of_a_store_name_their_remedy(bucket, tmp_path):
     ):
         code, _, err = await typed(f"snapshot status {' '.join(bucket.flags)} {words}")
         assert (code, said in err) == (1, True), err
+
+
+async def test_a_large_backup_goes_in_parts(bucket, tmp_path):
+    (file := tmp_path / "file").write_bytes(data := random.Random(1).randbytes(PART_BYTES + 1))
+    async with open_place(bucket.location) as place:
+        await place.put("large", file)
+        await place.get("large", tmp_path / "back")
+    assert (tmp_path / "back").read_bytes() == data
+
+
+@needs("openssl")
+async def test_a_locked_bucket_behind_a_plain_authority_takes_a_backup(tmp_path, monkeypatch):
+    script = """
+        openssl ecparam -name prime256v1 -genkey -out key
+        openssl req -x509 -key key -subj /CN=home -out ca.crt
+        echo subjectAltName=IP:127.0.0.1 >names
+        openssl req -new -key key -subj /CN=store |
+            openssl x509 -req -CA ca.crt -CAkey key -CAcreateserial -extfile names -out store.crt"""
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True, capture_output=True)  # noqa: ASYNC221
+    (tmp_path / "s3").write_text("AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\n")
+    serving = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    serving.load_cert_chain(tmp_path / "store.crt", tmp_path / "key")
+
+    def as_in_python_3_13(make=ssl.create_default_context, **options):
+        context = make(**options)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context
+
+    async def locked(request):
+        md5 = base64.b64encode(hashlib.md5(await request.read()).digest()).decode()
+        return web.Response(status=200 if request.headers.get("Content-MD5") == md5 else 400)
+
+    monkeypatch.setattr(ssl, "create_default_context", as_in_python_3_13)
+    server = RawTestServer(locked)
+    await server.start_server(ssl=serving)
+    files = str(tmp_path / "s3"), str(tmp_path / "ca.crt")
+    async with server, open_place(BucketAddress(str(server.make_url("")), "b", "", "r", *files)) as place:
+        await place.put("backup", tmp_path / "names")
