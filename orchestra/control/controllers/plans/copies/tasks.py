@@ -21,6 +21,7 @@ from orchestra.objects import names
 from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Chore, Copies, Copy, Ended, Task
+from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 REFUSALS_MAX: Final = 3
@@ -79,7 +80,9 @@ def _in_the_way(copies: Copies, task: Task) -> list[Chore]:
 
 def _problem(seen: Seen, copies: Copies, task: Task) -> tuple[str, int | None]:
     """Returns what blocks the task ("" if nothing does), and the time at which to give the task up."""
-    senders = {record.COPYING: _source(seen, copies, task).node, record.STOPPING: seen.node}
+    senders = {record.COPYING: _source(seen, copies, task).node}
+    if task.verb != record.RESTORE:
+        senders[record.STOPPING] = seen.node
     needed = [task.node, senders.get(task.stage, task.node)]
     for node in needed + [node for chore in _in_the_way(copies, task) for node in chores.needed(seen, chore)]:
         if (lost_ns := seen.lost_ns(node)) is not None:
@@ -168,7 +171,10 @@ def _advance(seen: Seen, copies: Copies, task: Task) -> Step:
     if task.stage == record.STOPPING:
         # Later pods wait for the hold's end. Deleting those would only make their controller create more.
         if pods := [
-            pod for pod in seen.pods if pod.metadata.uid in task.pods or pod.status.phase == "Running"
+            pod
+            for pod in seen.pods
+            if (pod.metadata.uid in task.pods or pod.status.phase == "Running")
+            and not _is_left_behind(seen, task, pod)
         ]:
             running = [pod for pod in pods if not is_deleting(pod)]
             return Stop(running) if running else Wait()
@@ -181,6 +187,12 @@ def _advance(seen: Seen, copies: Copies, task: Task) -> Step:
         target = ""
     commands = seen.copying(source.node, source.folder, task.node, target)
     return seen.when_due(Run(_job(task), [commands], partial(_copied, seen, copies, task)))
+
+
+def _is_left_behind(seen: Seen, task: Task, pod: core.Pod) -> bool:
+    """Whether a deleted pod is on a lost node that a restore leaves. It cannot reach the restored data."""
+    node = pod.spec.nodeName
+    return task.verb == record.RESTORE and is_deleting(pod) and node != task.node and not seen.is_up(node)
 
 
 def _copied(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Write:

@@ -247,3 +247,13 @@ def test_the_replica_of_an_unchanged_volume_writes_nothing_to_the_store():
     world.now += 61 * S
     assert isinstance(world.step(), Run)
     assert world.volume.metadata.resourceVersion == before
+
+
+def test_a_snapshot_is_restored_elsewhere_long_after_the_node_with_its_pod_was_lost():
+    world = World()
+    world.ask("snapshot", "n2", "one")
+    world.settle()
+    world.lost["n1"], world.now = world.now, world.now + 3600 * S
+    world.ask("restore", "n2", "one")
+    assert any(isinstance(world.step(), Wait) for _ in range(20))
+    assert (world.copies.ended.failed, world.node) == (False, "n2")
