@@ -6,6 +6,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from orchestra.base.errors import BadRequest, Expired, InternalError
+from orchestra.client.backups import BackupCalls
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, UNARY_SECONDS_DEFAULT, Connection
 from orchestra.client.credentials import Credentials, find_credentials, find_server
 from orchestra.client.images import ImageCalls
@@ -36,7 +37,7 @@ _OUTCOMES: dict[int, Outcome] = {
 }
 
 
-class Client(ImageCalls, MastersCalls, PodCalls, SecurityCalls, UsageCalls):
+class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, UsageCalls):
     """A connection to a cluster, given by one or several masters' addresses: `Client("a:7070,b:7070")`.
 
     It switches to another address when a master cannot be reached. Returned objects belong to the caller, who

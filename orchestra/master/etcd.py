@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.api.grpc.backups import BackupsService
 from orchestra.api.grpc.members import Members
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
@@ -73,7 +74,7 @@ class EtcdBackend:
         supervisor.start("presence", lambda: self._presence.keep(api_address))
         await self._stack.enter_async_context(self._election)
 
-    def lead(self, supervisor: Supervisor, recorder: Recorder) -> None:
+    def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
         """Compacts etcd's history, which etcd does not do by itself."""
         supervisor.start("compactor", EtcdCompactor(self._store).run)
 

@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator
 from functools import partial
 
 from orchestra.aio import notify
-from orchestra.aio.rpc.contract import Http1
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
@@ -24,6 +23,7 @@ from orchestra.base.live import Live
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.images.registry.disk import FOLDER
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.api_endpoints import MasterEndpoints
 from orchestra.master.backend import StoreBackend
@@ -109,6 +109,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             actors=lambda: (*supervisor.status(), *runner.actors()),
             add_metrics=backend.add_metrics,
         )
+        registry = _start_registry(backend, settings, supervisor, stack)
         server = ApiServer(
             objects,
             info,
@@ -117,7 +118,8 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             members=backend.members,
             guard=PortGuard(gate, RULES),
             tls=gate.keys.dial_tls,
-            http1=_start_registry(backend, settings, supervisor, stack),
+            http1=registry.protocol,
+            registry=registry,
         )
         services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
         server.add(services["Identity"], IdentityService(gate, objects, lambda: server.hub))
@@ -130,7 +132,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
         )
 
         def lead(tasks: Supervisor, recorder: Recorder) -> None:
-            backend.lead(tasks, recorder)
+            backend.lead(tasks, recorder, server.backups)
             tasks.start("encryption", secrets.reseal)
 
         runner = LeaderRunner(
@@ -163,17 +165,17 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
 
 def _start_registry(
     backend: StoreBackend, settings: MasterSettings, supervisor: Supervisor, stack: contextlib.AsyncExitStack
-) -> Http1:
+) -> RegistryService:
     registry = RegistryService(
         backend.store,
         backend.gate,
-        None if settings.etcd else settings.data_dir / "registry",
+        None if settings.etcd else settings.data_dir / FOLDER,
         backend,
         (host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),
     )
     registry.start(supervisor)
     stack.push_async_callback(registry.close)
-    return registry.protocol
+    return registry
 
 
 def _controller_settings(settings: MasterSettings) -> ControllerSettings:

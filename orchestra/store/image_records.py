@@ -18,6 +18,8 @@ TAGS, MANIFESTS, BLOBS = "tags", "manifests", "blobs"
 # This key is written whenever the record of a manifest or blob is removed, so that one comparison tells
 # whether all records are still there.
 REMOVALS: Final = b"/registry/imageremovals.orchestra.dev"
+# In a backup, a piece has this prefix and its digest as its name.
+PIECE_ITEMS: Final = "images/"
 
 
 class Record(NamedTuple):

@@ -93,7 +93,7 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     await _until_safe(command, catalog, settings.name)
     home = settings.data_dir / volumes.home_of(catalog.volumes[command.volume])
     try:
-        if command.verb == CopyCommand.RECEIVE:
+        if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT):
             await asyncio.to_thread(_make_home, home, settings.data_dir)
         with contextlib.closing(_Pause(context, command.volume)) as pause:
             result = await _run(call, home, encoded, pause)
@@ -150,6 +150,8 @@ async def _pass_frames(call: StreamCall, reader: asyncio.StreamReader, writer: a
             if not writer.is_closing():
                 writer.write(message.data)
                 await writer.drain()
+                if message.end:
+                    writer.write_eof()
 
     call.receive(write)
     with contextlib.suppress(ConnectionError):

@@ -4,7 +4,7 @@ The bytes are in the leader's memory only, a few pieces at a time. Nodes need no
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
 from typing import Final
 
@@ -38,6 +38,23 @@ async def run_commands(hub: AgentHub, commands: Sequence[tuple[str, CopyCommand]
 async def _run(
     hub: AgentHub, node: str, command: CopyCommand, inbox: asyncio.Queue[bytes], outbox: asyncio.Queue[bytes]
 ) -> CopyResult:
+    async def data() -> AsyncIterator[bytes]:
+        while True:
+            yield await inbox.get()
+
+    async with aclosing(converse(hub, node, command, data())) as outputs:
+        while isinstance(output := await anext(outputs), bytes):
+            await outbox.put(output)
+    return output
+
+
+async def converse(
+    hub: AgentHub, node: str, command: CopyCommand, data: AsyncIterator[bytes] | None = None
+) -> AsyncGenerator[bytes | CopyResult, None]:
+    """Runs a command on a node with `data` as its input. Yields what it sends, and last its result.
+
+    Raises: as `run_commands`.
+    """
     session = hub.session(node)
     if session is None:
         raise Unavailable(f'the agent of node "{node}" is not connected')
@@ -48,16 +65,19 @@ async def _run(
         return agent.MasterMessage(open_stream=agent.OpenStream(id=id_, copy=command.SerializeToString()))
 
     async def inputs() -> AsyncIterator[bytes]:
-        while True:
-            yield streams.StreamInput(data=await inbox.get()).SerializeToString()
+        if data is not None:
+            async for each in data:
+                yield streams.StreamInput(data=each).SerializeToString()
+        yield streams.StreamInput(end=True).SerializeToString()
 
     try:
         async with aclosing(open_stream(hub, session, "volume's data", order, inputs())) as outputs:
             async for encoded in outputs:
                 output = streams.StreamOutput.FromString(encoded)
                 if output.HasField("result"):
-                    return CopyResult.FromString(output.result)
-                await outbox.put(output.data)
+                    yield CopyResult.FromString(output.result)
+                    return
+                yield output.data
     except BadRequest as error:
         raise BadRequest(f'node "{node}": {error.message}') from None
     raise Unavailable(f'the agent of node "{node}" has sent no result')

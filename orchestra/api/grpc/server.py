@@ -8,6 +8,7 @@ from orchestra.aio.rpc.contract import Guard, Http1
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.api.grpc.agent_service import AgentsService, Changed
+from orchestra.api.grpc.backups import BACKUPS, BackupsService
 from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
 from orchestra.api.grpc.forwarding import Forwarding
 from orchestra.api.grpc.images import IMAGES, ImagesService
@@ -17,6 +18,7 @@ from orchestra.api.grpc.metrics import MetricsService
 from orchestra.api.grpc.objects import ObjectsService
 from orchestra.api.grpc.streams import StreamsService
 from orchestra.control.agents.hub import AgentHub
+from orchestra.images.registry.service import RegistryService
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import metrics_v1_pb2 as metrics
@@ -35,13 +37,14 @@ def _no_leader() -> Leader | None:
 
 
 class ApiServer:
-    """Objects, Logs, Streams, Metrics, Images, Cluster, Agents, health and reflection.
+    """Objects, Logs, Streams, Metrics, Images, Cluster, Agents, Backups, health and reflection.
 
     It runs as long as the process, whether this master leads or not; serve_agents() and stop_agents() follow
     its leadership.
     objects: writes without a leader's guards. leader: the current leader, this master included.
     leader_changed: returns when it is another (LeaderElection.changed). members: None when the store is an
     external etcd cluster. guard: None lets every caller in. tls: for calls to the leader.
+    registry: None if this master keeps no images.
     """
 
     def __init__(
@@ -56,6 +59,7 @@ class ApiServer:
         guard: Guard | None = None,
         tls: TlsFor = no_tls,
         http1: Http1 | None = None,
+        registry: RegistryService | None = None,
     ) -> None:
         self.objects = ObjectsService(objects)
         self._store = objects
@@ -88,6 +92,8 @@ class ApiServer:
         )
         add(IMAGES, ImagesService(objects, self._agents, self._forwarding))
         add(agent.DESCRIPTOR.services_by_name["Agents"], self._agents)
+        self.backups = BackupsService(objects, self._agents, self._forwarding, registry)
+        add(BACKUPS, self.backups)
 
     @property
     def hub(self) -> AgentHub | None:

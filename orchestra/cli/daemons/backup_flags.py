@@ -25,6 +25,8 @@ FLAGS = (
     Flag("backup-schedule", 'When to back up: "30 2 * * *", @hourly or "@every 6h".', default="@daily"),
     Flag("backup-time-zone", "The time zone of --backup-schedule, such as Europe/Berlin (default: UTC)."),
     Flag("backup-keep", "How many scheduled backups to keep; 0 keeps all.", shape="int", default=7),
+    Flag("backup-images", "Scheduled backups also hold the images that were pushed.", shape="bool"),
+    Flag("backup-volumes", "Scheduled backups also hold the data of all volumes.", shape="bool"),
     *S3_FLAGS,
 )
 
@@ -45,7 +47,9 @@ def backups_of(options: Any) -> BackupSettings | None:
     elif not location.credentials_file:
         # A file can be mended while the master runs, but its environment cannot.
         load_credentials("")
-    return BackupSettings(_schedule(options), location, options.backup_keep)
+    return BackupSettings(
+        _schedule(options), location, options.backup_keep, options.backup_images, options.backup_volumes
+    )
 
 
 def _refuse(options: Any, flags: tuple[Flag, ...], needed: str) -> None:

@@ -1,268 +1,15 @@
-"""`orchestra snapshot` saves the store to a file, and restores a new cluster from it."""
+"""`orchestra snapshot` saves a cluster to a file, and restores a new one from it.
 
-import asyncio
-from pathlib import Path
-from typing import TYPE_CHECKING
+This module has only the flags and the help of its subcommands.
+"""
 
-from orchestra.aio.waiting import in_thread
-from orchestra.base.errors import Forbidden, NotSupported, OrchestraError, UsageError
-from orchestra.base.files import file_to_replace
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.backup_flags import S3_FLAGS
 from orchestra.cli.flags import NO_HEADERS, Flag
-from orchestra.cli.printing.sizes import size_text
-from orchestra.cli.session import Session
-from orchestra.cli.verbs.stored_backups import local_backup, print_backups, refuse_keys_among_backups
-from orchestra.pb.trust_v1_pb2 import Keyring
-
-if TYPE_CHECKING:
-    from orchestra.store.replication.backup import BackupInfo
-    from orchestra.store.replication.bootstrap import Bootstrap
+from orchestra.cli.verbs import snapshot_commands as do
 
 _OUTPUT = Flag("output", "json or yaml.", "o")
 _KEY_FILE = Flag("key-file", "The file with the keys of the backup's Secrets (default: FILE.keys).")
-_COLUMNS = ("HASH", "REVISION", "KEYS", "SIZE")
-
-
-def _file(session: Session) -> Path:
-    if len(session.words) != 1:
-        raise UsageError("exactly one FILE is required")
-    return Path(session.words[0])
-
-
-def _form(session: Session) -> str:
-    form = str(session.options.output)
-    if form not in ("", "json", "yaml"):
-        raise UsageError("--output must be 'yaml' or 'json'")
-    return form
-
-
-def _tell(session: Session, info: "BackupInfo", more: dict[str, object] | None = None) -> None:
-    """Prints a summary of a backup. `more` holds additional fields for -o json and yaml."""
-    form = _form(session)
-    if form:
-        from orchestra.cli.printing.structured import STRUCTURED
-
-        fields = {
-            "hash": info.hash,
-            "revision": info.revision,
-            "totalKey": info.keys,
-            "totalSize": info.bytes,
-            "cluster": info.cluster_id,
-            "term": info.term,
-            "index": info.index,
-            **(more or {}),
-        }
-        session.write(STRUCTURED[form](fields))
-        return
-    from orchestra.cli.printing.tables import plain_table
-
-    row = [info.hash, str(info.revision), str(info.keys), size_text(info.bytes)]
-    session.write(plain_table(_COLUMNS, [row], headers=not session.options.no_headers))
-
-
-async def _save(session: Session) -> int:
-    path = _file(session)
-    _form(session)
-    if path.is_dir():
-        raise OrchestraError(f"{path}: is a directory, not a file to write")
-    if not path.parent.is_dir():
-        raise OrchestraError(f"{path}: there is no directory {path.parent}")
-    place = file_to_replace(path)
-    if file_to_replace(_key_file(session, path)).resolve() == place.resolve():
-        raise UsageError("--key-file names the backup itself: the keys need a file of their own")
-    if "data-dir" in session.given:
-        return await _save_offline(session, path, place)
-    from orchestra.store.replication.backup import BackupWriter
-
-    # The file is created only when the first part arrives.
-    parts = session.client.snapshot()
-    writer: BackupWriter | None = None
-    try:
-        async for part in parts:
-            if writer is None:
-                writer = BackupWriter(place)
-            await in_thread(writer.write, part)
-        if writer is None:
-            raise OrchestraError(
-                "the master sent an empty snapshot: try again, or name another master with --server"
-            )
-        # After the backup, so that they are not older than it.
-        keys = _save_keys(session, path, await _keyring(session))
-        info = await in_thread(writer.commit)
-    except BaseException:
-        if writer is not None:
-            writer.abort()
-        raise
-    finally:
-        await parts.aclose()
-    if not session.options.output:
-        session.say(f"Snapshot saved at {path}")
-    _tell(session, info)
-    _tell_keys(session, keys)
-    return 0
-
-
-async def _keyring(session: Session) -> Keyring:
-    if session.options.no_keys:
-        return Keyring()
-    try:
-        return await session.client.export_keyring()
-    except NotSupported:
-        # A master of 0.3.0.
-        return Keyring()
-    except Forbidden:
-        raise OrchestraError("only a cluster-admin gets the keys that open a backup: add --no-keys") from None
-
-
-def _key_file(session: Session, backup: Path) -> Path:
-    return Path(session.options.key_file or f"{backup}.keys")
-
-
-def _save_keys(session: Session, backup: Path, keyring: Keyring) -> Path | None:
-    from orchestra.security.access.backups import save_keyring
-
-    if not keyring.version or session.options.no_keys:
-        return None
-    save_keyring(
-        file_to_replace(_key_file(session, backup)), keyring, is_shared=bool(session.options.key_file)
-    )
-    return _key_file(session, backup)
-
-
-def _tell_keys(session: Session, keys: Path | None) -> None:
-    if keys is not None and session.err.isatty():
-        session.warn(
-            f"A restore also needs {keys}. Keep it in another place: it opens the Secrets, and the cluster."
-        )
-
-
-async def _save_offline(session: Session, path: Path, place: Path) -> int:
-    """Saves the store of a master that is not running. `place` is `path` without symbolic links."""
-    if not session.options.data_dir:
-        raise UsageError("--data-dir names no directory")
-    from orchestra.security.access.backups import keyring_in
-    from orchestra.store.replication.salvage import save_offline
-
-    saved = await asyncio.to_thread(save_offline, Path(session.options.data_dir), place)
-    keys = _save_keys(session, path, keyring_in(Path(session.options.data_dir)))
-    info, uncommitted = saved.info, saved.uncommitted
-    if not session.options.output:
-        session.say(f"Snapshot saved at {path}")
-        session.say(f"It holds the log of {saved.name} up to term {info.term}, index {info.index}")
-        committed = "All of its entries are known to be committed"
-        if uncommitted:
-            committed = (
-                f"Entries at its end that are not known to be committed: {uncommitted}; they are saved too, "
-                "since they may have been acknowledged"
-            )
-        session.say(committed)
-    _tell(session, info, {"member": saved.name, "uncommitted": uncommitted})
-    _tell_keys(session, keys)
-    return 0
-
-
-async def _keys(session: Session) -> int:
-    from orchestra.security.access.backups import save_keyring
-
-    path = _file(session)
-    refuse_keys_among_backups(place := file_to_replace(path))
-    keyring = await session.client.export_keyring()
-    if not keyring.version:
-        raise OrchestraError("the cluster is open: it has no keys, and its backups need none")
-    save_keyring(place, keyring, is_shared=True, remedy="name another file")
-    session.say(f"Keys saved at {path}. Keep them apart from the backups: they open Secrets and the cluster.")
-    return 0
-
-
-async def _list(session: Session) -> int:
-    await print_backups(session, _form(session))
-    return 0
-
-
-async def _status(session: Session) -> int:
-    _form(session)
-    from orchestra.store.replication.backup import check_backup
-
-    async with local_backup(session) as path:
-        _tell(session, check_backup(path))
-    return 0
-
-
-async def _restore(session: Session) -> int:
-    options = session.options
-    _form(session)
-    if not options.data_dir:
-        raise UsageError("--data-dir is required: a new directory for the restored master")
-    from orchestra.store.replication.backup import check_backup
-
-    async with local_backup(session, must_be_named=len(_names(session)) > 1) as path:
-        bootstrap = _bootstrap(session, check_backup(path).hash)
-        info = _make_data_dir(session, path, bootstrap)
-    if not options.output:
-        session.say(
-            f"Snapshot restored to {options.data_dir}, as member {bootstrap.member_id:016x} "
-            f"({bootstrap.name}) of the new cluster {bootstrap.cluster_id}"
-        )
-    _tell(session, info)
-    if not options.output:
-        others = [name for name in _names(session) if name != bootstrap.name]
-        for name in others:
-            session.say(f"Do the same, with the same file, for {name}")
-        session.say(
-            f"Start it with:\n  orchestra master --name {bootstrap.name} --data-dir {options.data_dir}"
-            + (f" --initial-cluster {','.join(options.initial_cluster)}" if others else "")
-        )
-    return 0
-
-
-def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "BackupInfo":
-    import tempfile
-
-    from orchestra.security.access import backups, key_file
-    from orchestra.store.persistence.disk import SystemDisk
-    from orchestra.store.replication.backup import copy_without, restore_backup, store_of
-
-    data_dir, store = Path(session.options.data_dir), store_of(path)
-    if not (session.options.no_keys and backups.trust_in(store)):
-        # Only a file that was saved by hand has its keys beside it.
-        has_keys = session.options.key_file or path == _file(session)
-        keys = backups.restored_keys(store, _key_file(session, path) if has_keys else None)
-        info = restore_backup(SystemDisk(), path, data_dir, bootstrap)
-    elif len(_names(session)) > 1:
-        raise UsageError("--no-keys restores one master: let the others join it")
-    else:
-        with tempfile.TemporaryDirectory() as folder:
-            copy_without(path, backups.ENCRYPTED, copy := Path(folder, "backup"))
-            keys, info = backups.new_keys(), restore_backup(SystemDisk(), copy, data_dir, bootstrap)
-        session.warn(
-            "Warning: all Secrets are left out. Nodes need a new join string, and users new credentials"
-        )
-    if keys is not None:
-        key_file.save_keys(data_dir / key_file.NAME, keys)
-    return info
-
-
-def _names(session: Session) -> list[str]:
-    return [word.partition("=")[0] for word in session.options.initial_cluster]
-
-
-def _bootstrap(session: Session, content: str) -> "Bootstrap":
-    """The identity of the new cluster, which always differs from that of the saved one."""
-    options = session.options
-    from orchestra.cli.daemons.master_flags import initial_cluster
-    from orchestra.store.replication.bootstrap import several_members, single_member
-
-    members = initial_cluster(options.initial_cluster)
-    if not members:
-        return single_member(options.name)
-    if options.name not in members:
-        raise UsageError(
-            f"--initial-cluster names {', '.join(members)}, not the master to restore: --name={options.name}"
-        )
-    token = options.initial_cluster_token or content
-    return several_members({name: (address,) for name, address in members.items()}, options.name, token)
-
 
 COMMANDS = (
     Command(
@@ -283,7 +30,7 @@ COMMANDS = (
                 "FILE",
                 (),
                 "orchestra snapshot keys cluster.keys",
-                _keys,
+                do.export_keys,
             ),
             Command(
                 "snapshot list",
@@ -291,7 +38,7 @@ COMMANDS = (
                 "FOLDER|s3://BUCKET/FOLDER",
                 (*S3_FLAGS, NO_HEADERS, _OUTPUT),
                 "orchestra snapshot list /mnt/backups",
-                _list,
+                do.list_stored,
             ),
             Command(
                 "snapshot restore",
@@ -317,12 +64,31 @@ COMMANDS = (
                     _OUTPUT,
                 ),
                 "orchestra snapshot restore backup.snapshot --data-dir ./restored",
-                _restore,
+                do.restore,
+            ),
+            Command(
+                "snapshot restore-volumes",
+                "Bring back from a backup the volumes whose data is lost, or replace those of some claims.",
+                "FILE|FOLDER|s3://... [CLAIM...] [--to=NODE]",
+                (
+                    Flag(
+                        "force",
+                        "Also delete pods without a controller, which are not replaced.",
+                        shape="bool",
+                    ),
+                    Flag("to", "The node that gets the data (default: the volume's own, if it exists)."),
+                    Flag(
+                        "timeout", "How long to wait for each volume; 0: without a limit.", shape="duration"
+                    ),
+                    *S3_FLAGS,
+                ),
+                "orchestra snapshot restore-volumes backup.snapshot",
+                do.volumes,
             ),
             Command(
                 "snapshot save",
-                "Save the store of a running cluster, or of a stopped master, to a file.",
-                "FILE [--data-dir=DIR]",
+                "Save the store and the images of a running cluster, or of a stopped master, to a file.",
+                "FILE [--volumes] [--data-dir=DIR]",
                 (
                     Flag(
                         "data-dir",
@@ -331,6 +97,12 @@ COMMANDS = (
                     ),
                     _KEY_FILE,
                     Flag("no-keys", "Write no key file: one that is as new is kept elsewhere.", shape="bool"),
+                    Flag("no-images", "Leave out the images that were pushed to the masters.", shape="bool"),
+                    Flag(
+                        "volumes",
+                        "Also save the data of all volumes. Their pods pause briefly.",
+                        shape="bool",
+                    ),
                     NO_HEADERS,
                     _OUTPUT,
                 ),
@@ -341,7 +113,7 @@ COMMANDS = (
                     # and of these the one with the highest index.
                     orchestra snapshot save backup.snapshot --data-dir /var/lib/orchestra
                     """,
-                _save,
+                do.save,
             ),
             Command(
                 "snapshot status",
@@ -349,7 +121,7 @@ COMMANDS = (
                 "FILE|FOLDER|s3://...",
                 (*S3_FLAGS, NO_HEADERS, _OUTPUT),
                 "orchestra snapshot status backup.snapshot -o json",
-                _status,
+                do.status,
             ),
         ),
     ),

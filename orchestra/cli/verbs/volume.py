@@ -1,38 +1,24 @@
-"""`orchestra volume` lists claims with their copies, and snapshots, restores and moves their data.
+"""`orchestra volume` lists claims with their copies, and snapshots, restores and moves their data."""
 
-The command only writes a task into the PersistentVolume and watches it. The leading master does the work, so
-a task goes on when the command ends.
-"""
-
-import asyncio
-import secrets
 import time
-from collections.abc import Callable
 from typing import Final
 
-from orchestra.base.errors import Conflict, OrchestraError, UsageError
+from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, Flag
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.client.waiting.watches import until
+from orchestra.cli.verbs.volume_tasks import Claim, progress_of
 from orchestra.objects import volumes
-from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.printers.ages import since_ns
 from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.volumes import copies as record
-from orchestra.objects.volumes.copies import Copies, Copy, Task, read_copies, title, write_copies
+from orchestra.objects.volumes.copies import Copies, Copy, Task, read_copies, title
 from orchestra.pb import storage
 
-_TRIES: Final = 10
-_STAGES: Final = {
-    record.ASKED: "waiting for the leading master",
-    record.COPYING: "copying while the pods run",
-    record.STOPPING: "stopping the pods",
-    record.INSTALLING: "putting the copy in place",
-}
 _FORCE: Final = Flag("force", "Also delete pods without a controller, which are not replaced.", shape="bool")
 _WAITING: Final = (
     Flag("timeout", "How long to wait; 0: without a limit. The task goes on.", shape="duration"),
@@ -54,87 +40,17 @@ def _words(session: Session, *wanted: str) -> list[str]:
     return words
 
 
-async def _volume_of(session: Session, name: str) -> storage.PersistentVolume:
-    claim = await session.client.get(PERSISTENT_VOLUME_CLAIM, session.namespace, name)
-    if claim.spec.volumeName:
-        volume: storage.PersistentVolume = await session.client.get(
-            PERSISTENT_VOLUME, "", claim.spec.volumeName
-        )
-        if not volumes.node_of(volume):
-            raise OrchestraError(
-                f'claim "{name}" has the volume "{volume.metadata.name}", which Orchestra has not made: '
-                f"it copies only those of classes with the provisioner {volumes.PROVISIONER}"
-            )
-        if volumes.are_bound(claim, volume):
-            return volume
-    raise OrchestraError(f'claim "{name}" has no volume yet: it gets one with its first pod')
-
-
-async def _change(session: Session, claim: str, change: Callable[[Copies], Task]) -> tuple[str, Task]:
-    """Stores the task that `change` returns in a claim's volume. Returns the volume's name and the task."""
-    for _ in range(_TRIES):
-        volume = await _volume_of(session, claim)
-        copies = read_copies(volume)
-        task = copies.task = change(copies)
-        write_copies(volume, copies)
-        try:
-            await session.client.update(volume)
-        except Conflict:
-            continue
-        return volume.metadata.name, task
-    raise OrchestraError(f'the volume of claim "{claim}" keeps changing: try again')
-
-
-def _progress(task: Task) -> str:
-    return f"{title(task)}: {f'waiting, {task.problem}' if task.problem else _STAGES.get(task.stage)}"
-
-
-async def _follow(session: Session, claim: str, volume: str, task: Task) -> record.Ended:
-    said = set()
-
-    def has_ended(found: storage.PersistentVolume | None) -> bool:
-        if found is None or volumes.is_to_erase(found):
-            raise OrchestraError(f'the volume of claim "{claim}" was deleted')
-        current = read_copies(found).task
-        if current is None or current.id != task.id:
-            return True
-        if current.stage != record.ASKED and not current.cancelled and _progress(current) not in said:
-            said.add(_progress(current))
-            session.say(_progress(current))
-        return False
-
-    try:
-        async with asyncio.timeout(session.options.timeout or None):
-            found = await until(session.client, PERSISTENT_VOLUME, "", volume, has_ended)
-    except TimeoutError:
-        raise OrchestraError(f"timed out, and the {title(task)} goes on: see orchestra volume ls") from None
-    ended = read_copies(found).ended if found else None
-    if ended is None or ended.id != task.id:
-        raise OrchestraError(f"the {title(task)} has ended: orchestra describe pvc {claim} says how")
-    return ended
-
-
-async def _ask(session: Session, claim: str, verb: str, node: str = "", name: str = "") -> int:
+async def _ask(session: Session, name: str, verb: str, node: str = "", snapshot: str = "") -> int:
     """Requests a task and waits for its end. If the same task is already under way, it waits for that one."""
-    asked = Task(secrets.token_hex(4), verb, node, name, getattr(session.options, "force", False))
-
-    def change(copies: Copies) -> Task:
-        task = copies.task or asked
-        if (task.verb, task.node, task.name) != (verb, node or task.node, name):
-            raise OrchestraError(
-                f'claim "{claim}" is busy with the {title(task)}: '
-                f"wait, or run orchestra volume cancel {claim}"
-            )
-        return task
-
-    volume, task = await _change(session, claim, change)
+    claim = Claim(session, session.namespace, name)
+    volume, task = await claim.ask(verb, node, snapshot)
     if not session.options.wait:
-        session.say(f"persistentvolumeclaim/{claim}: {title(task)} requested")
+        session.say(f"persistentvolumeclaim/{name}: {title(task)} requested")
         return 0
-    ended = await _follow(session, claim, volume, task)
+    ended = await claim.follow(volume, task)
     if ended.failed:
         raise OrchestraError(ended.message)
-    session.say(f"persistentvolumeclaim/{claim} {ended.message}")
+    session.say(f"persistentvolumeclaim/{name} {ended.message}")
     return 0
 
 
@@ -158,7 +74,7 @@ async def _restore(session: Session) -> int:
 
 async def _remove(session: Session) -> int:
     claim, name = _words(session, "CLAIM", "SNAPSHOT")
-    return await _ask(session, claim, record.REMOVE, name=name)
+    return await _ask(session, claim, record.REMOVE, snapshot=name)
 
 
 async def _cancel(session: Session) -> int:
@@ -170,8 +86,9 @@ async def _cancel(session: Session) -> int:
         copies.task.cancelled = True
         return copies.task
 
-    volume, task = await _change(session, claim, change)
-    if session.options.wait and not (ended := await _follow(session, claim, volume, task)).failed:
+    target = Claim(session, session.namespace, claim)
+    volume, task = await target.change(change)
+    if session.options.wait and not (ended := await target.follow(volume, task)).failed:
         raise OrchestraError(f'too late: claim "{claim}" {ended.message}')
     session.say(f"persistentvolumeclaim/{claim}: {title(task)} cancelled")
     return 0
@@ -199,7 +116,7 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
         spec.storageClassName,
         f"{copies.replica.node} ({_age(copies.replica)})" if copies.replica else "<none>",
         str(len(copies.snapshots)),
-        _progress(copies.task) if copies.task else status,
+        progress_of(copies.task) if copies.task else status,
     ]
 
 
@@ -210,7 +127,8 @@ async def _list(session: Session) -> int:
             ["SNAPSHOT", "NODE", "SIZE", "CHECKSUM", "AGE"],
             f'Claim "{claim}" has no snapshots.',
         )
-        rows = [_copy_row(copy) for copy in read_copies(await _volume_of(session, claim)).all()]
+        volume = await Claim(session, session.namespace, claim).volume()
+        rows = [_copy_row(copy) for copy in read_copies(volume).all()]
     else:
         columns = ["NAMESPACE", "CLAIM", "NODE", "CAPACITY", "CLASS", "REPLICA", "SNAPSHOTS", "STATUS"]
         found = await session.client.list(PERSISTENT_VOLUME, "")

@@ -7,15 +7,18 @@ import os
 import shutil
 import threading
 import uuid
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Generator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from orchestra.base.errors import Unavailable
 from orchestra.images.oci.digests import Digester, check_digest
 from orchestra.images.registry.errors import Refusal
 
 T = TypeVar("T")
+# The name of the registry's folder in a master's data directory.
+FOLDER: Final = "registry"
 CHUNK_BYTES: Final = 1 << 20
 BLOB_BYTES_MAX: Final = 32 << 30
 # The store's own fsync may have to wait for everything that is not yet written.
@@ -136,6 +139,17 @@ class Disk:
             return self.path(digest).stat().st_size
         except FileNotFoundError:
             return None
+
+    def chunks(self, digest: str) -> Generator[bytes, None, None]:
+        """Yields the bytes of a piece. At their end it raises Unavailable if they do not have the digest."""
+        algorithm, _, wanted = digest.partition(":")
+        found = hashlib.new(algorithm)
+        with self.path(digest).open("rb") as file:
+            while chunk := file.read(CHUNK_BYTES):
+                found.update(chunk)
+                yield chunk
+        if found.hexdigest() != wanted:
+            raise Unavailable(f"{self.path(digest)} is damaged: delete it")
 
     def sweep(self, wanted: Container[str], before_seconds: float) -> None:
         """Removes the pieces that are not `wanted` and were last written before a Unix time."""

@@ -1,6 +1,7 @@
 """Keeps each piece on a majority of masters at first, and on all of them in the end."""
 
 import asyncio
+from collections.abc import AsyncGenerator
 from typing import TYPE_CHECKING, Final, Protocol
 
 from orchestra.base.errors import Unavailable
@@ -75,6 +76,13 @@ class Pieces:
                 return data
             await self.disk.run(path.unlink, True)
         raise Unavailable(f"the disk of master {self.master} damages {record.digest}")
+
+    async def chunks(self, record: Record) -> AsyncGenerator[bytes, None]:
+        """Yields the bytes of a piece, and raises at their end if they do not have its digest."""
+        await self.ensure(record)
+        chunks = self.disk.chunks(record.digest)
+        while chunk := await self.disk.run(next, chunks, b""):
+            yield chunk
 
     async def manifest(self, record: Record) -> Manifest | Index:
         """Reads a manifest or an index, and parses it."""

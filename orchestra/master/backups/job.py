@@ -39,6 +39,8 @@ class Outcome:
     backup: Backup
     # Why older backups were not deleted, or "" if nothing prevented it.
     warning: str = ""
+    # What the cluster has and the settings leave out, such as "2 volumes (--backup-volumes)".
+    left_out: str = ""
 
 
 async def run_in_child(job: Job) -> Outcome:

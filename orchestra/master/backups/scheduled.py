@@ -3,12 +3,14 @@
 import asyncio
 import shutil
 from collections.abc import Sequence
+from contextlib import aclosing
 from dataclasses import replace
 from pathlib import Path
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.waiting import in_thread
+from orchestra.api.grpc.backups import BackupsService
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
@@ -18,14 +20,18 @@ from orchestra.master.backups.job import Job, Outcome, run_in_child
 from orchestra.master.backups.progress import Progress, load_progress, save_progress
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.pb import coordination
+from orchestra.pb.backups_v1_pb2 import ItemPart
 from orchestra.security.access.keys import MasterKeys
 from orchestra.store.events import EventType, Recorder
 from orchestra.store.mvcc.model import Compare
+from orchestra.store.persistence.annex import AnnexWriter
 from orchestra.store.replication.member import Member
 
 log = get_logger("backups")
 
-_ATTEMPT_SECONDS = 3600
+_ATTEMPT_HOURS = 1
+# With images or volumes, a backup may have to pass slow disks and links.
+_LARGE_ATTEMPT_HOURS = 20
 _RETRY_MS = (2_000, 900_000)
 # The wall clock may jump, as a Raspberry Pi's does after its boot.
 _SLEEP_SECONDS_MAX = 60
@@ -46,12 +52,15 @@ class ScheduledBackups:
         assert keys.path is not None
         self._key_file = keys.path
         self._clock = clock
+        self._items: BackupsService | None = None
+        self._hours = _LARGE_ATTEMPT_HOURS if settings.images or settings.volumes else _ATTEMPT_HOURS
         self._attempts = {"success": 0, "failure": 0}
         # None while another master leads.
         self._progress: Progress | None = None
 
-    async def run(self, recorder: Recorder) -> None:
+    async def run(self, recorder: Recorder, items: BackupsService | None = None) -> None:
         """Takes backups as they become due, until it is cancelled at the end of the term."""
+        self._items = items
         guards, keys = (await self._member.election.won()).guards, self._keys
         # A backup taken before a secure cluster has its keys would be restored as an open cluster.
         await keys.until(lambda: keys.has_keyring or not keys.is_secure)
@@ -63,7 +72,7 @@ class ScheduledBackups:
                     backoff.reset()
                 except (OrchestraError, OSError) as error:
                     self._attempts["failure"] += 1
-                    why = str(error) or "it took more than an hour"
+                    why = str(error) or f"it took more than {self._hours} h"
                     _tell(
                         recorder, "Warning", "BackupFailed", f"the backup failed, and is tried again: {why}"
                     )
@@ -75,7 +84,7 @@ class ScheduledBackups:
         store = self._member.store
         before = self._progress = await load_progress(store, self._member.cluster_id, guards)
         due = await self._wait_until_due(before.taken)
-        async with asyncio.timeout(_ATTEMPT_SECONDS):
+        async with asyncio.timeout(self._hours * 3600):
             outcome = await self._attempt(before.series, due)
         backup, version = outcome.backup, self._keys.keyring.version
         after = replace(before, taken=backup.taken, size=backup.size, keyring_version=version)
@@ -83,7 +92,8 @@ class ScheduledBackups:
         self._progress = after
         self._attempts["success"] += 1
         where = f"{self._settings.location}/{backup.name}"
-        _tell(recorder, "Normal", "BackupSaved", f"saved {where}, and restored it on trial")
+        without = outcome.left_out and f"; it is without {outcome.left_out}"
+        _tell(recorder, "Normal", "BackupSaved", f"saved {where}, and restored it on trial{without}")
         if outcome.warning:
             _tell(recorder, "Warning", "BackupsNotPruned", f"older backups stay: {outcome.warning}")
         if version != before.keyring_version:
@@ -108,6 +118,8 @@ class ScheduledBackups:
             async for part in self._member.snapshot_chunks():
                 size += len(part)
                 await in_thread(_append, file, part, size)
+            await self._append_items(file, size)
+            size = file.stat().st_size
             # The trial reads the key file, which must not be older than the backup.
             await self._keys.save()
             backup = plan.Backup(taken, series, size)
@@ -117,6 +129,23 @@ class ScheduledBackups:
         finally:
             # The next attempt reports what cannot be removed.
             await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
+
+    async def _append_items(self, file: Path, store_bytes: int) -> None:
+        """Appends the images and the volumes that the settings ask for."""
+        if self._items is None:
+            return
+        settings, annex = self._settings, AnnexWriter(file)
+
+        def write(part: ItemPart) -> None:
+            _check_room(file, len(part.data) + store_bytes)
+            annex.write(part.item, part.data, part.problem)
+
+        try:
+            async with aclosing(self._items.parts(images=settings.images, volumes=settings.volumes)) as parts:
+                async for part in parts:
+                    await in_thread(write, part)
+        finally:
+            await in_thread(annex.close)
 
     def add_metrics(self, metrics: Metrics) -> None:
         """Reports this master's attempts and, while it leads, the cluster's last good backup."""
@@ -139,12 +168,16 @@ def _append(file: Path, part: bytes, size: int) -> None:
 
     `size` is the file's size with this part. The trial needs as much again.
     """
-    if shutil.disk_usage(file.parent).free < len(part) + size + _SPARE_BYTES:
-        raise OrchestraError(
-            f"{file.parent}: a trial needs free space of twice the backup, and {_SPARE_BYTES >> 20} MiB"
-        )
+    _check_room(file, len(part) + size)
     with file.open("ab") as writer:
         writer.write(part)
+
+
+def _check_room(file: Path, needed: int) -> None:
+    if shutil.disk_usage(file.parent).free < needed + _SPARE_BYTES:
+        raise OrchestraError(
+            f"{file.parent}: a trial needs room for the backup, the store again, and {_SPARE_BYTES >> 20} MiB"
+        )
 
 
 def _tell(recorder: Recorder, type_: EventType, reason: str, message: str) -> None:

@@ -35,3 +35,6 @@ class BackupSettings:
     location: Location
     # How many backups are kept. 0 keeps all.
     keep: int
+    # Whether a backup also holds the pushed images, and the data of volumes.
+    images: bool = False
+    volumes: bool = False

@@ -11,10 +11,11 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra.base.exiting import skip_last_collections
 from orchestra.master.backups import plan
+from orchestra.master.backups.contents import contents_of
 from orchestra.master.backups.job import Job, Outcome
 from orchestra.master.backups.places import Place, open_place
 from orchestra.master.backups.trial import restore_on_trial
-from orchestra.store.persistence.errors import Damaged, WrongIdentity
+from orchestra.store.persistence.errors import AnnexDamaged, Damaged, WrongIdentity
 from orchestra.store.replication.backup import check_backup
 
 
@@ -32,20 +33,29 @@ async def carry_out(job: Job) -> Outcome:
         await _read_back(place, backup.name, job.file)
     if closed := await restore_on_trial(job.file, job.key_file, job.file.with_name("restored")):
         return Outcome(backup, f"Secrets do not decrypt ({len(closed)}): {', '.join(closed[:5])}")
+    contents = contents_of(job.file)
+    if problems := contents.problems:
+        # An older backup may be the last one with that volume.
+        return Outcome(backup, f"this one lacks {'; '.join(problems[:5])}")
     try:
         async with open_place(job.location) as place:
             for old in plan.expired(backup, stored, job.keep):
                 await place.delete(old.name)
     except OrchestraError as error:
         return Outcome(backup, str(error))
-    return Outcome(backup)
+    counts = {
+        "pushed images (--backup-images)": contents.images,
+        "volumes (--backup-volumes)": contents.volumes,
+    }
+    left_out = (f"{count.known} {what}" for what, count in counts.items() if count.known and not count.held)
+    return Outcome(backup, left_out=" and ".join(left_out))
 
 
 async def _read_back(place: Place, name: str, file: Path) -> None:
     await place.get(name, file)
     try:
         check_backup(file)
-    except (Damaged, WrongIdentity) as error:
+    except (AnnexDamaged, Damaged, WrongIdentity) as error:
         # A damaged file would count among the backups that are kept, and a restore would pick it.
         await place.delete(name)
         raise OrchestraError(f"{name} was damaged when it was read back, and is deleted") from error

@@ -115,6 +115,12 @@ class Copies:
         """A snapshot, or the replica."""
         return next((each for each in self.all() if each.name == name), None)
 
+    def drop_snapshot(self, name: str) -> None:
+        """Forgets a snapshot, if there is one of this name, and has its node delete it."""
+        for doomed in [each for each in self.snapshots if each.name == name]:
+            self.snapshots.remove(doomed)
+            self.chores.append(Chore(doomed.node, f"snapshot {name}", [doomed.folder]))
+
     def nodes(self) -> set[str]:
         """The nodes that may have files of the volume."""
         nodes = {each.node for each in self.all()} | {chore.node for chore in self.chores}

@@ -32,3 +32,7 @@ class DiskFailed(StorageError):
 
 class DiskFull(StorageError):
     """There is no space for the write. Nothing of it was kept; it may be retried."""
+
+
+class AnnexDamaged(StorageError):
+    """The images or the volumes in a backup have changed since it was written."""

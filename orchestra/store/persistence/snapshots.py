@@ -35,6 +35,7 @@ CHUNK = 1
 END = 2
 DIGEST_BYTES = 32
 _SYNC_BYTES = 4 * 1024 * 1024
+_PADDING_BYTES_MAX = 4096
 _REMEDY = "Remove the file to start from the previous snapshot, if the log still reaches back that far."
 
 T = TypeVar("T")
@@ -269,7 +270,8 @@ def read_chunks(
                 raise Damaged(path, offset, "the checksum of the whole file does not match", remedy)
             offset += len(data)
             following = (disk.size(path) if end is None else end) - offset
-            if following and (end is None or any(_read(disk, path, offset, following))):
+            may_be_padding = end is not None and 0 < following <= _PADDING_BYTES_MAX
+            if following and (not may_be_padding or any(_read(disk, path, offset, following))):
                 raise Damaged(path, offset, "something follows the end", remedy)
             return
         yield record.payload

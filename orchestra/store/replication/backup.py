@@ -4,12 +4,15 @@ The format is that of snapshots in a data directory: a header, the SnapshotMark,
 and a digest. Restored members form a new cluster with a new membership, and keep keys, revisions, history and
 leases. All of them are restored from the same file, so that their logs begin after the same entry.
 
+Images and volumes may follow the store, as orchestra.store.persistence.annex describes.
+
 Files of `etcdctl snapshot save` are accepted too: the same bytes, padded to whole pages, and their SHA-256.
 
 All functions but `backup_parts` block.
 """
 
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, replace
 from hashlib import blake2b, sha256
 from itertools import islice
@@ -21,6 +24,7 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import DeleteRange, Txn
 from orchestra.store.mvcc.snapshot import snapshot
+from orchestra.store.persistence.annex import Annex, AnnexWriter, store_bytes
 from orchestra.store.persistence.disk import Disk, SystemDisk, replace_file
 from orchestra.store.persistence.errors import DiskFailed, StorageError, WrongIdentity
 from orchestra.store.persistence.identity import Identity, check_format, save_identity
@@ -82,6 +86,8 @@ class BackupWriter:
         self._path = path
         self._partial = path.with_name(path.name + ".part")
         self._closed = False
+        # Takes images and volumes, once the whole store is written.
+        self.annex = AnnexWriter(self._partial)
         try:
             self._file = self._disk.create(self._partial)
         except PermissionError as error:
@@ -103,6 +109,7 @@ class BackupWriter:
         """
         try:
             self._file.sync()
+            self.annex.close()
             info = check_backup(self._partial, self._disk)
             self._close()
             self._disk.rename(self._partial, self._path)
@@ -121,12 +128,15 @@ class BackupWriter:
         try:
             self._close()
             self._disk.remove(self._partial)
-        except OSError as error:
+            self.annex.close()
+        except (OSError, StorageError) as error:
             log.warning("could not remove an unfinished backup", file=self._partial, error=error)
 
 
-def write_backup(parts: Iterable[bytes], path: Path, disk: Disk | None = None) -> BackupInfo:
-    """Writes a backup to a file atomically.
+def write_backup(
+    parts: Iterable[bytes], path: Path, disk: Disk | None = None, items: Iterable[tuple[str, bytes, str]] = ()
+) -> BackupInfo:
+    """Writes a backup to a file atomically. `items` has the arguments of each write to its annex.
 
     Raises: Damaged, DiskFull, DiskFailed.
     """
@@ -134,6 +144,8 @@ def write_backup(parts: Iterable[bytes], path: Path, disk: Disk | None = None) -
     try:
         for part in parts:
             writer.write(part)
+        for item in items:
+            writer.annex.write(*item)
         return writer.commit()
     except BaseException:
         writer.abort()
@@ -143,6 +155,13 @@ def write_backup(parts: Iterable[bytes], path: Path, disk: Disk | None = None) -
 def check_backup(path: Path, disk: Disk | None = None) -> BackupInfo:
     """Reads and checks a whole backup. Raises: StorageError."""
     disk = disk or SystemDisk()
+    info = _check_store(disk, path)
+    with closing(Annex(disk, path)) as annex:
+        annex.check()
+    return info
+
+
+def _check_store(disk: Disk, path: Path) -> BackupInfo:
     header = _header(disk, path)
     mark, machine, hash_ = _read(disk, path)
     return BackupInfo(
@@ -175,7 +194,7 @@ def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap)
 
     Raises: StorageError if the file is damaged, or the directory is not empty or not writable.
     """
-    info = check_backup(file, disk)
+    info = _check_store(disk, file)
     if bootstrap.cluster_id == info.cluster_id:
         raise WrongIdentity(
             f"{file}: is from cluster {info.cluster_id}, and a restored member needs a new one: choose "
@@ -229,7 +248,9 @@ def _header(disk: Disk, path: Path) -> FileHeader:
 
 
 def _end(disk: Disk, path: Path) -> int | None:
-    """The offset of the SHA-256 that etcdctl appends; None if the file has none that matches."""
+    """Where the store ends: at the annex, or at the SHA-256 that etcdctl appends. None if nothing follows."""
+    if (length := store_bytes(disk, path)) is not None:
+        return length
     size = disk.size(path)
     if size % _PAGE_BYTES != _SHA256_BYTES or _sha256(disk, path, size - _SHA256_BYTES) != disk.read(
         path, size - _SHA256_BYTES

@@ -10,7 +10,7 @@ then the highest index. It has every committed entry that any of them has (paper
 All functions block.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -28,6 +28,9 @@ from orchestra.store.replication.applier import command_of
 from orchestra.store.replication.backup import BackupInfo, backup_parts, write_backup
 from orchestra.store.replication.datadir import BEGINNING, RESTORING, SNAPSHOTS, WAL, DataDirectory
 
+# Given the store, yields the arguments of each write to a backup's annex.
+Items = Callable[[Machine], Iterable[tuple[str, bytes, str]]]
+
 
 @dataclass(frozen=True, slots=True)
 class Salvaged:
@@ -40,8 +43,10 @@ class Salvaged:
     uncommitted: int
 
 
-def save_offline(data_dir: Path, file: Path, disk: Disk | None = None) -> Salvaged:
-    """Writes a backup of a data directory. disk: for the file.
+def save_offline(
+    data_dir: Path, file: Path, disk: Disk | None = None, items: Items | None = None
+) -> Salvaged:
+    """Writes a backup of a data directory. `disk` has the file, and `items` makes its annex.
 
     Raises: StorageError if the directory is in use, damaged, of another format or none of a member, or if the
     file cannot be written.
@@ -57,7 +62,8 @@ def save_offline(data_dir: Path, file: Path, disk: Disk | None = None) -> Salvag
             raise StorageError(
                 f"{data_dir}: the log of {identity.name} is empty; save from another master's data directory"
             )
-        info = write_backup(backup_parts(identity, mark, snapshot(machine)), file, disk)
+        annex = items(machine) if items else ()
+        info = write_backup(backup_parts(identity, mark, snapshot(machine)), file, disk, annex)
         return Salvaged(info, identity.name, mark.index - directory.hard_state.commit)
     finally:
         directory.close()

@@ -78,6 +78,10 @@ class Home:
         self.draft.mkdir(mode=0o700, exist_ok=True)
         return self.draft
 
+    def drop_draft(self) -> None:
+        """Removes what an earlier copy has left, so that the next one begins with an empty folder."""
+        self._remove(self.draft)
+
     def accept(self, name: str) -> None:
         """Gives the finished draft its name: it replaces the copy, or becomes a snapshot or `restored`."""
         if name == DATA_FOLDER:

@@ -17,6 +17,8 @@ from orchestra_agent.volumes.copier.sender import Pause, send_tree
 
 def carry_out(command: CopyCommand, path: Path, frames: Frames, pause: Pause) -> CopyResult:
     """Carries out a command on the volume whose directory is `path`. Raises: OrchestraError, OSError."""
+    if command.verb == CopyCommand.LOOK:
+        return CopyResult(kept=(path / DATA_FOLDER).is_dir())
     if not path.is_dir():
         if command.verb in (CopyCommand.REMOVE, CopyCommand.RETIRE):
             return CopyResult()
@@ -26,6 +28,11 @@ def carry_out(command: CopyCommand, path: Path, frames: Frames, pause: Pause) ->
         match command.verb:
             case CopyCommand.SEND:
                 return _send(command, home, frames, pause)
+            case CopyCommand.EXPORT:
+                return _send(command, home, frames.recording(), pause)
+            case CopyCommand.IMPORT:
+                home.drop_draft()
+                _receive(command, home, frames.replaying())
             case CopyCommand.COPY:
                 return _copy(command, home, pause)
             case CopyCommand.INSTALL:

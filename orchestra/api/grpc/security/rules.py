@@ -140,6 +140,12 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
         "MoveLeader": _for_admins("update", "members", "member"),
         "Snapshot": needs("get", "snapshots"),
     },
+    "backups.v1.Backups": {
+        # A volume may hold anything, credentials too.
+        "Read": lambda request: (*needs("get", "snapshots")(request), *[EVERYTHING] * request.volumes),
+        "HasVolume": needs("get", "snapshots"),
+        "PutVolume": _for_admins("update", "snapshots"),
+    },
     "agent.v1.Agents": {
         # A session checks the name that it registers. The others need a random id that only that session has.
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), always(CONNECT_AGENT)),

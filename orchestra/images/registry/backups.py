@@ -1,0 +1,45 @@
+"""Moves the pieces of images between a backup and the data directory of a master that does not run."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from orchestra.base.errors import OrchestraError
+from orchestra.images.registry.disk import FOLDER, Disk
+from orchestra.store.image_records import PIECE_ITEMS, PREFIX, Record, record_of
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.model import Range
+from orchestra.store.persistence.annex import Annex
+
+
+def records_in(store: Machine) -> list[Record]:
+    """Returns the records of all tags, manifests and blobs in a backup's store."""
+    return [record_of(kv) for kv in store.range(Range(PREFIX, prefix_end(PREFIX))).kvs]
+
+
+def piece_items(data_dir: Path, store: Machine) -> Iterator[tuple[str, bytes, str]]:
+    """Yields the writes to a backup's annex for each piece that the store has a record of."""
+    disk = Disk(data_dir / FOLDER)
+    for digest in dict.fromkeys(record.digest for record in records_in(store)):
+        try:
+            for chunk in disk.chunks(digest):
+                yield PIECE_ITEMS + digest, chunk, ""
+        except (OSError, OrchestraError) as error:
+            yield PIECE_ITEMS + digest, b"", str(error)
+        else:
+            # An empty blob has no chunk.
+            yield PIECE_ITEMS + digest, b"", ""
+
+
+def restore_pieces(annex: Annex, data_dir: Path) -> None:
+    """Stores the pieces of a backup in a data directory. Raises: OrchestraError, OSError."""
+    disk = Disk(data_dir / FOLDER)
+    for item in annex.items(PIECE_ITEMS):
+        if not item.problem:
+            draft = disk.draft()
+            try:
+                for chunk in annex.chunks(item.name):
+                    draft.append(chunk)
+                disk.keep(draft, item.name.removeprefix(PIECE_ITEMS))
+            finally:
+                draft.discard()

@@ -1,0 +1,69 @@
+"""Compares the images and volumes that a backup holds with those that its store knows. This blocks."""
+
+from contextlib import closing
+from pathlib import Path
+from typing import NamedTuple
+
+from orchestra.images.registry.backups import records_in
+from orchestra.objects.kinds import PERSISTENT_VOLUME
+from orchestra.objects.volumes.backups import VOLUMES, saved_as, saved_volume
+from orchestra.pb import storage
+from orchestra.store.image_records import PIECE_ITEMS, TAGS
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.model import Range
+from orchestra.store.objects.encoding import encoded
+from orchestra.store.persistence.annex import Annex, Item
+from orchestra.store.persistence.disk import SystemDisk
+from orchestra.store.replication.backup import store_of
+
+
+class Count(NamedTuple):
+    """How many images or volumes a backup holds, how many its store knows, and the bytes of those held."""
+
+    held: int
+    known: int
+    bytes: int
+
+
+class Contents(NamedTuple):
+    """The images and the volumes of a backup."""
+
+    images: Count
+    volumes: Count
+    # What was to be saved and could not be read, each with its reason.
+    problems: list[str]
+
+
+def contents_of(file: Path) -> Contents:
+    """Describes a backup that has been checked. Raises: StorageError."""
+    store = store_of(file)
+    with closing(Annex(SystemDisk(), file)) as annex:
+        pieces, volumes = annex.items(PIECE_ITEMS), annex.items(VOLUMES)
+    records, failed = records_in(store), {each.name: each.problem for each in pieces if each.problem}
+    held = {each.name for each in pieces} - failed.keys()
+    # Only the manifests say which tag needs which piece, so a repository counts as a whole.
+    lacking = {each.repository for each in records if PIECE_ITEMS + each.digest not in held}
+    tags = [each for each in records if each.kind == TAGS]
+    broken = {each.repository: why for each in records if (why := failed.get(PIECE_ITEMS + each.digest))}
+    problems = [f"a part of the image {name}: {why}" for name, why in broken.items()]
+    for item in volumes:
+        if item.problem and (saved := saved_volume(item.name)):
+            problems.append(f"the volume of claim {saved.namespace}/{saved.claim}: {item.problem}")
+    names = _volume_items(store) | {each.name for each in volumes}
+    return Contents(
+        Count(sum(each.repository not in lacking for each in tags), len(tags), _bytes(pieces)),
+        Count(sum(not each.problem for each in volumes), len(names), _bytes(volumes)),
+        problems,
+    )
+
+
+def _volume_items(store: Machine) -> set[str]:
+    prefix = PERSISTENT_VOLUME.prefix.encode()
+    stored = store.range(Range(prefix, prefix_end(prefix))).kvs
+    found = (storage.PersistentVolume.FromString(encoded(PERSISTENT_VOLUME, kv)) for kv in stored)
+    return {saved.item for saved in map(saved_as, found) if saved}
+
+
+def _bytes(items: list[Item]) -> int:
+    return sum(each.size for each in items if not each.problem)
