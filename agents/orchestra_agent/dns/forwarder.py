@@ -47,6 +47,15 @@ class Forwarder:
             self._silent_at = -1
         return self._cache.get(question, now)
 
+    def without_search_domain(self, question: Question) -> list[Question]:
+        """Returns the questions that become this one if a search domain of the machine is appended."""
+        name, domains = question.name, self._resolvers.searches
+        return [question._replace(name=name[: -len(each)]) for each in domains if name[-len(each) :] == each]
+
+    def knows(self, question: Question) -> bool:
+        """Whether the cache has an answer, even if only a stale one."""
+        return self._cache.has_stale(question, self._settings.now())
+
     def stale(self, question: Question) -> Answer:
         """Returns the answer for a client that cannot wait: a stale one, or a failure."""
         return self._cache.stale(question, self._settings.now())

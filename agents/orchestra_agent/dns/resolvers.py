@@ -10,7 +10,7 @@ from dnslib import RCODE
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import NAMESERVERS_MAX
 from orchestra_agent.dns.exchange import Reply, Resolver, ask
-from orchestra_agent.dns.messages import Malformed, Question
+from orchestra_agent.dns.messages import Malformed, Name, Question, name_of
 from orchestra_agent.dns.settings import Settings
 from orchestra_agent.life.etc_files import parse_resolv_conf
 
@@ -33,6 +33,8 @@ class Resolvers:
         self._text: str | None = None
         # The resolvers in the file's order, each with the time until which it is demoted.
         self._resolvers: dict[Resolver, float] = {}
+        # The machine's search domains, which pods' resolvers append to names.
+        self.searches: list[Name] = []
         # How many replies the resolvers have sent, including error replies.
         self.replies = 0
 
@@ -50,8 +52,10 @@ class Resolvers:
         if text == self._text:
             return False
         self._text, before = text, list(self._resolvers)
+        settings = parse_resolv_conf(text)
+        self.searches = [name_of(each) for each in settings.searches]
         # Source of the default: resolv.conf(5).
-        found = map(self._resolver, parse_resolv_conf(text).servers or ["127.0.0.1"])
+        found = map(self._resolver, settings.servers or ["127.0.0.1"])
         self._resolvers = dict.fromkeys([each for each in found if each][:NAMESERVERS_MAX], 0)
         if not self._resolvers:
             log.warning("pods cannot resolve names outside the cluster: add a nameserver", file=self._path)

@@ -23,6 +23,7 @@ _ALIASES_MAX: Final = 8
 _SMALLEST_RECORD_BYTES: Final = 14
 # The topic of replies that are reused only for a moment.
 _BRIEF: Final = object()
+_NO_NAME: Final = Answer(RCODE.NXDOMAIN)
 
 
 class Responder:
@@ -77,9 +78,16 @@ class Responder:
             return messages.encode_reply(query, Answer(code), limit)
         aliases, answer, topics = self._follow(query.question, limit // _SMALLEST_RECORD_BYTES + 1)
         if isinstance(answer, Question):
-            if (cached := self._forwarder.cached(answer)) is None:
+            cached = self._forwarder.cached(answer)
+            if any(
+                self._zone.is_cluster_name(each.name)
+                for each in self._forwarder.without_search_domain(answer)
+            ):
+                # A full name of the cluster has fewer than five dots, so resolvers try the search list first.
+                cached = _NO_NAME
+            if cached is None:
                 return self._forward(query, aliases, answer, limit, client)
-            answer = cached
+            answer = self._search_on(answer, cached)
         if not answer.authoritative or len(answer.records) > 1:
             topics.add(_BRIEF)
         reply = _encode(query, aliases, answer, limit)
@@ -122,15 +130,27 @@ class Responder:
         self, query: Message, aliases: list[RR], question: Question, limit: int, client: str
     ) -> bytes | asyncio.Task[bytes]:
         if not self._quota.take(client):
-            return _encode(query, aliases, self._forwarder.stale(question), limit)
+            return _encode(query, aliases, self._search_on(question, self._forwarder.stale(question)), limit)
 
         async def reply() -> bytes:
-            return _encode(query, aliases, await self._forwarder.resolve(question, client), limit)
+            answer = await self._forwarder.resolve(question, client)
+            return _encode(query, aliases, self._search_on(question, answer), limit)
 
         task = asyncio.create_task(reply())
         self._waiting[task] = client
         task.add_done_callback(lambda done: self._quota.release(self._waiting.pop(done)))
         return task
+
+    def _search_on(self, question: Question, answer: Answer) -> Answer:
+        """Turns a failure into NXDOMAIN if the name is a step of a search list towards one that is known.
+
+        musl ends its search at the first failure, and would never ask for the name itself.
+        """
+        if answer.code != RCODE.SERVFAIL:
+            return answer
+        name, bare = question.name, self._forwarder.without_search_domain(question)
+        is_ours = any(self._zone.is_cluster_name(name[:end]) for end in range(len(name)))
+        return _NO_NAME if is_ours or any(map(self._forwarder.knows, bare)) else answer
 
     def _make_room(self) -> None:
         # A full cache is simply emptied, which costs each frequent query one miss. Keeping the order of use

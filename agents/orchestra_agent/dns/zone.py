@@ -73,6 +73,10 @@ class Zone:
         authority = () if found.records else [_record(apex, QTYPE.SOA, self._soa)]
         return Answer(found.code, found.records, authority, found.additional, authoritative=True), topic
 
+    def is_cluster_name(self, name: Name) -> bool:
+        """Whether a name lies below svc.ZONE or pod.ZONE."""
+        return name[-len(self._domain) - 1 :] in ((b"svc", *self._domain), (b"pod", *self._domain))
+
     def _in_domain(self, name: Name, type_: int, most: int) -> tuple[Answer, Topic]:
         # A name that has other names below it must exist, because NXDOMAIN would deny those too (RFC 8020).
         match name[: -len(self._domain)]:

@@ -255,3 +255,25 @@ async def test_the_servers_own_address_is_not_asked_at_any_port(stage):
     await stage.serve(*bound(FIRST)[0])
     stage.use(FIRST, SECOND)
     assert await stage.short(NAME) == TWO
+
+
+@staged()
+async def test_a_full_name_of_the_cluster_with_a_search_domain_is_not_forwarded(stage):
+    stage.resolv_conf.write_text(f"nameserver {FIRST}\nsearch lan Home.Arpa.\n")
+    for name in (f"{WEB}lan", f"{WEB}home.arpa", "10-244-0-2.shop.pod.k.test.lan"):
+        assert await stage.short(name) == "NXDOMAIN"
+    assert stage.first.heard.empty()
+    assert await stage.short(f"{WEB}elsewhere") == ONE
+
+
+@staged()
+async def test_a_failure_does_not_end_a_search_for_a_name_that_is_known(stage):
+    stage.resolv_conf.write_text(f"nameserver {FIRST}\nsearch lan\n")
+    assert await stage.short(NAME) == ONE
+    stage.now += 3600
+    stage.first.says(code="SERVFAIL")
+    for tcp in (False, True):
+        assert await stage.short(f"{NAME}.lan", tcp=tcp) == "NXDOMAIN"
+        assert await stage.short(f"{WEB}domain.of.a.pod", tcp=tcp) == "NXDOMAIN"
+        assert await stage.short("printer.lan", tcp=tcp) == "SERVFAIL"
+    assert await stage.short(NAME) == ONE
