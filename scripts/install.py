@@ -30,8 +30,8 @@ _JUDGES = ROOT / "tests" / "judges"
 # For each group of Debian's packages: the programs that are looked for, and the package of each.
 DEBIAN = {
     "etcd": {"etcd": "etcd-server", "etcdctl": "etcd-client"},
-    "network": {"ip": "iproute2", "nft": "nftables"},
-    "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound"},
+    "network": {"ip": "iproute2", "nft": "nftables", "iptables": "iptables"},
+    "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
     "systemd": {"systemd-analyze": "systemd"},
     "http": {"nginx": "nginx-light", "wrk": "wrk"},
     "images": {

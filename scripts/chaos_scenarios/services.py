@@ -102,7 +102,7 @@ def _maps(trial: Trial) -> Maps:
     for key, endpoint in maps["tcp_endpoints"]:
         address, port, number = key["concat"]
         if port == PORT:
-            found.setdefault(address, (0, {}))[1][number] = endpoint["concat"][1]
+            found.setdefault(address, (0, {}))[1][int(number.partition(":")[2], 16)] = endpoint["concat"][1]
     return found
 
 

@@ -1,6 +1,8 @@
 """sig-network: DNS, asked from real pods with dig and with glibc's resolver."""
 
+import asyncio
 import shlex
+import subprocess
 import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -14,7 +16,7 @@ from orchestra.objects.kinds import POD, SERVICE
 from scripts.benchmarks.dns import run_unbound
 from tests.conformance.networking import service
 from tests.conformance.place import Manifest, Place, is_ready, pod, shell
-from tests.needs import needs_pod_network
+from tests.needs import needs, needs_pod_network
 from tests.waiting import until
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_pod_network]
@@ -189,3 +191,43 @@ async def test_no_query_fails_while_the_agent_restarts(place: Place, cluster: Lo
     await cluster.restart(agent)
     await place.create(service("last"))
     assert "failed" not in await place.log_until("p", "last")
+
+
+@pytest.mark.beyond
+async def test_kube_dns_is_a_name_of_the_nodes_server(place: Place) -> None:
+    address = (await place.create(service())).spec.clusterIP
+    await start(place)
+    await digs(place, "@kube-dns.kube-system.svc.cluster.local web A", address)
+
+
+_GET_ADDRESS = """
+#include <netdb.h>
+#include <stdio.h>
+int main(int count, char **words) {
+    struct addrinfo *found;
+    int error = getaddrinfo(words[1], 0, 0, &found);
+    puts(error ? gai_strerror(error) : "found");
+}
+"""
+
+
+@pytest.mark.beyond
+@needs("musl-gcc")
+async def test_musl_finds_the_clusters_names_while_the_machines_resolver_is_dead(
+    place: Place, resolv_conf: Path, tmp_path: Path
+) -> None:
+    build = ["musl-gcc", "-static", "-xc", "-", "-o", tmp_path / "find"]
+    await asyncio.to_thread(subprocess.run, build, input=_GET_ADDRESS, text=True, check=True)
+    await place.create(service())
+    main = shell("sleep infinity", volumeMounts=[{"name": "musl", "mountPath": "/musl"}])
+    folder = {"name": "musl", "hostPath": {"path": str(tmp_path)}}
+    before = resolv_conf.read_text()
+    resolv_conf.write_text("nameserver 127.0.0.54\nsearch lan\n")
+    try:
+        await place.create(pod("client", main, volumes=[folder], dnsConfig={"searches": ["corp.example"]}))
+        await place.until(POD, "client", is_ready)
+        for name in ("web", f"web.{place.namespace}.svc", full(place, "web").removesuffix(".")):
+            await prints(place, f"/musl/find {name}", "found")
+        await prints(place, "/musl/find unknown.example.com", "Try again")
+    finally:
+        resolv_conf.write_text(before)

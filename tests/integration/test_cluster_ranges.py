@@ -51,6 +51,7 @@ async def test_the_ranges_are_kept_until_the_owner_changes_them(tmp_path):
         await master.owner.patch("servicecidrs", "", "kubernetes", {"spec": {"cidrs": ["198.19.1.0/24"]}})
 
         await until(lambda: master.good("get services"), lambda shown: "198.19.1.1 " in shown)
+        await until(lambda: master.good("get services -n kube-system"), lambda shown: "198.19.1.10 " in shown)
         context = ssl.create_default_context(cadata=(await master.owner.authorities()).decode())
         context.set_alpn_protocols(["h2"])
         for name in (

@@ -56,7 +56,11 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
             await site.printed("wait", "--for=jsonpath={.status.containerStatuses[0].restartCount}=1", *apps)
             await site.printed("wait", "--for=condition=Ready", *apps)
             now = objects(await site.printed("get", kinds(before), "-A", "-o", "yaml", "-s", SERVER))
-            assert now.keys() == {*before, ("Service", "default", "kubernetes")}
+            assert now.keys() == {
+                *before,
+                ("Service", "default", "kubernetes"),
+                ("Service", "kube-system", "kube-dns"),
+            }
             assert all(each["spec"]["clusterIPs"] for key, each in now.items() if key[0] == "Service")
             for key, each in before.items():
                 parts = ("spec",) if key[0] in MOVES else each

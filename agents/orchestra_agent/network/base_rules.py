@@ -4,20 +4,28 @@ The first packet of a connection looks its destination up in the map `services`,
 that number of endpoints. The chain draws a random number and looks the endpoint up in a map such as
 `tcp_endpoints`. Connection tracking translates all further packets.
 
+The drawn number is kept in the packet's priority until the packet leaves, because nft 1.0.2 takes no `numgen`
+in a key. Marks would do too, but VPNs and firewalls route by them.
+
 A client's TCP sends an unanswered SYN again after a second. The rules use that as their retry: they drop a
-packet in order to make the client try once more.
+packet in order to make the client try once more, and then draw an endpoint that it has not tried.
 
 Source: nft(8).
 """
 
 from typing import Final
 
-from orchestra_agent.network.layout import GATEWAYS, PODS, VXLAN_PORT, Family, Layout, tunnel_id
+from orchestra_agent.network.layout import DNS_PORT, GATEWAYS, PODS, VXLAN_PORT, Family, Layout, tunnel_id
 
 PROTOCOL_NAMES: Final = {6: "tcp", 17: "udp", 132: "sctp"}
 WITH_PORTS: Final = "meta l4proto { 6, 17, 132 }"
 # Matches the reset with which a host answers a SYN for a closed port.
 _REFUSAL: Final = "tcp flags & (rst | ack) == rst | ack tcp sequence 0"
+# The upper half of a priority that holds a drawn number. It names a class of traffic control, which no
+# queue is likely to have.
+_DRAWN: Final = 0x4F52
+# A repeated SYN draws this often to find an endpoint that it has not tried.
+_DRAWS: Final = 8
 
 
 def keyword(version: int) -> str:
@@ -30,6 +38,23 @@ def address_and_port(version: int, protocol: int) -> str:
     return f"{keyword(version)} daddr . {PROTOCOL_NAMES[protocol]} dport"
 
 
+def drawn(number: int) -> str:
+    """Returns the key of the endpoint with this number."""
+    return f"{_DRAWN:x}:{number:x}"
+
+
+def drawing_rules(version: int, protocol: int, count: int, endpoints: str) -> list[str]:
+    """Returns the rules that send a connection to one of `count` endpoints in the map `endpoints`."""
+    draw = f"meta priority set numgen random mod {count} offset {_DRAWN << 16}"
+    send = f"dnat to {address_and_port(version, protocol)} . meta priority map @{endpoints}"
+    rules = ["jump impatient", draw]
+    if PROTOCOL_NAMES[protocol] == "tcp" and count > 1:
+        attempt = f"{keyword(version)} saddr . tcp sport . meta priority"
+        rules += [f"{attempt} @tried {draw}"] * (_DRAWS - 1) + [f"add @tried {{ {attempt} }}"]
+    # A transaction between a packet's two look-ups may have removed the last number.
+    return [*rules, send, f"meta priority set {drawn(0)} {send}", "drop"]
+
+
 def _endpoint_maps(version: int) -> str:
     """Declares the maps from a frontend and a drawn number to an endpoint.
 
@@ -37,7 +62,7 @@ def _endpoint_maps(version: int) -> str:
     values.
     """
     return "\n".join(
-        f"map {view}{name}_endpoints {{ typeof {to} . numgen random mod 1 : {to}; }}"
+        f"map {view}{name}_endpoints {{ typeof {to} . meta priority : {to}; }}"
         for view in ("", "outside_")
         for protocol, name in PROTOCOL_NAMES.items()
         for to in [address_and_port(version, protocol)]
@@ -68,9 +93,9 @@ def _each_service_range(family: Family, rule: str) -> str:
 
 
 def _sets(layout: Layout, family: Family) -> str:
-    address = f"ipv{family.version}_addr"
+    ip, address = keyword(family.version), f"ipv{family.version}_addr"
     frontend = f"{address} . inet_proto . inet_service"
-    hairpins = ", ".join(f"{ip} . {ip}" for ip in (str(family.own[at]) for at in layout.pod_numbers))
+    hairpins = ", ".join(f"{pod} . {pod}" for pod in (str(family.own[at]) for at in layout.pod_numbers))
     return f"""
     map services {{ type {frontend} : verdict; }}
     map outside_services {{ type {frontend} : verdict; }}
@@ -82,6 +107,8 @@ def _sets(layout: Layout, family: Family) -> str:
     set hairpins {{ type {address} . {address}; elements = {{ {hairpins} }}; }}
     # Clients that have been made to try again. The kernel keeps 65,535.
     set waiting {{ type {address} . inet_service; flags dynamic, timeout; timeout 10s; }}
+    # The numbers that clients have just drawn.
+    set tried {{ typeof {ip} saddr . tcp sport . meta priority; flags dynamic, timeout; timeout 3s; }}
     """
 
 
@@ -108,10 +135,14 @@ def _destinations(layout: Layout, family: Family) -> str:
         goto look_up
     }}
     chain look_up {{
+        # Nothing takes over the tunnel between nodes.
+        {_if(has_node, f"{ip} daddr @nodes udp dport {VXLAN_PORT} return")}
         {key} vmap @services
         {_each_service_range(family, f"{ip} daddr RANGE goto no_endpoints")}
         {ip} daddr @load_balancers fib daddr type != local {WITH_PORTS} goto no_endpoints
         {_if(family.version == 6, "ip6 daddr ::1 return")}
+        # The machine's resolver may be restarting, or not have started yet.
+        {_if(family.version == 4, f"ip daddr 127.0.0.0/8 {WITH_PORTS} th dport {DNS_PORT} return")}
         fib daddr type local {WITH_PORTS} dnat to meta l4proto . th dport map @host_ports
     }}
     """
@@ -126,6 +157,7 @@ def _sources(layout: Layout, family: Family) -> str:
     return f"""
     chain leaving {{
         type nat hook postrouting priority 100;
+        meta priority & ffff:0 == {drawn(0)} meta priority set none
         oifname "lo" return
         {_if(family.version == 4, f"ip saddr 127.0.0.0/8 ip daddr {family.pods} goto hide_client")}
         {ip} saddr . {ip} daddr @hairpins goto hide_client

@@ -5,15 +5,16 @@ Text that users wrote reaches nftables only through this module, and only as par
 Source: Kubernetes, "Virtual IPs and Service Proxies".
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import IntEnum
 from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
+from orchestra.objects.network.dns_service import is_served_by_nodes
 from orchestra.pb import core, discovery
 from orchestra_agent.kernel.ip import Ip, Range
-from orchestra_agent.network.layout import Layout
+from orchestra_agent.network.layout import DNS_PORT, Layout
 from orchestra_agent.services.routes import Address, affinity_seconds, endpoints_of
 
 # IANA's protocol numbers, by the names that a port's spec uses.
@@ -37,8 +38,8 @@ class Frontend(NamedTuple):
 class Rank(IntEnum):
     """The kind of a claim to a frontend. If several claim the same frontend, the lowest rank gets it."""
 
-    # A master's own address, which the kernel leaves alone: no Service may cut nodes off from it.
-    MASTER = 0
+    # What the kernel leaves alone: a master's own address, and a program on the machine's loopback.
+    SPARED = 0
     DNS = 1
     NODE = 2
     CLUSTER_IP = 3
@@ -101,7 +102,28 @@ def frontends_of(
             if not is_internal and spec.externalTrafficPolicy == "Local":
                 found[frontend._replace(from_outside=True)] = target(rank, ip, port, True)
     for master in [each for behind in found.values() for each in behind.endpoints] if is_masters else ():
-        found[Frontend(ip_address(master.host), PROTOCOLS["TCP"], master.port)] = Target(Rank.MASTER)
+        found[Frontend(ip_address(master.host), PROTOCOLS["TCP"], master.port)] = Target(Rank.SPARED)
+    return found
+
+
+def dns_frontends(
+    layout: Layout, ports: Mapping[int, int], service: core.Service | None
+) -> dict[Frontend, Target]:
+    """Returns the frontends that lead to the node's DNS server, whose port for each protocol is in `ports`.
+
+    They are at the node's gateway, and at the cluster IP of `service`, which is kube-dns if that exists.
+    """
+    family, found = layout.families[0], {}
+    clients: dict[Ip, tuple[Range, ...] | None] = {family.gateway: None}
+    if service is not None and is_served_by_nodes(service):
+        own = [ip_network(layout.address)] if layout.address.version == family.version else []
+        for ip in map(parsed, service.spec.clusterIPs):
+            if ip is not None and any(ip in each for each in family.services):
+                clients[ip] = (family.pods, *own)
+    for ip, sources in clients.items():
+        for protocol, port in ports.items():
+            server = Address(str(family.gateway), port)
+            found[Frontend(ip, protocol, DNS_PORT)] = Target(Rank.DNS, (server,), sources=sources)
     return found
 
 

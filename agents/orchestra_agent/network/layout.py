@@ -10,6 +10,7 @@ from orchestra_agent.kernel.ip import Ip, Range
 
 # The prefixes of device names, which are the same for all agents.
 GATEWAYS, PODS, TUNNELS = "orchg", "orchp", "orchv"
+DNS_PORT: Final = 53
 VXLAN_PORT: Final = 4789
 # The most pods that one node gives addresses to, however large its range is.
 PODS_MAX: Final = 1021

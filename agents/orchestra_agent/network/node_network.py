@@ -133,6 +133,7 @@ class NodeNetwork:
             ("peers", self._follow_routes),
             ("host", self._serve_host),
             ("covered-ports", self._covered.run),
+            ("loopback", self.pods.loopback.run),
         ):
             supervisor.start(f"network-{name}", partial(self._with_layout, run))
 

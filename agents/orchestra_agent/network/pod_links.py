@@ -13,6 +13,7 @@ from orchestra_agent.network.addresses import AddressPool, number_of
 from orchestra_agent.network.frontends import MASTERS, PROTOCOLS, Frontend, Rank, Target, parsed
 from orchestra_agent.network.kernel_services import KernelServices
 from orchestra_agent.network.layout import Layout
+from orchestra_agent.network.loopback_programs import LoopbackPrograms
 from orchestra_agent.node.address import is_assigned
 from orchestra_agent.services.catalog import ServiceCatalog
 from orchestra_agent.services.routes import Address
@@ -25,6 +26,7 @@ class PodLinks:
         self._catalog = catalog or ServiceCatalog()
         self.rules = KernelServices(self._catalog)
         self.pool = AddressPool()
+        self.loopback = LoopbackPrograms(self.rules)
         # None while new pods share the node's network.
         self.layout: Layout | None = None
         self.mtu = 1500
@@ -56,11 +58,13 @@ class PodLinks:
         The `containerPort` of each port must be the one on which the pod really listens.
         """
         self.rules.set_ports(uid, lambda layout: host_port_frontends(layout, addresses, ports))
+        self.loopback.set_host_ports(uid, ports)
 
     def release(self, uid: str) -> None:
         """Frees the addresses and hostPorts of a pod that has ended. Its link goes with its namespace."""
         self.pool.release(uid)
         self.rules.set_ports(uid, None)
+        self.loopback.set_host_ports(uid, ())
 
     def masters_for_pods(self, masters: str) -> str:
         """Rewrites the agent's list of masters so that a pod can use it.

@@ -13,8 +13,9 @@ from orchestra.base.addresses import host_port
 from orchestra_agent.kernel.ip import Ip
 from orchestra_agent.network.base_rules import (
     PROTOCOL_NAMES,
-    address_and_port,
     base_table,
+    drawing_rules,
+    drawn,
     keyword,
     tunnel_guard,
 )
@@ -153,10 +154,10 @@ class Ruleset:
         if frontend.ip.is_unspecified:
             return {("host_ports", port): values[0]}
         key, view = f"{frontend.ip} . {port}", _view(frontend)
-        if target.rank is Rank.MASTER:
+        if target.rank is Rank.SPARED:
             return {("services", key): " : accept"}
         endpoints, to = f"{_kind(frontend)}_endpoints", f"{frontend.ip} . {frontend.port}"
-        found = {(endpoints, f"{to} . {number}"): value for number, value in enumerate(values)}
+        found = {(endpoints, f"{to} . {drawn(number)}"): value for number, value in enumerate(values)}
         chain = _name("service", frontend) if _has_chain(target) else _draw(frontend, target)
         found[f"{view}services", key] = f" : goto {chain}"
         ranges = (each for family in self.layout.families for each in family.services)
@@ -168,14 +169,8 @@ class Ruleset:
         version, draw = frontend.ip.version, _draw(frontend, target)
         if target.endpoints and (version, draw) not in self._draws:
             self._draws.add((version, draw))
-            to = address_and_port(version, frontend.protocol)
-            # The second rule falls back to endpoint 0, because a transaction between a packet's two look-ups
-            # may have removed the last number.
-            rules = [
-                f"dnat to {to} . numgen random mod {count} map @{_kind(frontend)}_endpoints"
-                for count in (len(target.endpoints), 1)
-            ]
-            self._set_chain(version, draw, ["jump impatient", *rules, "drop"])
+            count, endpoints = len(target.endpoints), f"{_kind(frontend)}_endpoints"
+            self._set_chain(version, draw, drawing_rules(version, frontend.protocol, count, endpoints))
         kind = f"{{ type ipv{version}_addr; flags dynamic, timeout; timeout {target.affinity_seconds}s; }}"
         for name in sets:
             self._do("add set", version, f"{name} {kind}")

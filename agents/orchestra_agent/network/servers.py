@@ -11,22 +11,21 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
+from orchestra.objects.network.dns_service import DNS_SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.kernel.ip import Ip
 from orchestra_agent.life.instructions import RecordEvent
-from orchestra_agent.network.frontends import Frontend, Rank, Target
+from orchestra_agent.network.frontends import Frontend, Target, dns_frontends
 from orchestra_agent.network.kernel_services import KernelServices
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.services.catalog import Key, ServiceCatalog
-from orchestra_agent.services.routes import Address
 
 if TYPE_CHECKING:
     from orchestra_agent.dns.server import DnsServer
 
-_DNS_PORT: Final = 53
 # After a start, queries wait up to this long for a master to send the Services. The stored Services lack the
 # last changes, and a client would believe a wrong "no such name". glibc waits for 5 s.
 _MASTERS_WAIT_S: Final = 3.0
@@ -58,6 +57,8 @@ class NetworkServers:
         self._moved = asyncio.Event()
         self._cluster = wire.ClusterNetwork()
         self._dns: DnsServer | None = None
+        # The DNS server's port for each protocol.
+        self._dns_ports: dict[int, int] = {}
         self._announce: Callable[[], Awaitable[None]] | None = None
         self._has_load_balancer = asyncio.Event()
         catalog.subscribe(self._service_changed)
@@ -66,6 +67,8 @@ class NetworkServers:
         service = self._catalog.service(key)
         if service is not None and service.spec.type == "LoadBalancer":
             self._has_load_balancer.set()
+        if key == DNS_SERVICE and self._dns_ports:
+            self._rules.set_ports("dns", self._dns_frontends)
 
     async def use(self, layout: Layout | None, cluster: wire.ClusterNetwork) -> None:
         """Moves the servers to the layout's gateway, or stops them if the layout is None.
@@ -85,17 +88,20 @@ class NetworkServers:
         self._moved = asyncio.Event()
 
     async def _lead_to_dns(self, gateway: Ip) -> None:
-        """Adds rules that forward port 53 of the gateway to the DNS server's sockets.
+        """Adds rules that forward port 53 of the gateway, and of kube-dns, to the DNS server's sockets.
 
         The server itself uses other ports, so that a resolver such as Pi-hole can listen on 0.0.0.0:53.
         """
-        frontends = {}
+        ports: dict[int, int] = {}
         sockets = await self._runtime.dns_sockets(str(gateway))
         for protocol, bound in zip((socket.IPPROTO_UDP, socket.IPPROTO_TCP), sockets, strict=True):
             with bound:
-                server = Address(str(gateway), bound.getsockname()[1])
-                frontends[Frontend(gateway, protocol, _DNS_PORT)] = Target(Rank.DNS, (server,))
-        self._rules.set_ports("dns", lambda _: frontends)
+                ports[protocol] = bound.getsockname()[1]
+        self._dns_ports = ports
+        self._rules.set_ports("dns", self._dns_frontends)
+
+    def _dns_frontends(self, layout: Layout) -> dict[Frontend, Target]:
+        return dns_frontends(layout, self._dns_ports, self._catalog.service(DNS_SERVICE))
 
     def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
         """Starts a task for each server. `synced` is set once a master has sent all Services."""

@@ -120,6 +120,7 @@ class Attachment:
         finally:
             os.close(namespace)
         if self._publish():
+            await self._links.loopback.look()
             await self._links.rules.sync()
             if self._links.rules.error:
                 raise OSError(f"hostPort: {self._links.rules.error}")

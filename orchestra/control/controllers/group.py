@@ -14,6 +14,7 @@ from orchestra.control.controllers.contract import ControllerContext
 from orchestra.control.controllers.cron_jobs import CronJobsReconciler
 from orchestra.control.controllers.daemons import DaemonSetReconciler
 from orchestra.control.controllers.deployments import DeploymentReconciler
+from orchestra.control.controllers.dns_service import DnsServiceReconciler
 from orchestra.control.controllers.endpoints import EndpointsReconciler
 from orchestra.control.controllers.ephemeral_volumes import EphemeralVolumesReconciler
 from orchestra.control.controllers.garbage import GarbageCollector
@@ -99,7 +100,10 @@ class ControllerGroup:
                 Controller("root-ca-publisher", RootCaReconciler(context, authority), 2),
             )
         if api_endpoints is not None:
-            self.controllers += (Controller("api-service", ApiServiceReconciler(context, api_endpoints), 1),)
+            self.controllers += (
+                Controller("api-service", ApiServiceReconciler(context, api_endpoints), 1),
+                Controller("dns-service", DnsServiceReconciler(context), 1),
+            )
         if run_commands is not None:
             copies = volume_copies.VolumeCopiesReconciler(context, run_commands)
             self.controllers += (Controller("volume-copies", copies, volume_copies.WORKERS),)

@@ -5,7 +5,9 @@ import contextlib
 import json
 import os
 import random
+import select
 import socket
+import struct
 import subprocess
 from ipaddress import ip_address
 
@@ -20,6 +22,7 @@ from orchestra_agent.network.frontends import Frontend, Rank, Target
 from orchestra_agent.network.kernel_services import KernelServices, has_tables
 from orchestra_agent.network.last_answers import wait_for_answers
 from orchestra_agent.network.peers import PeerRoutes
+from orchestra_agent.network.pod_links import PodLinks
 from orchestra_agent.network.ruleset import Ruleset
 from orchestra_agent.services.catalog import ServiceCatalog
 from orchestra_agent.services.routes import Address
@@ -127,6 +130,51 @@ def test_a_connection_that_comes_too_early_or_draws_badly_succeeds(node, fronten
     node.dial(frontend)
     node.lead(frontend, 2)
     listener.accept()[0].close()
+
+
+def test_a_repeated_syn_draws_an_endpoint_that_it_has_not_tried(node):
+    """A second dead draw has a chance of 1 in 256 for each client; without the memory it would be 1 in 2."""
+    node.server(2)
+    node.lead(WEB, 2, 4)
+    clients = [node.dial(WEB) for _ in range(100)]
+    becomes(lambda: len(select.select([], clients, [], 0)[1]), len(clients))
+    # The field tcpi_total_retrans of struct tcp_info.
+    repeats = [struct.unpack("100xI", each.getsockopt(6, socket.TCP_INFO, 104))[0] for each in clients]
+    assert repeats.count(1) > 10
+    assert sum(count > 1 for count in repeats) < 8
+
+
+def test_a_draw_leaves_the_marks_and_the_priority_as_they_were(node):
+    listener = node.server(2)
+    node.lead(WEB, 2)
+    nftables.commit(
+        [
+            "table ip theirs { chain early { type filter hook output priority -150; ct mark set 7 meta mark set 9; }",
+            "chain late { type filter hook postrouting priority 200;",
+            "tcp dport 8080 ct mark 7 meta mark 9 meta priority none accept; tcp dport 8080 drop; }; }",
+        ]
+    )
+    node.dial(WEB)
+    listener.accept()[0].close()
+
+
+@pytest.mark.parametrize(
+    ("port", "listens", "spared"),
+    [(53, None, "127.0.0.53"), (5432, "127.0.0.7", "127.0.0.7"), (5432, "0.0.0.0", "127.0.0.1")],
+)
+async def test_a_host_port_spares_the_programs_on_loopback(node, port, listens, spared):
+    in_pod, links = node.server(2), PodLinks()
+    await links.rules.use(LAYOUT)
+    links.publish("uid", ["10.244.1.2"], [core.ContainerPort(containerPort=8080, hostPort=port)])
+    early = listens and socket.create_server((listens, port))
+    await links.loopback.look()
+    await links.rules.sync()
+    with early or socket.create_server((spared, port)) as program:
+        program.settimeout(SECONDS)
+        others = (str(LAYOUT.address), *(["127.0.0.2"] if listens else []))
+        for host, server in ((spared, program), *((each, in_pod) for each in others)):
+            with socket.create_connection((host, port), SECONDS):
+                server.accept()[0].close()
 
 
 def test_a_port_that_stays_closed_is_refused(node):

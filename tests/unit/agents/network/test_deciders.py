@@ -1,5 +1,6 @@
 """The pure parts of the pod network."""
 
+import re
 from dataclasses import replace
 from ipaddress import ip_address, ip_network
 
@@ -7,17 +8,25 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from orchestra.objects.network.dns_service import dns_service
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.kernel.rtnetlink import Route
 from orchestra_agent.life.own_ports import own_ports, published_ports
 from orchestra_agent.network.addresses import AddressPool, NoFreeAddress
-from orchestra_agent.network.frontends import Frontend, Rank, Target, frontends_of, serves_node_ports
+from orchestra_agent.network.frontends import (
+    Frontend,
+    Rank,
+    Target,
+    dns_frontends,
+    frontends_of,
+    serves_node_ports,
+)
 from orchestra_agent.network.obstacles import overlap_with
 from orchestra_agent.network.ruleset import Ruleset, in_places
 from orchestra_agent.network.topology import Topology
 from orchestra_agent.services.routes import Address
-from tests.unit.agents.network.samples import LAYOUT
+from tests.unit.agents.network.samples import LAYOUT, random_targets
 
 WEB = Frontend(ip_address("10.96.0.9"), 6, 80)
 
@@ -71,6 +80,28 @@ def test_the_change_of_one_endpoint_does_not_touch_the_others():
     replaced = elements(*hosts[1:], "10.244.3.2")
     assert [each.partition(" : ")[2] for each in replaced] == ["", "10.244.3.2 . 8080 }"]
     assert len(elements(*hosts[1:])) == 5
+
+
+@given(st.randoms())
+def test_no_key_has_a_part_without_a_fixed_size(chance):
+    """nft 1.0.2, which Ubuntu 22.04 has, refuses these: "can not use variable sized data types"."""
+    rules = Ruleset(LAYOUT, "epoch")
+    rules.claim(("default", "web"), random_targets(chance))
+    unsized = r"(numgen|jhash|symhash|@[lnt][lh],)"
+    assert not re.findall(
+        rf"\. {unsized}.*|{unsized}\S*( \w+ mod \d+( offset \d+)?)? \. .*", "\n".join(rules.take().commands)
+    )
+
+
+def test_kube_dns_leads_to_the_nodes_own_server_unless_a_user_has_taken_it():
+    made = dns_service(4, "10.96.0.10")
+    made.spec.clusterIPs.append("10.96.0.10")
+    found = dns_frontends(LAYOUT, {17: 4000}, made)
+    assert {str(each.ip): to.endpoints for each, to in found.items()} == dict.fromkeys(
+        ("10.244.1.1", "10.96.0.10"), (Address("10.244.1.1", 4000),)
+    )
+    made.spec.selector["k8s-app"] = "kube-dns"
+    assert [str(each.ip) for each in dns_frontends(LAYOUT, {17: 4000}, made)] == ["10.244.1.1"]
 
 
 def test_no_service_takes_over_the_address_of_a_master():
