@@ -189,7 +189,7 @@ class Agent:
             # Only a registration carries labels.
             self._session.replace_stream()
         self._settings = self._context.settings = self._status.settings = settings
-        self._images.registries = settings.registries
+        self._images.registries, self._images.eviction = settings.registries, settings.eviction
 
     def _close(self) -> None:
         """Starts no more pods, and reports no pod that stops only because the agent does."""

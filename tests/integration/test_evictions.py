@@ -1,6 +1,7 @@
 """Pods that are ended because the node runs out of something, or because they took more disk than they may."""
 
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 from orchestra.pb import core
@@ -57,3 +58,17 @@ async def test_a_volume_above_its_size_limit_ends_its_pod(tmp_path: Path) -> Non
         async with running(given):
             gone = await seen(master, "writer", is_evicted)
             assert gone.status.message == 'Usage of EmptyDir volume "data" exceeds the limit "2Mi". '
+
+
+async def test_disk_pressure_ends_as_soon_as_the_space_is_back(tmp_path: Path) -> None:
+    async with serving() as master:
+        thresholds = {Signal.DISK: "100%"}
+        given = settings(master, tmp_path, eviction=thresholds, pressure_interval_seconds=0.1)
+
+        async def has_pressure() -> list[bool]:
+            return [is_true(node, "DiskPressure") for node in (await master.client.list("nodes")).items]
+
+        async with running(replace(given, pressure_transition_seconds=1e6)):
+            await until(has_pressure, lambda found: found == [True])
+            thresholds[Signal.DISK] = "1"
+            await until(has_pressure, lambda found: found == [False])

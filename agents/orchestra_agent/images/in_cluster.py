@@ -39,6 +39,7 @@ class ClusterImages(NodeImages):
         super().__init__(
             settings.data_dir, settings.registries, lambda: (session.masters, identity.tls_files())
         )
+        self.eviction = settings.eviction
         self._session, self._identity = session, identity
         self._server: BlobServer | None = None
         self._is_closed = False

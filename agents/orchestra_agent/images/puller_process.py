@@ -9,7 +9,7 @@ import contextlib
 import itertools
 import json
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -47,10 +47,13 @@ class Job:
 
 
 class PullerProcess:
-    """Starts the puller for the first job, and ends it some seconds after the last one."""
+    """Starts the puller for the first job, and ends it some seconds after the last one.
 
-    def __init__(self, root: Path) -> None:
-        self._root = root
+    `thresholds` returns those of the Room that jobs may take.
+    """
+
+    def __init__(self, root: Path, thresholds: Callable[[], Sequence[int]]) -> None:
+        self._root, self._thresholds = root, thresholds
         self._process: asyncio.subprocess.Process | None = None
         self._starting = asyncio.Lock()
         self._readers: set[asyncio.Task[None]] = set()
@@ -73,7 +76,7 @@ class PullerProcess:
         number = next(self._numbers)
         job = self._jobs[number] = Job(number, process)
         try:
-            job.send(**order)
+            job.send(**order, thresholds=self._thresholds())
             yield job
         finally:
             job.send(cancel=True)

@@ -3,13 +3,14 @@
 import asyncio
 import itertools
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.base.room import Room
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
@@ -24,6 +25,7 @@ from orchestra_agent.images.contract import (
 from orchestra_agent.images.layout import FILES, Layout, entries
 from orchestra_agent.images.puller_process import DiskFull, Job, PullerProcess
 from orchestra_agent.images.records import Record
+from orchestra_agent.node.pressure import Signal, disk_thresholds
 
 log = get_logger("agent.images")
 # After a pull from the masters the puller stays this long, because a user who pushes once soon pushes again.
@@ -66,7 +68,9 @@ class NodeImages:
         self.peers: Callable[[str], Awaitable[Sequence[str]]] = _no_peers
         self._layout = Layout(data_dir.resolve() / "images")
         self.registries, self._masters = registries, masters
-        self._puller = PullerProcess(self._layout.root)
+        # The node's eviction thresholds, of which images stay clear.
+        self.eviction: Mapping[Signal, str] = {}
+        self._puller = PullerProcess(self._layout.root, lambda: disk_thresholds(data_dir, self.eviction))
         # The records by image id, by name, and by holder.
         self._records: dict[str, Record] = {}
         self._named: dict[str, Record] = {}
@@ -247,6 +251,26 @@ class NodeImages:
                 self._pulls.remove(pull)
 
     async def _pull(self, pull: _Pull, present: Record | None) -> Record:
+        while True:
+            try:
+                return await self._try_pull(pull, present)
+            except DiskFull:
+                if not await self._make_room():
+                    raise
+
+    async def _make_room(self) -> bool:
+        """Removes unused images if that doubles the room, and until it has. Returns whether any has gone."""
+        room = Room(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
+        size, inodes = room.left()
+        unused = sum(each.image.size_bytes for each in self._records.values() if not self._is_needed(each))
+        if inodes and unused < size:
+            return False
+        removed = await self.prune(lambda: room.left()[0] > 2 * size and room.left()[1] > inodes)
+        for image in removed:
+            log.warning("removed an unused image to make room for another", image=image.id)
+        return bool(removed)
+
+    async def _try_pull(self, pull: _Pull, present: Record | None) -> Record:
         addresses, tls_files = self._masters()
         try:
             self._layout.create()

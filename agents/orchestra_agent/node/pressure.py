@@ -1,4 +1,4 @@
-"""Node pressure: which eviction thresholds are met, and which pod to evict. Only `measure` does I/O.
+"""Node pressure: which eviction thresholds are met, and which pod to evict. Only measuring does I/O.
 
 Source: Kubernetes, "Node-pressure Eviction"; pkg/kubelet/eviction (thresholds, ranking, messages).
 """
@@ -10,6 +10,7 @@ from enum import Enum
 from pathlib import Path
 
 from orchestra.base.errors import UsageError
+from orchestra.base.room import BYTES_THRESHOLD, INODES_THRESHOLD, share_of
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
 from orchestra_agent.node.facts import memory
 
@@ -27,12 +28,11 @@ class Signal(Enum):
     PIDS = "pid.available"
 
 
-# (percent of the capacity, maximum). Kubernetes' 100 MiB are too much for small machines, and its 10 % too
-# much of large disks.
+# (percent of the capacity, maximum). Kubernetes' 100 MiB are too much for small machines.
 _DEFAULTS: Mapping[Signal, tuple[int, int]] = {
     Signal.MEMORY: (5, 100 * MIB),
-    Signal.DISK: (10, 1024 * MIB),
-    Signal.INODES: (5, 100_000),
+    Signal.DISK: BYTES_THRESHOLD,
+    Signal.INODES: INODES_THRESHOLD,
     Signal.PIDS: (5, 500),
 }
 _RESOURCES = {
@@ -108,11 +108,17 @@ def threshold(signal: Signal, settings: Mapping[Signal, str], capacity: int) -> 
     if not capacity:
         return 0
     if text is None:
-        percent, most = _DEFAULTS[signal]
-        return min(capacity * percent // 100, most)
+        return share_of(capacity, _DEFAULTS[signal])
     if text.endswith("%"):
         return capacity * parse_quantity(text[:-1]).milli() // 100_000
     return parse_quantity(text).value()
+
+
+def disk_thresholds(path: Path, settings: Mapping[Signal, str]) -> tuple[int, int]:
+    """The bytes and inodes that have to be available on the disk of a path. Raises: OSError."""
+    disk = os.statvfs(path)
+    size = disk.f_blocks * disk.f_frsize
+    return threshold(Signal.DISK, settings, size), threshold(Signal.INODES, settings, disk.f_files)
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,11 +135,11 @@ class Shortage:
         return _RESOURCES[self.signal]
 
 
-def shortages(reading: Reading, settings: Mapping[Signal, str]) -> list[Shortage]:
-    """All thresholds that are met, memory first, because it is the most urgent."""
+def shortages(reading: Reading, settings: Mapping[Signal, str], percent: int = 100) -> list[Shortage]:
+    """All thresholds that are met, memory first, because it is the most urgent. `percent` scales them."""
     found = []
     for signal in Signal:
-        needed = threshold(signal, settings, reading.capacity[signal])
+        needed = threshold(signal, settings, reading.capacity[signal]) * percent // 100
         if reading.available[signal] < needed:
             found.append(Shortage(signal, needed, reading.available[signal]))
     return found
@@ -161,6 +167,14 @@ def victim(candidates: Iterable[Candidate]) -> Candidate | None:
         key=lambda each: (each.used <= each.requested, each.priority, each.requested - each.used),
         default=None,
     )
+
+
+def is_worth_stopping(pod: Candidate, short: Shortage) -> bool:
+    """Whether to evict a pod that may be able to run on no other node, because it has claims.
+
+    Its volumes stay, so that helps a full disk only if the pod's other files are a real part of what lacks.
+    """
+    return pod.used * 10 >= short.threshold - short.available
 
 
 def _shown(signal: Signal, amount: int) -> str:

@@ -7,6 +7,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.times import time_from_ns
+from orchestra.objects.volumes import claim_names
 from orchestra.pb import core
 from orchestra_agent.life import events
 from orchestra_agent.life.states import Stage
@@ -24,6 +25,8 @@ log = get_logger("agent.pressure")
 # Measuring files takes long: at most a hundredth of the time is spent on it.
 _DISK_EVERY_S = 10.0
 _DISK_SHARE = 100
+# The space is clearly back at this percentage of its threshold.
+_RELIEF_PERCENT = 120
 # Condition -> its signals; (reason, message) under pressure; (reason, message) without.
 _CONDITIONS = {
     "MemoryPressure": (
@@ -62,6 +65,8 @@ class Evictions:
         # When each condition ends, unless its resource runs short again.
         self._until_ns = dict.fromkeys(_CONDITIONS, 0)
         self._reported: set[str] = set()
+        # Whether a pod that had filled the disk was evicted during the present DiskPressure.
+        self._has_culprit = False
         self._disk_at_ns = 0
 
     def _current(self) -> set[str]:
@@ -103,12 +108,19 @@ class Evictions:
                 await self._evict_one(short[0])
             await self._check_disk_limits()
 
-    def _shortages(self) -> Sequence[Shortage]:
+    def _shortages(self, percent: int = 100) -> Sequence[Shortage]:
         settings = self._context.settings
-        return pressure.shortages(pressure.measure(settings.data_dir), settings.eviction)
+        return pressure.shortages(pressure.measure(settings.data_dir), settings.eviction, percent)
 
     def _update_conditions(self, short: Sequence[Shortage]) -> None:
-        """Keeps a condition for a while after the pressure ends, so that pods do not return too soon."""
+        """Keeps a condition for a while after the pressure ends, so that pods do not return too soon.
+
+        DiskPressure ends at once if the space is clearly back, unless a pod took it and would do so again.
+        """
+        if "DiskPressure" not in self._current():
+            self._has_culprit = False
+        elif not self._has_culprit and not _is_disk_among(self._shortages(_RELIEF_PERCENT)):
+            self._until_ns["DiskPressure"] = 0
         hold_ns = int(self._context.settings.pressure_transition_seconds * NS_PER_SECOND)
         signals = {each.signal for each in short}
         for kind, (about, _, _) in _CONDITIONS.items():
@@ -137,6 +149,11 @@ class Evictions:
         workers = {worker.uid: worker for worker in self._running()}
         if short.signal in (Signal.DISK, Signal.INODES):
             candidates = [await self._by_disk(worker, short.signal) for worker in workers.values()]
+            candidates = [
+                each
+                for each in candidates
+                if not claim_names(workers[each.uid].pod) or pressure.is_worth_stopping(each, short)
+            ]
         else:
             usage = (await self._meter.read()).usage
             index = 1 if short.signal is Signal.MEMORY else 2
@@ -148,6 +165,8 @@ class Evictions:
         if chosen is None:
             log.debug("the node is low on a resource, and no pod can be evicted", resource=short.resource)
             return
+        if _is_disk_among([short]):
+            self._has_culprit |= chosen.used >= short.threshold
         await self._evict(workers[chosen.uid], pressure.message(short, chosen))
 
     def _by_usage(self, worker: PodWorker, used: dict[str, int], signal: Signal) -> Candidate:

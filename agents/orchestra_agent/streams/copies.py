@@ -14,6 +14,7 @@ from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
+from orchestra_agent.node.pressure import disk_thresholds
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.streams.call import StreamCall
 from orchestra_agent.volumes import freezer
@@ -95,20 +96,21 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     try:
         if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT):
             await asyncio.to_thread(_make_home, home, settings.data_dir)
+        thresholds = disk_thresholds(home, settings.eviction) if home.is_dir() else ()
         with contextlib.closing(_Pause(context, command.volume)) as pause:
-            result = await _run(call, home, encoded, pause)
+            result = await _run(call, home, [encoded.hex(), *map(str, thresholds)], pause)
     except OSError as error:
         raise OrchestraError(f"{error.filename or 'the copier'}: {error.strerror}") from error
     await call.send(result=result)
 
 
-async def _run(call: StreamCall, home: Path, command: bytes, pause: _Pause) -> bytes:
+async def _run(call: StreamCall, home: Path, words: list[str], pause: _Pause) -> bytes:
     async with contextlib.AsyncExitStack() as stack:
         control, their_control = map(stack.enter_context, socket.socketpair())
         data, their_data = map(stack.enter_context, socket.socketpair())
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-X", "utf8", "-m", "orchestra_agent.volumes.copier"),
-            *(home, pause.lock, str(their_control.fileno()), command.hex()),
+            *(str(home), str(pause.lock), str(their_control.fileno()), *words),
             stdin=their_data.fileno(),
             stdout=their_data.fileno(),
             pass_fds=[their_control.fileno()],

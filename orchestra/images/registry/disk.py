@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from orchestra.base.errors import Unavailable
+from orchestra.base.room import Room
 from orchestra.images.oci.digests import Digester, check_digest
 from orchestra.images.registry.errors import Refusal
 
@@ -51,6 +52,8 @@ class Draft:
         usage = shutil.disk_usage(self.path.parent)
         if usage.free - len(data) < (reserve := reserve_of(usage.total)):
             raise OSError(errno.ENOSPC, f"its last {reserve >> 20} MiB are for the store: free some space")
+        # A master's machine is often a node too.
+        Room(self.path.parent).check(len(data))
         with self.path.open("r+b") as file:
             file.seek(self.size)
             file.write(data)

@@ -122,7 +122,7 @@ async def test_a_full_disk_loses_nothing_and_gets_its_space_back(small_disk, nod
     image = await node.ensure(NAME)
     await node.restart()
     free = os.statvfs(small_disk).f_bfree
-    with pytest.raises(ImageFailure, match="No space left on device; `orchestra image prune`"):
+    with pytest.raises(ImageFailure, match="so that no pod is evicted; `orchestra image prune`"):
         await node.ensure("r.test/b:1")
     assert os.statvfs(small_disk).f_bfree == free
     with pytest.raises(OSError, match="No space"):
@@ -133,6 +133,17 @@ async def test_a_full_disk_loses_nothing_and_gets_its_space_back(small_disk, nod
     node.images.release("pod")
     assert len(await node.images.prune()) == 1
     assert os.statvfs(small_disk).f_bfree > 100
+
+
+@needs_root
+async def test_an_unused_image_makes_room_for_a_new_one(small_disk, node, registry):
+    disk = os.statvfs(small_disk)
+    for name in "ab":
+        registry.push(f"{name}:1", [layer({name: name * (disk.f_blocks * disk.f_frsize * 6 // 10)})])
+    await node.ensure(NAME)
+    await node.restart()
+    image = await node.ensure("r.test/b:1")
+    assert [each.id for each in node.images.listed()] == [image.id]
 
 
 async def test_after_a_reboot_only_synced_layers_count(node, registry):

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
+from orchestra.base.room import Room
 from orchestra.images.distribution.client import Registry
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.errors import FormatError
@@ -50,7 +51,8 @@ class Jobs:
 
     def __init__(self, root: Path) -> None:
         self._layout = Layout(root)
-        self._layers = Layers(self._layout)
+        self._room = Room(root)
+        self._layers = Layers(self._layout, self._room)
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._peers: dict[int, asyncio.Future[list[str]]] = {}
         self._building: defaultdict[Path, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -75,11 +77,13 @@ class Jobs:
                 self._tasks[job] = loop.create_task(self._run(job, order))
 
     async def _run(self, job: int, order: Message) -> None:
+        self._room.thresholds = order["thresholds"]
         try:
             if "pull" in order:
                 await self._pull(job, order)
             else:
-                await self._build(self._layout.flat / order["key"], partial(stacks.flatten, order["flatten"]))
+                flatten = partial(stacks.flatten, order["flatten"], check=self._room.check)
+                await self._build(self._layout.flat / order["key"], flatten)
             _say(job)
         except OrchestraError as error:
             _say(job, error=str(error)[:2000])

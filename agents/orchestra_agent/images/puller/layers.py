@@ -14,6 +14,7 @@ from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
+from orchestra.base.room import Room
 from orchestra.images.distribution.client import Registry, download
 from orchestra.images.distribution.endpoints import Endpoint
 from orchestra.images.distribution.errors import RegistryError
@@ -41,8 +42,8 @@ _PEER_BYTES_PER_S: Final = 1 << 20
 class _Download:
     """A file that the event loop appends to, and that a thread reads."""
 
-    def __init__(self, path: Path, size: int) -> None:
-        self._path, self._size = path, size
+    def __init__(self, path: Path, size: int, room: Room) -> None:
+        self._path, self._size, self._room = path, size, room
         self._changed = threading.Event()
         self._is_abandoned = False
 
@@ -50,6 +51,7 @@ class _Download:
         async with aclosing(chunks):
             with self._path.open("ab") as file:
                 async for chunk in chunks:
+                    self._room.check(len(chunk))
                     file.write(chunk)
                     file.flush()
                     self._changed.set()
@@ -61,7 +63,7 @@ class _Download:
     def unpack(self, layer: Layer, folder: Path) -> None:
         # The generator is closed here, or an error's traceback would keep the file open and its space in use.
         with closing(self._chunks()) as chunks:
-            unpack(chunks, layer, folder)
+            unpack(chunks, layer, folder, self._room.thresholds)
 
     def _chunks(self) -> Generator[bytes, None, None]:
         left = self._size
@@ -80,8 +82,8 @@ class _Download:
 class Layers:
     """Fetches the layers for all pulls, and limits how many are fetched at once."""
 
-    def __init__(self, layout: Layout) -> None:
-        self._layout = layout
+    def __init__(self, layout: Layout, room: Room) -> None:
+        self._layout, self._room = layout, room
         self._fetching: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._slots = asyncio.Semaphore(LAYERS_AT_ONCE)
         self._slots_of: dict[str, asyncio.Semaphore] = defaultdict(
@@ -133,7 +135,7 @@ class Layers:
 
     async def _fetch(self, layer: Layer, path: Path, chunks: AsyncGenerator[bytes, None]) -> None:
         path.touch()
-        staged, file = self._layout.stage(), _Download(path, layer.blob.size)
+        staged, file = self._layout.stage(), _Download(path, layer.blob.size, self._room)
         fetching = asyncio.create_task(file.append(chunks))
         unpacking = asyncio.create_task(in_thread(file.unpack, layer, staged))
 

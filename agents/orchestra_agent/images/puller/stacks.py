@@ -3,7 +3,7 @@
 import json
 import os
 import stat
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -74,8 +74,12 @@ def restore_parents(stack: Sequence[Unpacked], top: Path) -> bool:
     return True
 
 
-def flatten(layers: Sequence[str], target: Path) -> None:
-    """Makes a directory of hard links to what an overlay of the layers shows. The base is first."""
+def flatten(layers: Sequence[str], target: Path, check: Callable[[], None] = lambda: None) -> None:
+    """Makes a directory of hard links to what an overlay of the layers shows. The base is first.
+
+    `check` is called before each directory is made.
+    """
+    check()
     target.mkdir()
     # Maps each name to its file, or to the directories that merge into one, the base first.
     shown: dict[str, list[str] | str] = {}
@@ -90,7 +94,7 @@ def flatten(layers: Sequence[str], target: Path) -> None:
                     shown[entry.name] = entry.path
     for name, what in shown.items():
         if isinstance(what, list):
-            flatten(what, target / name)
+            flatten(what, target / name, check)
         else:
             os.link(what, f"{target}/{name}", follow_symlinks=False)
     _copy_status(os.lstat(layers[-1]), target)

@@ -1,9 +1,10 @@
 """Turns the bytes of a blob into a layer's folder, in one pass."""
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
+from orchestra.base.room import Room
 from orchestra.images.oci.digests import Digester
 from orchestra_agent.images.layout import FACTS, FILES
 from orchestra_agent.images.puller.compression import decompressed
@@ -28,20 +29,27 @@ class _Meter:
             yield piece
 
 
-def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path) -> None:
+def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path, thresholds: Sequence[int] = ()) -> None:
     """Unpacks a blob into `folder`, and checks its digest and its diff id.
 
-    The folder may be used only if this returns. Raises: Refused, OSError, ImageFailure.
+    The folder may be used only if this returns. `thresholds` are those of a Room.
+    Raises: Refused, OSError, ImageFailure.
     """
     blob, archive = _Meter(layer.blob.digest), _Meter(layer.diff_id)
     entries = size_bytes = 0
+    room = Room(folder, thresholds)
 
     def count() -> None:
         nonlocal entries
         entries += 1
         check_entries(entries, blob.count)
+        room.check()
 
-    pieces = archive.over(decompressed(blob.over(chunks)), lambda: check_bytes(archive.count, blob.count))
+    def check() -> None:
+        check_bytes(archive.count, blob.count)
+        room.check()
+
+    pieces = archive.over(decompressed(blob.over(chunks)), check)
     reader, tree = TarReader(pieces, count), Tree(folder / FILES, count)
     for entry in reader:
         size_bytes += entry.size

@@ -1,8 +1,9 @@
 """The copier's entry point, which carries out one command and exits.
 
 Its arguments are the volume's directory, the lock file for pauses, the descriptor of a socket to the agent,
-and the command in hex. Frames go through stdin and stdout. The socket carries lines of JSON: the copier asks
-the agent for the processes to pause, says when they go on, and ends with `result` or `error`.
+the command in hex, and the disk's eviction thresholds. Frames go through stdin and stdout. The socket carries
+lines of JSON: the copier asks the agent for the processes to pause, says when they go on, and ends with
+`result` or `error`.
 """
 
 import contextlib
@@ -25,7 +26,7 @@ from orchestra_agent.volumes.copier.verbs import carry_out
 _PR_SET_PDEATHSIG = 1
 
 
-def main(home: str, lock: str, descriptor: str, command: str) -> None:
+def main(home: str, lock: str, descriptor: str, command: str, *thresholds: str) -> None:
     """Carries out the command.
 
     The process dies with the agent, so that it cannot act on an outdated order.
@@ -50,7 +51,8 @@ def main(home: str, lock: str, descriptor: str, command: str) -> None:
     tell()
     frames = Frames(sys.stdin.buffer, sys.stdout.buffer)
     try:
-        result = carry_out(CopyCommand.FromString(bytes.fromhex(command)), Path(home), frames, pause)
+        order = CopyCommand.FromString(bytes.fromhex(command))
+        result = carry_out(order, Path(home), frames, pause, list(map(int, thresholds)))
     except OSError as error:
         tell(error=f"{error.filename or home}: {error.strerror}")
     except OrchestraError as error:

@@ -15,11 +15,12 @@ import fcntl
 import os
 import re
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.room import Room
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPSHOTS_FOLDER
 from orchestra_agent.volumes.copier.tree import opened, sync_directory
@@ -35,8 +36,8 @@ class Home:
     Use it inside `locked`. Its methods raise OrchestraError and OSError.
     """
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
+    def __init__(self, path: Path, thresholds: Sequence[int] = ()) -> None:
+        self._path, self.room = path, Room(path, thresholds)
         self.draft, self._next = path / "draft", path / "next-copy"
 
     @contextlib.contextmanager

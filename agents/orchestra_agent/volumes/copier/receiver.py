@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.room import Room
 from orchestra.pb.trees_v1_pb2 import Block, Entry, Frame
 from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.frames import Frames
@@ -27,12 +28,12 @@ _FSYNCS_MAX: Final = 200
 _ITSELF: Final = os.O_PATH | os.O_NOFOLLOW
 
 
-def receive_tree(frames: Frames, root: Path, hashes: Path) -> str:
+def receive_tree(frames: Frames, root: Path, hashes: Path, room: Room) -> str:
     """Makes `root` equal to the sender's tree, and returns its checksum.
 
     It returns once the copy is on disk and has the same checksum as the sender's. The caller then sends that
     checksum as `end`. `hashes` is the file that remembers the hashes of the files in `root`. Raises:
-    OrchestraError, OSError.
+    OrchestraError, OSError; tree.NoRoom as soon as `room` is used up.
     """
     # The file of hashes is absent while a copy is under way. If it is missing now, an earlier copy was
     # interrupted, and what it wrote may not be on disk.
@@ -40,10 +41,10 @@ def receive_tree(frames: Frames, root: Path, hashes: Path) -> str:
     ours, known = _read(root, tree.load_hashes(hashes), set())
     for entry in ours.values():
         frames.send(entry=entry)
-    frames.send(end="")
+    frames.send(end="", room=room.left())
     hashes.unlink(missing_ok=True)
     tree.sync_directory(hashes.parent)
-    with contextlib.closing(_Writer(root, ours)) as writer:
+    with contextlib.closing(_Writer(root, ours, room)) as writer:
         while not (frame := frames.receive()).HasField("end"):
             writer.apply(frame)
         writer.finish(sync_all=was_interrupted)
@@ -76,8 +77,8 @@ def _read(root: Path, known: dict[str, bytes], touched: set[bytes]) -> tuple[tre
 class _Writer:
     """Applies the sender's frames to the directory."""
 
-    def __init__(self, root: Path, entries: tree.Tree) -> None:
-        self._root, self._entries = root, entries
+    def __init__(self, root: Path, entries: tree.Tree, room: Room) -> None:
+        self._root, self._entries, self._room = root, entries, room
         self._file, self._current = -1, Entry()
         # The paths that were written to. Writing changes their attributes, so `finish` sets those.
         self.touched: set[bytes] = set()
@@ -137,6 +138,7 @@ class _Writer:
             yield place
 
     def _create(self, entry: Entry) -> None:
+        self._room.check()
         with self._changing(entry.path) as place:
             _remove(place)
             if stat.S_ISDIR(entry.mode):
@@ -171,6 +173,8 @@ class _Writer:
             length = min(tree.BLOCK_BYTES, self._current.size - offset)
             if _LIBC.fallocate(self._file, _PUNCH_HOLE, ctypes.c_int64(offset), ctypes.c_int64(length)):
                 data = bytes(length)
+        if data:
+            self._room.check(len(data))
         while data:
             written = os.pwrite(self._file, data, offset)
             offset, data = offset + written, data[written:]

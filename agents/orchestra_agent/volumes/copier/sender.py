@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.room import mebibytes
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.trees_v1_pb2 import Block, Entry
 from orchestra_agent.volumes.copier import tree
@@ -20,6 +21,7 @@ from orchestra_agent.volumes.copier.tree import HASH, Found
 SETTLED_NS: Final = 2_000_000_000
 _ROUNDS_MAX: Final = 4
 _SMALL_BYTES: Final = 8 << 20
+_NO_ROOM: Final = "the copy does not fit: it needs {}, and its disk can spare {} before pods are evicted"
 
 Pause = Callable[[], AbstractContextManager[object]]
 
@@ -35,6 +37,7 @@ def send_tree(frames: Frames, root: Path, hashes: Path, pause: Pause | None) -> 
     """
     known = tree.load_hashes(hashes)
     sender = _Sender(frames, root, known)
+    sender.check_room()
     for _ in range(_ROUNDS_MAX):
         if sender.round() < _SMALL_BYTES or sender.is_exact():
             break
@@ -67,6 +70,30 @@ class _Sender:
         self.theirs: tree.Tree = {}
         while (frame := frames.receive()).HasField("entry"):
             self.theirs[frame.entry.path] = frame.entry
+        self._room = list(frame.room)
+
+    def check_room(self) -> None:
+        """Refuses a copy that surely does not fit, before it fills anything. Older receivers name no room."""
+        if len(self._room) < 2:
+            return
+        size, files = self._room[:2]
+        held = sum(len(each.hashes) // HASH.size for each in self.theirs.values()) * tree.BLOCK_BYTES
+        sizes = [found.entry.size for found in tree.walk(self._root) if not found.entry.same_as]
+        if (needed := len(sizes) - len(self.theirs)) > files:
+            raise tree.NoRoom(_NO_ROOM.format(f"{needed} inodes", files))
+        if sum(sizes) - held > size and (needed := self._bytes_in_blocks() - held) > size:
+            raise tree.NoRoom(_NO_ROOM.format(mebibytes(needed), mebibytes(size)))
+
+    def _bytes_in_blocks(self) -> int:
+        """Counts the bytes that a copy takes, in which zeros are holes."""
+        count = 0
+        for found in tree.walk(self._root):
+            if (size := found.entry.size) and (hashes := self.known.get(found.version)) is not None:
+                count += min(size, len(hashes) // HASH.size * tree.BLOCK_BYTES)
+            elif size:
+                with tree.naming(found.entry.path):
+                    count += sum(len(data) for _, _, data in tree.blocks(found))
+        return count
 
     def has_changed(self) -> bool:
         """Whether the times of any file show a change since the last round."""

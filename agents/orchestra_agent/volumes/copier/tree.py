@@ -30,6 +30,10 @@ _EARLIEST_NS: Final = (1 - (1 << 31)) * NS_PER_SECOND
 Tree = dict[bytes, Entry]
 
 
+class NoRoom(OrchestraError):
+    """The copy does not fit on the disk."""
+
+
 class Found(NamedTuple):
     """A file, directory or link that `walk` has found."""
 
@@ -69,7 +73,9 @@ def naming(path: bytes) -> Iterator[None]:
     except ConnectionError:
         raise
     except OSError as error:
-        raise OrchestraError(f"./{path.decode(errors='replace')}: {error.strerror}") from error
+        if error.errno in (errno.ENOSPC, errno.EDQUOT):
+            raise NoRoom(f"the copy does not fit: {error.strerror}") from error
+        raise OrchestraError(f"./{path.decode(errors='replace')[-300:]}: {error.strerror}") from error
 
 
 def walk(root: Path) -> Iterator[Found]:

@@ -2,7 +2,7 @@
 
 import contextlib
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -13,17 +13,23 @@ from orchestra_agent.volumes.copier.frames import Frames, Interrupted
 from orchestra_agent.volumes.copier.home import Home
 from orchestra_agent.volumes.copier.receiver import receive_tree
 from orchestra_agent.volumes.copier.sender import Pause, send_tree
+from orchestra_agent.volumes.copier.tree import NoRoom
 
 
-def carry_out(command: CopyCommand, path: Path, frames: Frames, pause: Pause) -> CopyResult:
-    """Carries out a command on the volume whose directory is `path`. Raises: OrchestraError, OSError."""
+def carry_out(
+    command: CopyCommand, path: Path, frames: Frames, pause: Pause, thresholds: Sequence[int] = ()
+) -> CopyResult:
+    """Carries out a command on the volume whose directory is `path`. Raises: OrchestraError, OSError.
+
+    `thresholds` are those of a Room.
+    """
     if command.verb == CopyCommand.LOOK:
         return CopyResult(kept=(path / DATA_FOLDER).is_dir())
     if not path.is_dir():
         if command.verb in (CopyCommand.REMOVE, CopyCommand.RETIRE):
             return CopyResult()
         raise OrchestraError(f"{path} is missing")
-    home = Home(path)
+    home = Home(path, thresholds)
     with home.locked():
         match command.verb:
             case CopyCommand.SEND:
@@ -61,7 +67,11 @@ def _send(command: CopyCommand, home: Home, frames: Frames, pause: Pause) -> Cop
 
 def _receive(command: CopyCommand, home: Home, frames: Frames) -> None:
     draft = home.open_draft()
-    checksum = receive_tree(frames, draft, home.hashes(draft))
+    try:
+        checksum = receive_tree(frames, draft, home.hashes(draft), home.room)
+    except NoRoom:
+        home.drop_draft()
+        raise
     if command.target:
         home.accept(command.target)
     frames.send(end=checksum)

@@ -18,7 +18,7 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.trees_v1_pb2 import Block, Entry
-from orchestra_agent.runtime.spawner import cgroupfs, process_tags
+from orchestra_agent.runtime.spawner import cgroupfs, process_tags, syscalls
 from orchestra_agent.runtime.spawner.cgroups import Cgroups, node_group
 from orchestra_agent.volumes import freezer
 from orchestra_agent.volumes.copier import sender, tree
@@ -38,12 +38,14 @@ def home(tmp_path):
     return tmp_path / "home"
 
 
-def run(home, verb, *frames, pause=contextlib.nullcontext, **fields):
+def run(home, verb, *frames, pause=contextlib.nullcontext, thresholds=(), **fields):
     received = io.BytesIO()
     for frame in frames:
         Frames(received, received).send(**frame)
     received.seek(0)
-    return carry_out(CopyCommand(verb=verb, **fields), home, Frames(received, io.BytesIO()), pause)
+    return carry_out(
+        CopyCommand(verb=verb, **fields), home, Frames(received, io.BytesIO()), pause, thresholds
+    )
 
 
 def copy(home, target="", **more):
@@ -258,6 +260,55 @@ def test_an_install_after_a_death_at_any_rename_has_a_whole_copy_and_keeps_the_d
     assert (home / "snapshots/old/file").read_text() == "third"
     with pytest.raises(OrchestraError, match="copy is missing"):
         run(home, "INSTALL", task="2", **install)
+
+
+@pytest.fixture
+def small(tmp_path):
+    """A volume on a disk of 10 MiB and 200 inodes."""
+    syscalls.mount("small", str(tmp_path), "tmpfs", 0, "size=10m,nr_inodes=200")
+    (tmp_path / "home/data").mkdir(parents=True)
+    yield tmp_path / "home"
+    syscalls.unmount(str(tmp_path))
+
+
+def fill(folder, size, files):
+    (folder / "table").write_bytes(b"x" * size)
+    for number in range(files):
+        (folder / str(number)).touch()
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("size", "files", "thresholds", "why"),
+    [
+        (9 << 19, 0, (), r"needs 4.5 MiB, .* spare 4.2 MiB"),
+        (1 << 20, 0, (8 << 20, 0), "needs 1 MiB"),
+        (0, 92, (), "needs 93 inodes"),
+    ],
+)
+def test_a_copy_that_would_come_near_a_threshold_is_refused(small, size, files, thresholds, why):
+    fill(small / "data", size, files)
+    with pytest.raises(OrchestraError, match=why):
+        copy(small, "copy", thresholds=thresholds)
+    assert not list(small.glob("draft/*"))
+
+
+@needs_root
+@pytest.mark.parametrize(("size", "files", "kept"), [(9 << 19, 0, "1.3 MiB"), (0, 92, "16 inodes")])
+def test_a_copy_that_runs_out_of_room_on_the_way_is_removed(small, size, files, kept):
+    def pause():
+        fill(small / "data", size, files)
+        return contextlib.nullcontext()
+
+    with pytest.raises(OrchestraError, match=f"does not fit.*the last {kept} of the disk stay free"):
+        copy(small, "copy", pause=pause)
+    assert not (small / "draft").exists()
+
+
+@needs_root
+def test_zeros_need_no_room(small):
+    (small / "data/log").write_bytes(bytes(7 << 20))
+    assert copy(small, "copy").size == 7 << 20
 
 
 @pytest.fixture

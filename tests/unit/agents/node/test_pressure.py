@@ -14,6 +14,7 @@ from orchestra_agent.node.pressure import (
     Reading,
     Shortage,
     Signal,
+    is_worth_stopping,
     message,
     parse_thresholds,
     pids_max,
@@ -95,3 +96,9 @@ def test_maximum_of_processes(tmp_path: Path, numbers: int, threads: int, most: 
     (tmp_path / "pid_max").write_text(f"{numbers}\n")
     (tmp_path / "threads-max").write_text(f"{threads}\n")
     assert pids_max(tmp_path) == most
+
+
+def test_a_pod_with_claims_goes_only_if_that_helps_the_disk() -> None:
+    short = Shortage(Signal.DISK, 300 * MIB, 0)
+    assert not is_worth_stopping(Candidate("db", 0, MIB, 0), short)
+    assert is_worth_stopping(Candidate("db", 0, 30 * MIB, 0), short)
