@@ -32,7 +32,7 @@ pod = PodRootfs.make(node, "p", {"/etc/hostname": "of-the-pod\\n"})
 os.dup2(os.open("/", os.O_PATH), 99)
 request = dict(
     container="p/c/1", base=base, layers=[here + "/image"], scratch=here + "/data", cgroup_files=(),
-    cwd=directory, argv=["sh", "-ec", script], env={"PATH": "/bin:/usr/bin"},
+    shown=("/bin", "/lib", "/lib64", "/usr"), cwd=directory, argv=["sh", "-ec", script], env={"PATH": "/bin:/usr/bin"},
 )
 child.run(
     request, tag=1, namespaces=namespaces.make_shared({"hostname": "p"}), node=node, pod=pod, enter=-1,
@@ -74,6 +74,14 @@ def test_a_container_finds_its_files_and_cannot_change_the_image(start, tmp_path
     said, _ = start(user, base, overlay, script).communicate()
     assert said.split() == ["of-the-pod", "pushed", "image" if base == "image" else "node", overlay]
     assert (tmp_path / "image/app/file").read_text() == "pushed\n"
+
+
+@pytest.mark.parametrize("overlay", ["yes", "no"])
+def test_a_pushed_folder_finds_only_the_programs_that_are_shown(start, overlay):
+    said, _ = start(
+        "root", "programs", overlay, "cat /app/file; ls /etc; : >/tmp/file; ls /usr/bin/dpkg"
+    ).communicate()
+    assert said.split() == ["pushed", "hostname", "/usr/bin/dpkg"]
 
 
 def test_no_descriptor_of_the_spawner_leads_out_of_an_image(start):

@@ -1,6 +1,6 @@
 """Admission of a pod by the node: isolation and sysctls that this node can provide."""
 
-from orchestra.objects.pods.isolation import needs, unmet
+from orchestra.objects.pods.isolation import is_confined, needs, unmet
 from orchestra.objects.pods.network import is_network_sysctl
 from orchestra.pb import core
 
@@ -31,6 +31,8 @@ def refusal(pod: core.Pod, runtime: str, user: int, *, own_network: bool = False
     if missing:
         why = "has no namespaces" if runtime == "host" else "runs as an ordinary user"
         return "NodeIsolation", f"this node's agent {why}: it cannot provide {missing}"
+    if is_confined(pod) and not own_network and not pod.spec.hostNetwork:
+        return "NodeIsolation", "this node has no pod network, and Pod Security forbids sharing the node's"
     for sysctl in pod.spec.securityContext.sysctls:
         name = sysctl.name.replace("/", ".")
         is_network = is_network_sysctl(name)

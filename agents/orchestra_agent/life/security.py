@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.pods.capabilities import CAPABILITIES, capability
-from orchestra.objects.pods.isolation import DEVICES
+from orchestra.objects.pods.isolation import DEVICES, is_confined
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import Security
 
@@ -94,6 +94,7 @@ def security_of(pod: core.Pod, container: core.Container, agent_user: int, image
         seccomp=UNCONFINED if privileged else _seccomp(own, shared),
         devices=_devices(pod, container),
         image_user=image_user,
+        confined=is_confined(pod),
     )
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from orchestra.base import pod_account
-from orchestra.objects.pods.isolation import DEVICES
+from orchestra.objects.pods.isolation import DEVICES, NODE_FILES, is_confined
 from orchestra.pb import core
 from orchestra_agent.images.contract import ImageConfig
 from orchestra_agent.life import events, image_settings
@@ -20,6 +20,7 @@ from orchestra_agent.life.environment import (
 )
 from orchestra_agent.life.resources import container_limits, oom_score
 from orchestra_agent.life.security import RUNTIME_DEFAULT, UNCONFINED, SecurityFailure, security_of
+from orchestra_agent.pods.node_programs import shown_paths
 from orchestra_agent.pods.pod_images import ContainerImages
 from orchestra_agent.pods.termination_message import VARIABLE, make_message_file
 from orchestra_agent.runtime.contract import ContainerSpec, Exit, Root, Security, VolumeMount
@@ -27,9 +28,6 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.mounts import devices_of, mounts_of, volume_paths
 from orchestra_agent.volumes.subpath import make_subpath
-
-# The annotation that asks for the base `live` of a Root.
-NODE_FILES = "orchestra.dev/node-files"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +67,8 @@ def _with_base_variables(context: StartContext, security: Security) -> NodeFacts
 def _root(pod: core.Pod, images: ContainerImages) -> Root:
     if images.image is not None and not image_settings.stands_on_node(images.image):
         return Root("image", images.layers, images.image.config.volumes)
+    if is_confined(pod):
+        return Root("programs", images.layers, shown=shown_paths())
     return Root("live" if pod.metadata.annotations.get(NODE_FILES) == "live" else "node", images.layers)
 
 

@@ -65,13 +65,16 @@ class Security:
     devices: tuple[str, ...] = ()
     # USER[:GROUP] of the image, by name or number, where `user` and `group` are None.
     image_user: str = ""
+    # Whether the pod's namespace enforces a level of Pod Security.
+    confined: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Root:
     """What a container has at `/`.
 
-    base: `node`, the node's files below a writable layer; `live`, the node's files read-only; or `image`.
+    base: `node`, the node's files below a writable layer; `live`, the node's files read-only; `programs`,
+    only the node's paths in `shown`, read-only; or `image`.
     layers: the image's directories, the lowest first. On the node's files only their /app counts.
     image_volumes: directories that stay writable in a read-only root.
     """
@@ -79,6 +82,7 @@ class Root:
     base: str = "node"
     layers: tuple[str, ...] = ()
     image_volumes: tuple[str, ...] = ()
+    shown: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,7 @@ from orchestra_agent.runtime.spawner import cgroups, process_tags
 
 _BOOTSTRAP = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
+    "from orchestra_agent.runtime.spawner import own_program; own_program.protect_at_start(sys.argv[2:]); "
     "from orchestra_agent.runtime.spawner.main import main; sys.exit(main(sys.argv[2:]))"
 )
 # Where the documentation has masters keep their data.

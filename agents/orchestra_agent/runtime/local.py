@@ -52,6 +52,7 @@ class LocalRuntime:
         self._isolation = "host"
         self.stacks_layers = False
         self._cgroups = ControlGroups()
+        self._confines = False
         # The spawner's root directory and mount namespace, if it has one of its own.
         self._root_fds: list[int] = []
 
@@ -180,6 +181,11 @@ class LocalRuntime:
         await self._client.call("close", timeout_s=CLOSE_TIMEOUT_S, pod=pod)
 
     async def start(self, spec: ContainerSpec) -> RunningContainer:
+        if spec.security is not None and spec.security.confined and not self._confines:
+            raise RuntimeFailure(
+                "this node cannot keep its files from a pod under Pod Security: its spawner has no "
+                "namespaces, or could not be upgraded"
+            )
         try:
             reply = await self._client.call(
                 "start",
@@ -201,6 +207,7 @@ class LocalRuntime:
                 beside=spec.target,
                 base=spec.root.base,
                 layers=spec.root.layers,
+                shown=spec.root.shown,
                 image_volumes=spec.root.image_volumes,
                 security=asdict(spec.security) if spec.security is not None else None,
             )
@@ -266,6 +273,7 @@ class LocalRuntime:
     async def recover(self) -> Recovered:
         reply = await self._client.call("list")
         self._isolation = "namespaces" if reply["isolated"] else "host"
+        self._confines = reply.get("confines", False)
         self.stacks_layers = reply.get("stacks_layers", False)
         if reply.get("read_only"):
             log.warning(

@@ -13,8 +13,8 @@ from heapq import heappop, heappush
 from typing import TypeVar
 
 from orchestra.objects.pods.images import images_of
-from orchestra.objects.pods.isolation import needs
-from orchestra.objects.pods.network import POD_NETWORK, is_network_sysctl
+from orchestra.objects.pods.isolation import needs, why_own_network
+from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.objects.pods.resources import amounts_of, pod_amounts
 from orchestra.pb import core
 
@@ -67,7 +67,7 @@ class PodShape:
     requests: (resource, amount), cpu in millicores, everything else in units.
     scored_*: the requests for scores, with a default for pods without requests.
     host_ports: (protocol, address, port). owner: the uid of the controller.
-    isolation: what the pod needs of the node's runtime.
+    isolation: what the pod needs of the node's runtime. needs_pod_network: for what, or "".
     volume_nodes: for each need of its claims, the nodes that meet it, and why the others do not.
     """
 
@@ -79,7 +79,7 @@ class PodShape:
     host_ports: tuple[tuple[str, str, int], ...] = ()
     owner: str = ""
     isolation: tuple[str, ...] = ()
-    needs_pod_network: bool = False
+    needs_pod_network: str = ""
     images: tuple[str, ...] = ()
     volume_nodes: tuple[tuple[frozenset[str], str], ...] = ()
     affinity_bytes: bytes = b""
@@ -132,7 +132,7 @@ def shape_of(pod: core.Pod) -> PodShape:
         ),
         owner=owners[0] if owners else "",
         isolation=needs(pod),
-        needs_pod_network=any(is_network_sysctl(each.name) for each in pod.spec.securityContext.sysctls),
+        needs_pod_network=why_own_network(pod),
         images=tuple(images_of(pod.spec)),
         affinity_bytes=affinity.SerializeToString(deterministic=True) if affinity is not None else b"",
         affinity=affinity,

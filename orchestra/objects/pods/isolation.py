@@ -6,6 +6,7 @@ scheduler.
 
 from collections.abc import Iterator
 
+from orchestra.objects.pods.network import is_network_sysctl
 from orchestra.pb import core
 
 RUNTIME_LABEL = "orchestra.dev/runtime"
@@ -14,11 +15,27 @@ USER_LABEL = "orchestra.dev/user"
 NAMESPACES = "namespaces"
 # The annotation that gives all containers devices of the node; with ".NAME", one container.
 DEVICES = "orchestra.dev/devices"
+# The annotation that asks for the node's files as they change, with the value `live`.
+NODE_FILES = "orchestra.dev/node-files"
+# Masters give this annotation to a pod whose namespace enforces a level of Pod Security, and it stays.
+CONFINED = "orchestra.dev/pod-security"
+
+
+def is_confined(pod: core.Pod) -> bool:
+    """Whether the pod's node has to keep its files and its network from the pod."""
+    return CONFINED in pod.metadata.annotations
+
+
+def why_own_network(pod: core.Pod) -> str:
+    """What keeps a pod from sharing the network of a node that has no pod network; "" if nothing does."""
+    if is_confined(pod) and not pod.spec.hostNetwork:
+        return "Pod Security"
+    return "net.* sysctls" * any(is_network_sysctl(each.name) for each in pod.spec.securityContext.sysctls)
 
 
 def needs(pod: core.Pod) -> tuple[str, ...]:
     """The pod's fields that need Linux namespaces, and `user ID` for each user that a container runs as."""
-    return tuple(sorted(set(_needs(pod.spec))))
+    return tuple(sorted({*_needs(pod.spec), *["the isolation of Pod Security"] * is_confined(pod)}))
 
 
 def _needs(spec: core.PodSpec) -> Iterator[str]:

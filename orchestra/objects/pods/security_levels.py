@@ -1,6 +1,7 @@
 """Pod security levels, which a namespace chooses with its labels.
 
-Every version label means the newest rules. Orchestra's annotation for devices counts as privileged.
+Every version label means the newest rules. Orchestra's annotations for devices and for the node's live files
+count as privileged.
 Source: Kubernetes, "Pod Security Standards".
 """
 
@@ -8,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from orchestra.objects.pods.capabilities import capability
-from orchestra.objects.pods.isolation import DEVICES
+from orchestra.objects.pods.isolation import DEVICES, NODE_FILES
 from orchestra.pb import core
 
 LABEL_PREFIX: Final = "pod-security.kubernetes.io/"
@@ -95,6 +96,8 @@ def _host(pod: core.Pod | core.PodTemplateSpec) -> Iterator[_Finding]:
         "must not set host",
     )
     yield "host devices", _named("annotation", (key for key, _ in annotations if key.startswith(DEVICES))), ""
+    is_live = pod.metadata.annotations.get(NODE_FILES) == "live"
+    yield "host files", _named("annotation", [NODE_FILES] * is_live), ""
     unconfined = (
         key
         for key, value in annotations

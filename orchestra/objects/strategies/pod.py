@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.fencing import own_grace_seconds
+from orchestra.objects.pods.isolation import CONFINED, is_confined
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.printers.ages import age, since, since_ns, time_ns
 from orchestra.objects.strategies.strategy import Strategy, Subresource
@@ -93,6 +94,10 @@ class PodStrategy(Strategy[core.Pod]):
                 reason="SchedulingGated",
                 message="Scheduling is blocked due to non-empty scheduling gates",
             )
+
+    def prepare_update(self, new: core.Pod, old: core.Pod, now_ns: int) -> None:
+        if is_confined(old):
+            new.metadata.annotations[CONFINED] = old.metadata.annotations[CONFINED]
 
     def prepare_status_update(self, new: core.Pod, old: core.Pod) -> None:
         if old.status.qosClass:

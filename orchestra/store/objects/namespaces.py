@@ -6,8 +6,8 @@ the namespace for deletion changes the revision, so a create with a stale cache 
 
 from orchestra.base.errors import forbidden, not_found
 from orchestra.objects.kinds import NAMESPACE, POD, Kind
-from orchestra.objects.pods.isolation import DEVICES
-from orchestra.objects.pods.security_levels import level_of, violations
+from orchestra.objects.pods.isolation import CONFINED, DEVICES, NODE_FILES
+from orchestra.objects.pods.security_levels import PRIVILEGED, level_of, violations
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Compare, KeyValue, Result, Target
 from orchestra.store.objects.encoding import Decoder
@@ -45,7 +45,10 @@ class Namespaces:
         return Compare(self.key(namespace), Target.MOD, Result.EQUAL, self._active[namespace][0])
 
     async def admitting(self, pod: core.Pod) -> Compare:
-        """`active`, for a pod. Raises: Forbidden also when it violates the namespace's security level."""
+        """`active`, for a pod, which gets the annotation CONFINED if the namespace has a security level.
+
+        Raises: Forbidden also when it violates that level.
+        """
         namespace, name = pod.metadata.namespace, pod.metadata.name
         if namespace in self._active and violations(pod, self._active[namespace][1]):
             # The level may have been lowered since.
@@ -55,7 +58,7 @@ class Namespaces:
         return compare
 
     async def check_update(self, new: core.Pod, old: core.Pod) -> None:
-        """Raises Forbidden if an update adds a container or a device that the namespace does not allow."""
+        """Admits a pod anew if an update gives it another container, image or device. Raises: Forbidden."""
         if _additions(new) != _additions(old) and (
             kv := await self._store.get(self.key(new.metadata.namespace))
         ):
@@ -83,13 +86,20 @@ class Namespaces:
         self._active[namespace] = kv.mod_revision, level_of(metadata.labels, "enforce")
 
 
-def _additions(pod: core.Pod) -> tuple[int, dict[str, str]]:
-    """What can give a running pod more privileges."""
-    devices = {key: value for key, value in pod.metadata.annotations.items() if key.startswith(DEVICES)}
-    return len(pod.spec.ephemeralContainers), devices
+def _additions(pod: core.Pod) -> tuple[int, list[str], dict[str, str]]:
+    """What can give a running pod more privileges, or another program the ones that it has."""
+    spec, annotations = pod.spec, pod.metadata.annotations
+    asked = {key: value for key, value in annotations.items() if key.startswith((DEVICES, NODE_FILES))}
+    return (
+        len(spec.ephemeralContainers),
+        [each.image for each in (*spec.initContainers, *spec.containers)],
+        asked,
+    )
 
 
 def _enforce(pod: core.Pod, level: str) -> None:
     if wrong := violations(pod, level):
         name = pod.metadata.name
         raise forbidden(POD.resource, name, f"violates {wrong}")
+    if level != PRIVILEGED:
+        pod.metadata.annotations[CONFINED] = level

@@ -18,6 +18,7 @@ from orchestra.base.errors import (
 )
 from orchestra.client import Credentials
 from orchestra.objects.kinds import KINDS, POD
+from orchestra.objects.pods.isolation import CONFINED
 from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import rbac
@@ -313,6 +314,12 @@ async def test_pod_security_refuses_warns_and_audits(tmp_path):
             'Warning: would violate PodSecurity "restricted:latest"',
         )
         assert "host devices" in (await master.run("annotate pod plain orchestra.dev/devices=/dev/sda"))[2]
+        await master.good(f"annotate pod plain {CONFINED}-")
+        await master.good(f"annotate --overwrite pod plain {CONFINED}=privileged")
+        assert (await master.owner.get(POD, "default", "plain")).metadata.annotations[CONFINED] == "baseline"
+        assert CONFINED not in (await master.owner.get(POD, "default", "before")).metadata.annotations
+        await master.run("set image pod/before before=other")
+        assert CONFINED in (await master.owner.get(POD, "default", "before")).metadata.annotations
         deployment = samples.deployment("d")
         deployment.spec.template.spec.hostPID = True
         await master.owner.create(deployment)

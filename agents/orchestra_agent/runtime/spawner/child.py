@@ -15,7 +15,14 @@ import signal
 import sys
 from collections.abc import Callable, Mapping, Sequence
 
-from orchestra_agent.runtime.spawner import cgroups, privilege, process_tags, rootfs, syscalls
+from orchestra_agent.runtime.spawner import (
+    cgroups,
+    confined_rootfs,
+    privilege,
+    process_tags,
+    rootfs,
+    syscalls,
+)
 from orchestra_agent.runtime.spawner.descriptors import close_others
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
@@ -53,6 +60,24 @@ def _set_stdio(stdin: int, stdout: int, stderr: int) -> None:
 
         # A controlling terminal turns Ctrl-C into SIGINT, and its end into SIGHUP.
         fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+
+
+def _use_own_null() -> None:
+    """Replaces the node's /dev/null as stdin: through /proc/self/fd, root could change its mode."""
+    try:
+        fd = os.open("/dev/null", os.O_PATH | os.O_NOFOLLOW)
+        # The container may have replaced it by anything.
+        is_null = os.fstat(fd).st_rdev == os.fstat(0).st_rdev
+        os.close(fd)
+        fd = os.open("/dev/null", os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK) if is_null else -1
+    except OSError:
+        fd = -1
+    if fd < 0:
+        fd, write = os.pipe()
+        os.close(write)
+    os.set_blocking(fd, True)
+    os.dup2(fd, 0)
+    os.close(fd)
 
 
 def _raise_open_files_limit() -> None:
@@ -107,6 +132,8 @@ def run(
             volumes = rootfs.build(own_root, pod, request)
         # Before the root changes: the container sees /sys/fs/cgroup read-only.
         cgroups.join(request["cgroup_files"], request.get("oom_score", 0))
+        if own_root is not None and (request.get("security") or {}).get("confined"):
+            confined_rootfs.mount_sys(own_root, cgroups.group_of(request["container"]))
         # A late import would run a file of the container with all privileges.
         sys.meta_path.clear()
         if enter >= 0:
@@ -116,6 +143,8 @@ def run(
             rootfs.enter(own_root, volumes)
         # Through /proc/self/fd, an image's working directory or program could lead to the host's files.
         close_others(status)
+        if pod is not None and stdio[0] < 0:
+            _use_own_null()
         stage = "user"
         privilege.use_image_user(request.get("security") or {})
         stage = "working directory"

@@ -76,6 +76,11 @@ class Spawner(state.Serializable):
     def empty(cls) -> Self:
         return cls("", -1, Forker.empty(), -1.0)
 
+    @property
+    def is_isolated(self) -> bool:
+        """Whether the spawner and its containers have namespaces."""
+        return self._forker.node_rootfs is not None
+
     # -- main loop -------------------------------------------------------------------------------
 
     def run(self) -> None:
@@ -330,7 +335,8 @@ class Spawner(state.Serializable):
         processes = self._supervisor.processes.values()
         return {
             "ok": True,
-            "isolated": node is not None,
+            "isolated": self.is_isolated,
+            "confines": self.is_isolated,
             "read_only": node.why_no_overlay if node is not None else "",
             "stacks_layers": node is not None and bool(node.image_options),
             "groups": groups.version,

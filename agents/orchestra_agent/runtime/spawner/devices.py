@@ -39,6 +39,8 @@ def mount_dev(root: str) -> None:
     syscalls.mount("orchestra", f"{root}/dev", "tmpfs", syscalls.MS_NOSUID, "mode=755,size=64k")
     for name in DEVICES:
         bind_device(root, f"/dev/{name}", f"/dev/{name}")
+        # These are the node's files, whose modes must not change. Reading and writing still work.
+        syscalls.mount_read_only(f"{root}/dev/{name}")
     add_links(f"{root}/dev")
 
 

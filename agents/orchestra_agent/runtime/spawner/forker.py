@@ -71,6 +71,7 @@ class Forker(Serializable):
         process_tags.mark_spawner(self._node_tag)
         if self.node_rootfs is not None:
             self.node_rootfs.prepare_images()
+            self.pid_namespaces.hide_network()
         if not self.cgroups.version:
             self.cgroups = cgroups.Cgroups.of(self._node_tag)
         self.cgroups.find_devices_controller(self._node_tag)

@@ -18,7 +18,7 @@ _APP = "/app"
 def mount_root(node: NodeRootfs, names: str, layers: Sequence[str], upper: str) -> None:
     """Mounts an image at `node.mount_point`, below the pod's own layer `names`.
 
-    Without overlayfs `layers` is one directory, which the container cannot write to. Raises: OSError.
+    Without overlayfs `layers` is at most one directory, which the container cannot write to. Raises: OSError.
     """
     at = node.mount_point
     if node.image_options:
@@ -26,7 +26,10 @@ def mount_root(node: NodeRootfs, names: str, layers: Sequence[str], upper: str) 
         # The node's directories hide links of the same names, so that later mounts stay in the root.
         mount_overlay(at, [names, node.image_layer, *_top_first(layers)], upper, node.image_options)
     else:
-        volume_mounts.mirror_read_only(layers[0], at)
+        if layers:
+            volume_mounts.mirror_read_only(layers[0], at)
+        else:
+            syscalls.mount("orchestra", at, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
         for path, mode in (*PRIVATE, *((path, 0) for path in SYSTEM)):
             if os.path.islink(at + path):
                 os.unlink(at + path)

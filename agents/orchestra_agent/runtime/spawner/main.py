@@ -5,7 +5,7 @@ import gc
 import os
 import signal
 
-from orchestra_agent.runtime.spawner import namespaces, reexec, state, syscalls
+from orchestra_agent.runtime.spawner import namespaces, own_program, reexec, state, syscalls
 from orchestra_agent.runtime.spawner.daemon import STATE_CLASSES, Spawner
 from orchestra_agent.runtime.spawner.descriptors import open_descriptors
 from orchestra_agent.runtime.spawner.forker import Forker
@@ -41,12 +41,14 @@ def main(arguments: list[str]) -> int:
         os.write(ready, b"+")
         os.close(ready)
     else:
-        for fd in open_descriptors():
-            os.set_inheritable(fd, False)
         file = int(words[0])
         spawner = state.unpack(reexec.read_state(file), STATE_CLASSES)
         if how == "rehearse":
             return 0
+        if spawner.is_isolated:
+            own_program.protect(has_own_mounts=True)
+        for fd in open_descriptors():
+            os.set_inheritable(fd, False)
         os.close(file)
         spawner.build = build
         _prepare_process()

@@ -224,3 +224,5 @@ def mask(path: str) -> None:
         syscalls.mount("orchestra", path, "tmpfs", flags, "size=0,mode=755")
     else:
         syscalls.mount("/dev/null", path, "", syscalls.MS_BIND)
+        # Otherwise root could change the mode of the node's /dev/null. Reading and writing still work.
+        syscalls.mount_read_only(path)

@@ -16,6 +16,16 @@ if TYPE_CHECKING:
     from typing import Self
 
 
+@contextlib.contextmanager
+def _own_network_afterwards() -> Iterator[None]:
+    own = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        yield
+    finally:
+        syscalls.setns(own, syscalls.CLONE_NEWNET)
+        os.close(own)
+
+
 class PidNamespaces(Serializable):
     """Makes PID namespaces, and forks into them. program: the pause program's path."""
 
@@ -27,6 +37,8 @@ class PidNamespaces(Serializable):
         self.own = -1
         # A pause process for the next container, 0 for none: starting one takes time, keeping it 12 kB.
         self.spare = 0
+        # An empty network namespace for pause processes, or -1. /proc/1/net shows a container their network.
+        self.no_network = -1
 
     @classmethod
     def empty(cls) -> Self:
@@ -36,6 +48,14 @@ class PidNamespaces(Serializable):
         """Opens the spawner's own namespace."""
         self.own = os.open("/proc/self/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
         return self
+
+    def hide_network(self) -> None:
+        """Makes the network namespace for pause processes, where pods can have their own."""
+        if self.no_network < 0 and syscalls.is_host_root():
+            # A kernel without network namespaces has nothing to hide.
+            with contextlib.suppress(OSError), _own_network_afterwards():
+                syscalls.unshare(syscalls.CLONE_NEWNET)
+                self.no_network = os.open("/proc/self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
     @contextlib.contextmanager
     def entered(self, namespace: int) -> Iterator[None]:
@@ -65,7 +85,10 @@ class PidNamespaces(Serializable):
         resource.prlimit(pid, process_tags.RLIMIT_LOCKS, process_tags.limits_of(tag))
 
     def _start(self) -> int:
-        with self.entered(-1):
+        with self.entered(-1), contextlib.ExitStack() as stack:
+            if self.no_network >= 0:
+                stack.enter_context(_own_network_afterwards())
+                syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
             return pause.start(self.program, child.run_pause)
 
     def keep_spare(self) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 
-from orchestra_agent.runtime.spawner import image_rootfs, syscalls, volume_mounts
+from orchestra_agent.runtime.spawner import confined_rootfs, image_rootfs, syscalls, volume_mounts
 from orchestra_agent.runtime.spawner.devices import bind_device, mount_dev, node_devices
 from orchestra_agent.runtime.spawner.node_rootfs import PRIVATE, NodeRootfs, mask
 from orchestra_agent.runtime.spawner.overlay import make_upper, mount_overlay
@@ -70,13 +70,19 @@ def build(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[
     if _is_image(request):
         image_rootfs.mount_root(node, names, layers, _upper(pod, request, node.image_upper_in_memory))
     else:
-        _mount_node_files(node, pod, request)
+        if request.get("base") == "programs":
+            image_rootfs.mount_root(node, names, (), _upper(pod, request, node.image_upper_in_memory))
+            confined_rootfs.show_programs(node, request["shown"])
+        else:
+            _mount_node_files(node, pod, request)
         if layers:
             upper = _upper(pod, request, node.image_upper_in_memory)
             wanted.append(image_rootfs.mount_app(node, layers, upper, bool(security.get("read_only"))))
     for path in _STAGED:
-        mount(f"{node.directory}/{_STAGE}{path}", at + path, "", MS_MOVE)
-    if pod.own_network:
+        # A confined container gets its own /sys later.
+        if path != "/sys" or not security.get("confined"):
+            mount(f"{node.directory}/{_STAGE}{path}", at + path, "", MS_MOVE)
+    if pod.own_network and not security.get("confined"):
         _show_own_devices(node, at)
     mount("/dev/shm" if pod.host_ipc else f"{pod.path}/shm", f"{at}/dev/shm", "", MS_BIND)
     mount("mqueue", f"{at}/dev/mqueue", "mqueue", _HARMLESS)
@@ -97,9 +103,14 @@ def _is_image(request: Mapping[str, Any]) -> bool:
     return request.get("base") == "image"
 
 
+def _is_apart(request: Mapping[str, Any]) -> bool:
+    """Whether the root is made as an image's is, and not of the node's `/`."""
+    return request.get("base") in ("image", "programs")
+
+
 def _is_overlay(node: NodeRootfs, request: Mapping[str, Any]) -> bool:
     return bool(
-        node.image_options if _is_image(request) else node.overlay_options and request.get("base") != "live"
+        node.image_options if _is_apart(request) else node.overlay_options and request.get("base") != "live"
     )
 
 
@@ -140,7 +151,7 @@ def make_read_only(node: NodeRootfs, request: Mapping[str, Any]) -> None:
     """Makes the root read-only if the container's securityContext says so. Raises: OSError."""
     image_rootfs.keep_writable(request.get("image_volumes", ()))
     if (request.get("security") or {}).get("read_only"):
-        is_one_mount = _is_overlay(node, request) and (node.has_layer or _is_image(request))
+        is_one_mount = _is_overlay(node, request) and (node.has_layer or _is_apart(request))
         volumes = {item[1].rstrip("/") for item in request.get("mounts", ())}
         mounted = [path for path, _ in PRIVATE if not is_one_mount and path not in volumes]
         for path in ("/", *mounted):

@@ -9,6 +9,7 @@ import os
 import struct
 
 CLONE_NEWNS = 0x00020000
+CLONE_NEWCGROUP = 0x02000000
 CLONE_NEWUTS = 0x04000000
 CLONE_NEWIPC = 0x08000000
 CLONE_NEWPID = 0x20000000
@@ -158,6 +159,12 @@ def set_hostname(name: str) -> None:
     """Sets the UTS namespace's host name."""
     raw = name.encode()
     _check(_libc.sethostname(raw, len(raw)), "sethostname")
+
+
+def set_file_user(user: int, group: int) -> None:
+    """setfsuid(2) and setfsgid(2). Any user but root also lacks the capabilities that concern files."""
+    _libc.setfsgid(group)
+    _libc.setfsuid(user)
 
 
 def become_subreaper() -> None:

@@ -10,7 +10,7 @@ import contextlib
 import errno
 import os
 import stat
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from orchestra_agent.runtime.spawner import syscalls
 
@@ -18,6 +18,8 @@ from orchestra_agent.runtime.spawner import syscalls
 _ENTRIES_MAX = 2048
 # Further tries to open a source: an update of a ConfigMap or Secret may replace the file meanwhile.
 _OPEN_AGAIN_MAX = 3
+# What a volume may cover in /proc, as lxcfs does. Source: runc's checkProcMount.
+_IN_PROC = ("cpuinfo", "diskstats", "loadavg", "meminfo", "slabinfo", "stat", "swaps", "uptime")
 
 
 class VolumeMount:
@@ -48,15 +50,48 @@ def mount_all(sources: Sequence[tuple[int, VolumeMount]]) -> None:
         is_directory = stat.S_ISDIR(os.fstat(fd).st_mode)
         # The container's own symlinks count.
         target = os.path.realpath(mount.target)
+        _check_target(target)
         if not os.path.exists(target):
             _make_mount_point(target, is_directory)
         elif os.path.isdir(target) != is_directory:
             raise NotADirectoryError(20, f"volume and mountPath {target} are not both directories")
-        syscalls.mount(f"/proc/self/fd/{fd}", target, "", syscalls.MS_BIND | syscalls.MS_REC)
-        if not mount.follows_host:
-            syscalls.mount("", target, "", syscalls.MS_PRIVATE | syscalls.MS_REC)
-        if mount.read_only:
-            syscalls.mount_read_only(target)
+        with _opened(target) as place:
+            syscalls.mount(f"/proc/self/fd/{fd}", place, "", syscalls.MS_BIND | syscalls.MS_REC)
+        # Opened again, it is the new mount.
+        with _opened(target) as place:
+            if not mount.follows_host:
+                syscalls.mount("", place, "", syscalls.MS_PRIVATE | syscalls.MS_REC)
+            if mount.read_only:
+                syscalls.mount_read_only(target)
+        os.close(fd)
+
+
+def _check_target(target: str) -> None:
+    """Refuses places where a volume would decide what is mounted next, or keep the node's root mounted."""
+    is_in_proc = f"{target}/".startswith("/proc/") and target.removeprefix("/proc/") not in _IN_PROC
+    if target == "/" or is_in_proc:
+        raise PermissionError(errno.EPERM, f"a volume cannot be mounted at {target}: change its mountPath")
+
+
+@contextlib.contextmanager
+def _opened(path: str, *, make: bool = False) -> Iterator[str]:
+    """Yields a name that keeps leading to a path without links. make: makes missing directories on the way.
+
+    The node's root is still mounted, and another container of the pod may put a link to it into a volume at
+    any time. Source: CVE-2021-30465. Raises: OSError.
+    """
+    fd = os.open("/", os.O_PATH | os.O_CLOEXEC)
+    try:
+        for name in filter(None, path.split("/")):
+            if make:
+                with contextlib.suppress(FileExistsError):
+                    os.mkdir(name, dir_fd=fd)
+            fd, above = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=fd), fd
+            os.close(above)
+            if name == ".." or stat.S_ISLNK(os.fstat(fd).st_mode):
+                raise OSError(errno.ELOOP, f"{path} has changed while a volume was mounted there")
+        yield f"/proc/self/fd/{fd}"
+    finally:
         os.close(fd)
 
 
@@ -120,9 +155,10 @@ def _make_mount_point(target: str, is_directory: bool) -> None:
 
 
 def _make(target: str, is_directory: bool) -> None:
-    os.makedirs(target if is_directory else os.path.dirname(target), exist_ok=True)
-    if not is_directory:
-        os.close(os.open(target, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o644))
+    with _opened(target if is_directory else os.path.dirname(target), make=True) as folder:
+        if not is_directory:
+            with contextlib.suppress(FileExistsError):
+                os.mknod(f"{folder}/{os.path.basename(target)}", stat.S_IFREG | 0o644)
 
 
 def mirror_read_only(directory: str, at: str) -> None:
@@ -136,17 +172,21 @@ def mirror_read_only(directory: str, at: str) -> None:
 
 def mirror(directory: str, at: str) -> None:
     """Mounts a small tmpfs at `at` that shows each entry of `directory`. Raises: OSError."""
-    names = os.listdir(directory)
+    with _opened(os.path.realpath(directory)) as opened:
+        _mirror(opened, directory, at)
+
+
+def _mirror(opened: str, directory: str, at: str) -> None:
+    names = os.listdir(opened)
     if len(names) > _ENTRIES_MAX:
         raise OSError(
             7, f"{directory} has {len(names)} entries, too many to add a mount point: make it on the node"
         )
-    mode = stat.S_IMODE(os.stat(directory).st_mode)
-    fd = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    mode = stat.S_IMODE(os.stat(opened).st_mode)
     flags = syscalls.MS_NOSUID | syscalls.MS_NODEV
     syscalls.mount("orchestra", at, "tmpfs", flags, f"mode={mode:o},size=16m")
     for name in names:
-        source, target = f"/proc/self/fd/{fd}/{name}", f"{at.rstrip('/')}/{name}"
+        source, target = f"{opened}/{name}", f"{at.rstrip('/')}/{name}"
         try:
             found = os.lstat(source)
         except OSError:
@@ -159,4 +199,3 @@ def mirror(directory: str, at: str) -> None:
         else:
             os.close(os.open(target, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600))
         syscalls.mount(source, target, "", syscalls.MS_BIND | syscalls.MS_REC)
-    os.close(fd)

@@ -136,3 +136,11 @@ def test_pod_is_refused_without_isolation(
 ) -> None:
     found = refusal(pod(container, **spec), runtime, user)
     assert (found and found[0]) == reason
+
+
+def test_a_confined_pod_is_refused_where_it_would_share_the_nodes_files_or_network() -> None:
+    confined = pod(annotations={"orchestra.dev/pod-security": "baseline"})
+    assert security_of(confined, confined.spec.containers[0], 0).confined
+    assert refusal(confined, "namespaces", 0, own_network=True) is None
+    assert "has no namespaces" in str(refusal(confined, "host", 0))
+    assert "no pod network" in str(refusal(confined, "namespaces", 0))

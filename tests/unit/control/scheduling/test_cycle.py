@@ -298,6 +298,16 @@ def test_a_node_without_the_needed_isolation_is_refused() -> None:
     assert cycle.choose(shape_of(made)).node in ("any", "good")
 
 
+def test_a_confined_pod_waits_for_a_node_that_can_isolate_it() -> None:
+    made, shared = pod(), node("shared")
+    made.metadata.annotations["orchestra.dev/pod-security"] = "baseline"
+    view, cycle = cluster(shared, node("host", labels={"orchestra.dev/runtime": "host"}))
+    assert "node(s) had no pod network for Pod Security" in cycle.choose(shape_of(made)).message
+    shared.status.conditions.add(type="PodNetwork", status="True")
+    view.set_node(shared)
+    assert cycle.choose(shape_of(made)).node == "shared"
+
+
 def test_network_sysctls_wait_for_a_pod_network() -> None:
     made, only = pod(), node("n1")
     made.spec.securityContext.sysctls.add(name="net/ipv4/tcp_syncookies", value="1")

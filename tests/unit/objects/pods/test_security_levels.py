@@ -51,6 +51,7 @@ def own(**context):
         (pod(container={"lifecycle": {"preStop": {"httpGet": {"host": "a"}}}}), "probe or lifecycle host"),
         (own(capabilities={"add": ["cap_sys_admin"]}), "non-default capabilities"),
         (own(capabilities={"add": ["ALL"]}), "non-default capabilities"),
+        (core.Pod(metadata={"annotations": {"orchestra.dev/node-files": "live"}}), "host files"),
         (own(procMount="Unmasked"), "procMount"),
         (own(appArmorProfile={"type": "Unconfined"}), "AppArmor"),
         (own(seLinuxOptions={"type": "spc_t"}), "seLinuxOptions"),
