@@ -170,7 +170,13 @@ class Agent:
                     raise
                 self._store.save_routes(self._proxy.catalog.dump)
                 shutdown = AgentShutdown(
-                    self._settings, self._session, self._registry, self._store, death_notice, self._close
+                    self._settings,
+                    self._session,
+                    self._registry,
+                    self._context.volumes,
+                    self._store,
+                    death_notice,
+                    self._close,
                 )
                 stop_containers = await shutdown.run()
         finally:

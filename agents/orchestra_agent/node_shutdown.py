@@ -15,6 +15,7 @@ from orchestra.objects.pods.static_pods import is_static
 from orchestra_agent.link.session import MasterSession
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.pods.worker import PodWorker
+from orchestra_agent.volumes.catalog import VolumeCatalog
 
 log = get_logger("agent")
 
@@ -23,6 +24,7 @@ _SYSTEMD: Final = Path("/run/systemd/system")
 # Source: openrc(8); OpenRC writes the new runlevel there before it stops services.
 _OPENRC: Final = (Path("/run/openrc/softlevel"), Path("/lib/rc/init.d/softlevel"))
 _COMMAND_TIMEOUT_S: Final = 3.0
+_COPY_POLL_S: Final = 0.1
 # A master that moves pods has begun by then. Masters of version 0.3 do not, nor those with only one node.
 _MOVE_STARTS_S: Final = 2.0
 # The leading master may shut down with this machine. Another one leads and has begun by then.
@@ -98,6 +100,18 @@ async def move_pods(
         return False
     await registry.wait_until_gone(_is_movable, ends - loop.time())
     return True
+
+
+async def wait_for_last_copies(
+    session: MasterSession, registry: PodRegistry, catalog: VolumeCatalog, node: str, seconds: float
+) -> None:
+    """Stays connected until the volumes that pods have left are copied, so that they can fail over."""
+    from orchestra.objects.volumes.standing import awaited_copies
+
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            while session.connected and awaited_copies(catalog.volumes.values(), node, registry.pods()):  # noqa: ASYNC110 - no one event covers all three
+                await asyncio.sleep(_COPY_POLL_S)
 
 
 async def stop_pods(registry: PodRegistry, seconds: float, critical_seconds: float) -> None:

@@ -176,6 +176,7 @@ class OrderHandler:
         for worker in self._registry:
             if worker.uid not in initial.pods and not is_static(worker.pod):
                 log.info("stopping a pod that the master does not list", pod=worker.title)
+                self._context.volumes.unlist(worker.uid)
                 await self._registry.tell(worker, events.Delete(worker.state.plan.grace_ns, undrained=True))
         for uid, pod in initial.new.items():
             if (running := self._registry.get(uid)) is not None:
@@ -215,6 +216,7 @@ class OrderHandler:
             self._initial.new.pop(uid, None)
         if removed:
             if worker is not None:
+                self._context.volumes.unlist(uid)
                 await self._registry.tell(worker, events.Delete(_ORPHAN_GRACE_NS, undrained=True))
             return
         if self._initial is not None:

@@ -14,6 +14,7 @@ from orchestra_agent.link.session import MasterSession
 from orchestra_agent.node.local_store import LocalStore
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.catalog import VolumeCatalog
 
 log = get_logger("agent")
 
@@ -28,6 +29,7 @@ class AgentShutdown:
     settings: AgentSettings
     session: MasterSession
     registry: PodRegistry
+    volumes: VolumeCatalog
     store: LocalStore
     death_notice: DeathNoticeUpdater
     # Called before the agent stops its pods. The agent starts and reports no pods from then on.
@@ -64,6 +66,10 @@ class AgentShutdown:
         seconds = self.settings.shutdown_seconds
         notify.needs_time(seconds + critical_s)
         moved = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
+        left_s = seconds - critical_s - (loop.time() - began)
+        await node_shutdown.wait_for_last_copies(
+            self.session, self.registry, self.volumes, self.settings.name, left_s
+        )
         await self._flush()
         # Pods that no other node can take start here again after the reboot.
         await self.session.say_goodbye(restarting_s=0 if moved else RESTART_SECONDS)

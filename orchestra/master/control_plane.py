@@ -17,6 +17,7 @@ from orchestra.control.controllers.group import ControllerGroup
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.scheduling.scheduler import Scheduler
+from orchestra.control.scheduling.trial import why_unplaced
 from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.store.events import EventRecorder, Recorder
@@ -74,6 +75,7 @@ class ControlPlane:
             api_endpoints,
             authority,
             None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
+            why_unplaced,
         )
         self.scheduler = Scheduler(
             self.objects, self.informers, self.recorder.for_component("default-scheduler"), clock

@@ -210,3 +210,8 @@ async def test_the_pod_of_a_dead_machine_goes_on_from_the_replica_and_newer_data
         await db.type("ls data")
         await db.type(f"restore data {copies.snapshots[0].name}")
         assert (data / "late").read_text() == "never copied"
+
+        await db.writes_on(there)
+        out = io.StringIO()
+        assert await run(["drain", there, "--server", cluster.server, PATIENT_COMMAND], out=out, err=out) == 0
+        assert (db.home(here) / "copy/runs").read_text() == (data / "runs").read_text(), out.getvalue()

@@ -10,6 +10,7 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects import volumes
+from orchestra.objects.volumes.copies import COPY_FOLDER
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.store.persistence.disk import SystemDisk
@@ -53,6 +54,15 @@ async def _until_safe(command: CopyCommand, catalog: VolumeCatalog, node: str) -
         raise OrchestraError(why)
 
 
+async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:
+    """Waits for pods that the master has forgotten, since it takes this copy for the last one."""
+    try:
+        async with asyncio.timeout(_WAIT_S):
+            await catalog.wait_for(lambda: not catalog.unlisted_users(volume))
+    except TimeoutError:
+        raise OrchestraError("a deleted pod still uses the volume") from None
+
+
 def _make_home(home: Path, data_dir: Path) -> None:
     """Makes a volume's directory.
 
@@ -91,6 +101,8 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
     Raises: OrchestraError.
     """
     command, catalog, settings = CopyCommand.FromString(encoded), context.volumes, context.settings
+    if (command.source, command.target) == (volumes.DATA_FOLDER, COPY_FOLDER):
+        await _until_stopped(catalog, command.volume)
     await _until_safe(command, catalog, settings.name)
     home = settings.data_dir / volumes.home_of(catalog.volumes[command.volume])
     try:

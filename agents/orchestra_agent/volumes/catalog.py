@@ -26,6 +26,8 @@ class VolumeCatalog:
         # The pods of each pause that is under way, and the loop's time at the end of each pod's last one.
         self._pauses: list[set[str]] = []
         self._paused_until: dict[str, float] = {}
+        # The users that the master does not list any more, and that are stopping.
+        self._unlisted: set[str] = set()
         self._listeners: list[Callable[[], None]] = []
 
     def subscribe(self, changed: Callable[[], None]) -> Callable[[], None]:
@@ -109,11 +111,22 @@ class VolumeCatalog:
         """
         return {uid for uid, used in self._used.items() if volume in used}
 
+    def unlist(self, uid: str) -> None:
+        """Notes that the master does not know a pod: it was deleted by force, or the store is older."""
+        if uid in self._used:
+            self._unlisted.add(uid)
+
+    def unlisted_users(self, volume: str) -> set[str]:
+        """Returns those of `users` for whose end no master waits."""
+        return self.users(volume) & self._unlisted
+
     def use(self, uid: str, volumes: set[str]) -> None:
         """Records which volumes a pod uses. Pass an empty set once its processes are gone."""
         before = self._used.pop(uid, set())
         if volumes:
             self._used[uid] = volumes
+        else:
+            self._unlisted.discard(uid)
         if before != volumes:
             self._notify()
 

@@ -46,6 +46,8 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
         raise VolumeFailure(f"{title} is not bound")
     if why := volumes.why_held(volume):
         raise VolumeFailure(why)
+    if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
+        raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")
     if "ReadWriteOncePod" in claim.spec.accessModes and catalog.users(volume.metadata.name) - {
         pod.metadata.uid
     }:

@@ -15,7 +15,8 @@ from orchestra.client import Client
 from orchestra.hosts.doctor import cluster
 from orchestra.hosts.doctor.facts import Offset
 from orchestra.hosts.doctor.findings import Finding
-from orchestra.objects.kinds import NODE, POD
+from orchestra.hosts.doctor.volumes import volume_findings
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.trust_v1_pb2 import SECURE
 
@@ -85,6 +86,8 @@ class ClusterChecks:
         self.findings += cluster.version_findings(__version__, versions, nodes.items if nodes else ())
         if pods := await self._ask("the pods", client.list(POD, "", fields="spec.nodeName=")):
             self.findings += cluster.pod_findings(pods.items)
+        if volumes := await self._ask("the volumes", client.list(PERSISTENT_VOLUME)):
+            self.findings += volume_findings(volumes.items)
         security = await self._ask("the cluster's security", client.security_status())
         if security and security.stage != SECURE:
             self.findings.append(_OPEN)

@@ -17,6 +17,7 @@ from orchestra.objects.printers.ages import since_ns
 from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import Copies, Copy, Task, read_copies, title
+from orchestra.objects.volumes.standing import NO_FAILOVER
 from orchestra.pb import storage
 
 _FORCE: Final = Flag("force", "Also delete pods without a controller, which are not replaced.", shape="bool")
@@ -106,6 +107,8 @@ def _copy_row(copy: Copy) -> list[str]:
 def _volume_row(volume: storage.PersistentVolume) -> list[str]:
     copies, spec = read_copies(volume), volume.spec
     status = volume.status.phase + (f", not copied: {copies.problem}" if copies.problem else "")
+    if why := volume.metadata.annotations.get(NO_FAILOVER):
+        status += f", no failover: {why}"
     if copies.chores:
         status += f", to clear up on {','.join(sorted({chore.node for chore in copies.chores}))}"
     return [
@@ -175,7 +178,8 @@ COMMANDS = (
             ),
             Command(
                 "volume move",
-                "Move a claim's data to another node. Its pods are deleted for the last difference only. "
+                "Move a claim's data to another node. Its pods are deleted for the last difference only, "
+                "and their other claims move too. "
                 "The old node deletes its data once the new one has it with the same checksum.",
                 "CLAIM --to=NODE",
                 (_FORCE, Flag("to", "The node that gets the data."), *_WAITING),

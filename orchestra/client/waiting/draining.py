@@ -20,6 +20,7 @@ from orchestra.base.errors import (
     Unavailable,
 )
 from orchestra.client.client import Client
+from orchestra.client.waiting.last_copies import last_copies
 from orchestra.client.waiting.replacements import UNANSWERED_MAX, WorkloadReader
 from orchestra.client.waiting.watches import gone
 from orchestra.objects.kinds import POD, name_of
@@ -87,6 +88,8 @@ def refused(pods: Sequence[core.Pod], options: DrainOptions) -> list[str]:
 async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn: Say) -> None:
     """Evicts the pods of a node that the caller has cordoned, and waits until they are gone and replaced.
 
+    It also waits for the last copy of each replicated volume there.
+
     Raises: Reported for an objection, before any eviction, and when the time is over; ApiError.
     """
     answer = await client.list(POD, "", fields=f"spec.nodeName={node}", labels=options.pod_selector)
@@ -97,7 +100,9 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
     if not problems:
         if daemons := [name_of(pod) for pod in pods if is_daemon(pod)]:
             warn(f"Warning: ignoring DaemonSet-managed Pods: {', '.join(daemons)}")
-        problems = await _Evictions(client, options, say, warn).run([p for p in pods if not is_daemon(p)])
+        problems = await _Evictions(client, options, say, warn).run(
+            node, [p for p in pods if not is_daemon(p)]
+        )
     if problems:
         raise Reported([f'error: unable to drain node "{node}": {line}' for line in problems])
 
@@ -126,23 +131,29 @@ class _Evictions:
         patience = options.patience_seconds
         self._patient_until = None if patience is None else asyncio.get_running_loop().time() + patience
 
-    async def run(self, pods: Sequence[core.Pod]) -> list[str]:
+    async def run(self, node: str, pods: Sequence[core.Pod]) -> list[str]:
         """Returns a line for each pod that is left when the time is over."""
         self._left = {f"pod {name_of(pod)}": "no master has answered" for pod in pods}
         try:
-            async with asyncio.timeout(self._options.timeout_seconds), asyncio.TaskGroup() as group:
-                leaving: dict[Owner | None, list[asyncio.Task[None]]] = {}
-                for pod in pods:
-                    self._follow(pod)
-                    leaving.setdefault(owner_of(pod), []).append(group.create_task(self._take_off(pod)))
-                for owner, tasks in leaving.items():
-                    if owner is not None and owner in self._followed:
-                        group.create_task(self._await_replacements(owner, tasks))
+            async with asyncio.timeout(self._options.timeout_seconds):
+                await self._take_all_off(pods)
+                if not self._options.dry_run:
+                    await last_copies(self._client, node, self._left, self._warn)
         except TimeoutError:
             return [f"timed out waiting for {name}: {why}" for name, why in self._left.items()]
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
         return []
+
+    async def _take_all_off(self, pods: Sequence[core.Pod]) -> None:
+        async with asyncio.TaskGroup() as group:
+            leaving: dict[Owner | None, list[asyncio.Task[None]]] = {}
+            for pod in pods:
+                self._follow(pod)
+                leaving.setdefault(owner_of(pod), []).append(group.create_task(self._take_off(pod)))
+            for owner, tasks in leaving.items():
+                if owner is not None and owner in self._followed:
+                    group.create_task(self._await_replacements(owner, tasks))
 
     def _follow(self, pod: core.Pod) -> None:
         owner, scalable = owner_of(pod), scalable_controller(pod)

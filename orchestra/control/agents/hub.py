@@ -272,6 +272,7 @@ class AgentHub:
                 self._applied(session, version)
         elif kind == "goodbye":
             goodbye = message.goodbye
+            self.liveness.said_goodbye(node)
             if goodbye.restarting:
                 session.restarting_seconds = _restart_seconds(goodbye.restart_seconds)
                 session.spawner_calls = goodbye.attended
@@ -328,6 +329,7 @@ class AgentHub:
         name = old.metadata.name
         session = self._sessions.get(name)
         if session is not None:
+            self.liveness.said_goodbye(name)
             session.outbox.close(Unavailable("the Node object was deleted: dial again to register"))
         self.liveness.forget(name)
 

@@ -34,6 +34,7 @@ from orchestra.control.controllers.service_accounts import ServiceAccountsReconc
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.controllers.stateful_sets import StatefulSetReconciler
 from orchestra.control.controllers.storage_classes import StorageClassesReconciler
+from orchestra.control.controllers.volume_sights import WhyUnplaced
 from orchestra.control.controllers.volumes import VolumesReconciler
 from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER
 from orchestra.store.events import Recorder
@@ -59,6 +60,7 @@ class ControllerGroup:
         api_endpoints: ApiEndpoints | None = None,
         authority: Authority | None = None,
         run_commands: volume_copies.RunCommands | None = None,
+        why_unplaced: WhyUnplaced = lambda pods, node, present: "",
     ) -> None:
         settings = settings or ControllerSettings()
         self.context = context = ControllerContext(objects, informers, liveness, recorder, clock, settings)
@@ -105,7 +107,7 @@ class ControllerGroup:
                 Controller("dns-service", DnsServiceReconciler(context), 1),
             )
         if run_commands is not None:
-            copies = volume_copies.VolumeCopiesReconciler(context, run_commands)
+            copies = volume_copies.VolumeCopiesReconciler(context, run_commands, why_unplaced)
             self.controllers += (Controller("volume-copies", copies, volume_copies.WORKERS),)
 
     def start(self, supervisor: Supervisor) -> None:

@@ -21,6 +21,7 @@ class NodeState:
     instance: the id of the agent's process. since_ns: when `connected` changed. heard_ns: the last heartbeat.
     restarting_until_ns: the deadline for the next agent to connect, if the last one said that it restarts.
     shutdown: the deadlines of a machine that is shutting down while its agent is connected.
+    is_leaving: the agent has said that it stops or that its machine does, so its absence is no crash.
     """
 
     node: str
@@ -30,6 +31,7 @@ class NodeState:
     heard_ns: int
     restarting_until_ns: int | None = None
     shutdown: ShutdownDeadlines | None = None
+    is_leaving: bool = False
 
     def suspect_since_ns(self) -> int | None:
         """Since when the node counts as lost: the disconnection, or the deadline of a restart.
@@ -64,7 +66,13 @@ class Liveness:
         """The machine of a connected agent is shutting down."""
         known = self._states.get(node)
         if known is not None and known.connected:
-            self._set(replace(known, shutdown=shutdown))
+            self._set(replace(known, shutdown=shutdown, is_leaving=True))
+
+    def said_goodbye(self, node: str) -> None:
+        """The session of a connected agent is about to end on purpose."""
+        known = self._states.get(node)
+        if known is not None and known.connected:
+            self._set(replace(known, is_leaving=True))
 
     def heartbeat(self, node: str, now_ns: int) -> None:
         """A message came from the agent. Subscribers are not called. Ignored unless it is connected."""

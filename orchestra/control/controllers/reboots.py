@@ -15,6 +15,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import (
     DAEMON_SET,
     NODE,
+    PERSISTENT_VOLUME,
     POD,
     REPLICA_SET,
     REPLICATION_CONTROLLER,
@@ -63,11 +64,12 @@ class RebootsReconciler:
         self._is_automatic = is_automatic
         of = context.informers.of
         self._nodes, self._pods, self._daemon_sets = of(NODE), of(POD), of(DAEMON_SET)
+        self._volumes = of(PERSISTENT_VOLUME)
         self._owners = (of(REPLICA_SET), of(REPLICATION_CONTROLLER), of(STATEFUL_SET))
         for informer in (self._daemon_sets, *self._owners):
             informer.add_index(_BY_UID, lambda obj: (obj.metadata.uid,))
         self._nodes.subscribe(self._node_changed)
-        self.informers = (self._nodes, self._pods, self._daemon_sets, *self._owners)
+        self.informers = (self._nodes, self._pods, self._volumes, self._daemon_sets, *self._owners)
 
     def all_keys(self) -> list[Key]:
         """Returns the single key that stands for all nodes."""
@@ -103,6 +105,7 @@ class RebootsReconciler:
             masters,
             away,
             self._is_automatic(now),
+            self._volumes.list,
         )
 
     def _workload(self, uid: str) -> Workload | None:

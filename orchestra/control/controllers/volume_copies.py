@@ -1,45 +1,38 @@
 """The controller of volumes' copies: moves, snapshots, restores, replicas and failovers."""
 
-import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
 from typing import Final
 
 from orchestra.aio.waiting import first_of
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError, BadRequest, Conflict
 from orchestra.base.log import get_logger
-from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
-from orchestra.control.controllers.plans.copies import plan, replicas
+from orchestra.control.controllers.plans.copies import failovers, plan, replicas, together
 from orchestra.control.controllers.plans.copies.model import Commands, Run, Seen, Stop, Trouble, Wait, Write
 from orchestra.control.controllers.plans.pods import is_finished
+from orchestra.control.controllers.volume_sights import Memory, VolumeSights, WhyUnplaced
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, ApiObject
-from orchestra.objects.volumes.copies import COPIES, COPY_SECONDS
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
+from orchestra.objects.volumes.standing import NO_FAILOVER, STANDING
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult
-from orchestra.store.volume_caches import VolumeCaches
 
 log = get_logger("controllers.copies")
 
 # A worker is busy for as long as a copy takes. Replicas leave most workers to tasks and failovers.
 WORKERS: Final = 24
-REPLICAS_AT_ONCE: Final = 4
+# A volume's standing has a key of its own, with this suffix, because it must not wait for a copy.
+_STANDING_KEY: Final = "/standing"
+_RECHECK_NS: Final = 5 * NS_PER_SECOND
 
 # A function that has agents run commands. It raises BadRequest with an agent's own error, or another
 # ApiError.
 RunCommands = Callable[[Commands], Awaitable[CopyResult]]
-
-
-@dataclass(slots=True)
-class _Memory:
-    """What a leader remembers of a volume beyond the store. A new leader can start without it."""
-
-    troubles: dict[str, Trouble] = field(default_factory=dict)
-    copied_ns: int | None = None
-    changed: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 def _basis(volume: storage.PersistentVolume | None) -> object:
@@ -50,24 +43,29 @@ def _basis(volume: storage.PersistentVolume | None) -> object:
     return volume.metadata.uid, volumes.node_of(volume), annotations.get(COPIES), volumes.HOLD in annotations
 
 
+def _placing(node: core.Node) -> object:
+    """Returns the parts of a Node that decide whether pods fit it."""
+    return node.spec, node.metadata.labels, node.status.allocatable, is_ready(node)
+
+
 class VolumeCopiesReconciler:
     """Carries out plans/copies. Its keys are the names of volumes."""
 
-    def __init__(self, context: ControllerContext, run_commands: RunCommands) -> None:
+    def __init__(
+        self, context: ControllerContext, run_commands: RunCommands, why_unplaced: WhyUnplaced
+    ) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._context, self._run_commands = context, run_commands
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._recorder = context.recorder("volume-copies")
-        self._began_ns = context.clock.monotonic_ns()
-        self._memories: dict[str, _Memory] = {}
-        self._replicating = 0
-        self._caches = VolumeCaches(context.informers)
-        self.informers = (*self._caches.informers, context.informers.of(NODE))
-        self._pods, self._claims, self._volumes, self._classes, self._nodes = self.informers
+        self._sights = VolumeSights(context, why_unplaced)
+        self._memories = self._sights.memories
+        self.informers = (*self._sights.caches.informers, self._sights.nodes)
+        self._pods, _, self._volumes, classes, nodes = self.informers
         self._volumes.subscribe(self._volume_changed)
         self._pods.subscribe(self._pod_changed)
-        self._classes.subscribe(self._class_changed)
-        self._nodes.subscribe(self._node_changed)
+        classes.subscribe(self._class_changed)
+        nodes.subscribe(self._node_changed)
         context.liveness.subscribe(lambda node: self._wake(*self._memories))
 
     def all_keys(self) -> list[str]:
@@ -78,69 +76,73 @@ class VolumeCopiesReconciler:
         for name in names:
             self.queue.add(name)
             if memory := self._memories.get(name):
+                self.queue.add(name + _STANDING_KEY)
                 memory.changed.set()
 
     def _volume_changed(self, old: ApiObject, new: ApiObject) -> None:
         self._wake((new or old).metadata.name)
+        if old is not None and COPIES in (new or old).metadata.annotations:
+            others = (*self._sights.linked(old)[1], *(self._sights.linked(new)[1] if new else ()))
+            self._wake(*(each.metadata.name for each in others))
 
     def _class_changed(self, old: object, new: object) -> None:
         self._wake(*self.all_keys())
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        if old is None or new is None or old.spec != new.spec or old.metadata.labels != new.metadata.labels:
+        if old is None or new is None or _placing(old) != _placing(new):
             self._wake(*self._memories)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if self._memories and (pod := new or old):
-            for name in volumes.claim_names(pod):
-                claim = self._claims.get(pod.metadata.namespace, name)
-                if claim is not None and claim.spec.volumeName in self._memories:
-                    self.queue.add(claim.spec.volumeName)
+        if not self._memories or not (pod := new or old):
+            return
+        has_ended = old is not None and old.spec.nodeName and not is_finished(old)
+        has_ended = has_ended and (new is None or is_finished(new))
+        for volume in self._sights.volumes_of(pod, volumes.claim_names(pod)):
+            if memory := self._memories.get(volume.metadata.name):
+                if has_ended and pod.spec.nodeName == volumes.node_of(volume):
+                    memory.ended_ns = self._context.clock.monotonic_ns()
+                self._wake(volume.metadata.name)
 
-    def _lost_ns(self, node: str) -> int | None:
-        state = self._context.liveness.state(node)
-        return self._began_ns if state is None else state.suspect_since_ns()
-
-    def _claim(self, volume: storage.PersistentVolume) -> storage.PersistentVolumeClaim | None:
-        claim = self._claims.get(volume.spec.claimRef.namespace, volume.spec.claimRef.name)
-        return claim if claim is not None and volumes.are_bound(claim, volume) else None
-
-    def _see(self, name: str) -> Seen | None:
-        """Collects what the plan needs, or returns None for a volume that has no copies and needs none."""
-        volume = self._volumes.get("", name)
-        if volume is None or not volumes.node_of(volume) or volumes.is_to_erase(volume):
-            return None
-        found = self._classes.get("", volume.spec.storageClassName)
-        parameters = {} if found is None else found.parameters
-        if COPIES not in volume.metadata.annotations and COPY_SECONDS not in parameters:
-            return None
-        memory, clock, ref = (
-            self._memories.setdefault(name, _Memory()),
-            self._context.clock,
-            volume.spec.claimRef,
+    async def _stand(self, key: str, seen: Seen) -> Outcome:
+        """Writes the volume's standing, and why it does not fail over."""
+        why = failovers.why_none(seen) if seen.is_replicated else ""
+        wanted, stored = (
+            {STANDING: replicas.standing(seen), NO_FAILOVER: why},
+            seen.volume.metadata.annotations,
         )
-        pods = self._caches.pods_with(f"{ref.namespace}/{ref.name}") if self._claim(volume) else ()
-        return Seen(
-            volume,
-            [pod for pod in pods if not is_finished(pod)],
-            self._nodes.list,
-            self._lost_ns,
-            parameters,
-            now_ns=clock.monotonic_ns(),
-            time=clock.wall_ns() // NS_PER_SECOND,
-            lease_ns=self._context.settings.node_lease_ms * NS_PER_MS,
-            troubles=memory.troubles,
-            copied_ns=memory.copied_ns,
-            is_busy=self._replicating >= REPLICAS_AT_ONCE,
-        )
+
+        def change(live: storage.PersistentVolume) -> None:
+            for name, value in wanted.items():
+                live.metadata.annotations.pop(name, None)
+                if value:
+                    live.metadata.annotations[name] = value
+
+        if any(stored.get(name, "") != value for name, value in wanted.items()):
+            volume = await self._writes.mutate(key, seen.volume, change)
+            if why and why != stored.get(NO_FAILOVER):
+                about = self._sights.claim(volume) or volume
+                self._recorder.record(about, "Warning", "NoFailover", f"The volume cannot fail over: {why}")
+        if not why or seen.is_up(seen.node):
+            return DONE
+        # No event says that other pods have made room on a node.
+        self.queue.add(seen.volume.metadata.name)
+        return Outcome(_RECHECK_NS)
 
     async def reconcile(self, key: str) -> Outcome:
         """Takes one step, which may be a long copy."""
         await self._writes.seen(key, self._volumes, self._pods)
-        seen = self._see(key)
-        if seen is None:
-            self._memories.pop(key, None)
+        name = key.removesuffix(_STANDING_KEY)
+        seen = self._sights.see(self._volumes.get("", name))
+        if seen is None or not (
+            seen.is_replicated or COPIES in seen.volume.metadata.annotations or together.joined(seen)
+        ):
+            self._memories.pop(name, None)
             return DONE
+        if key != name:
+            return await self._stand(key, seen)
+        if name not in self._memories:
+            self._memories[name] = Memory()
+            self.queue.add(name + _STANDING_KEY)
         step = plan(seen)
         if isinstance(step, Wait):
             return until(step.until_ns, seen.now_ns)
@@ -157,10 +159,12 @@ class VolumeCopiesReconciler:
                 await self._write(seen, step.then(results[-1]))
                 memory.troubles.pop(step.job, None)
                 if step.job == replicas.JOB:
-                    memory.copied_ns = self._context.clock.monotonic_ns()
+                    memory.copied_ns, memory.begun_ns = self._context.clock.monotonic_ns(), seen.now_ns
+                    memory.full.discard(step.nodes[-1])
+                    self._wake(key)
         return Outcome(0)
 
-    async def _run(self, seen: Seen, run: Run, memory: _Memory, results: list[CopyResult]) -> None:
+    async def _run(self, seen: Seen, run: Run, memory: Memory, results: list[CopyResult]) -> None:
         """Runs a step's commands, and appends their results to `results`.
 
         It ends early when a command fails, the volume's record changes, or a node is lost.
@@ -176,7 +180,7 @@ class VolumeCopiesReconciler:
                 memory.changed.clear()
                 await memory.changed.wait()
 
-        self._replicating += run.job == replicas.JOB
+        self._sights.replicating += run.job == replicas.JOB
         try:
             await first_of(work(), outdated())
         except ApiError as error:
@@ -187,8 +191,10 @@ class VolumeCopiesReconciler:
                 self._context.clock.monotonic_ns(),
             )
             memory.troubles[run.job] = Trouble(error.message[:1000], now_ns, before.tries + 1, refusals)
+            if run.job == replicas.JOB and NO_ROOM in error.message:
+                memory.full.add(run.nodes[-1])
         finally:
-            self._replicating -= run.job == replicas.JOB
+            self._sights.replicating -= run.job == replicas.JOB
 
     async def _write(self, seen: Seen, write: Write) -> None:
         name, before = seen.volume.metadata.name, seen.copies()
@@ -200,9 +206,15 @@ class VolumeCopiesReconciler:
                 raise Conflict(f'the copies of persistentvolume "{name}" have changed since they were read')
             write.apply(live)
 
+        if before.task and before.task.stage == INSTALLING:
+            # The volume gets other data, of which the replica is no copy.
+            self._memories.setdefault(name, Memory()).ended_ns = seen.now_ns
         volume = await self._writes.mutate(name, seen.volume, change)
+        memory = self._memories.setdefault(name, Memory())
         if before.task and not write.copies.task:
-            self._memories[name] = _Memory()
+            memory.troubles, memory.copied_ns = {}, None
+        if before.replica_node != write.copies.replica_node:
+            memory.troubles.pop(replicas.JOB, None)
         for event in write.events:
             log.info(event.message, volume=name)
-            self._recorder.record(self._claim(volume) or volume, *event)
+            self._recorder.record(self._sights.claim(volume) or volume, *event)

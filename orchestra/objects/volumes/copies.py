@@ -22,6 +22,8 @@ REPLICATED_PARAMETERS: Final = {COPY_SECONDS: "180", FAILOVER_SECONDS: "120"}
 # What commands call the copy of a replicated volume, in the place of a snapshot's name.
 REPLICA: Final = "replica"
 SNAPSHOTS_MAX: Final = 64
+# A node that lacks the room for a copy says this.
+NO_ROOM: Final = "the copy does not fit"
 
 # These folders lie in a volume's HOME, beside its data. They hold the last whole copy of the data, the copy
 # of a snapshot that is being restored, and the snapshots.
@@ -68,6 +70,8 @@ class Task:
     problem: str = ""
     # What was copied, for the message at the end.
     summary: str = ""
+    # The stage whose copy is done, while a move waits for the other claims of its pods.
+    ready: str = ""
 
 
 @dataclass(slots=True)
@@ -156,7 +160,11 @@ def read_copies(volume: storage.PersistentVolume) -> Copies:
 def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
     """Stores the record in the volume, and derives from it the hold and the list of nodes with copies."""
     annotations, was_held = volume.metadata.annotations, _hold(read_copies(volume).task)
-    annotations[COPIES] = json.dumps({name: value for name, value in asdict(copies).items() if value})
+    fields = {name: value for name, value in asdict(copies).items() if value}
+    if copies.task and not copies.task.ready:
+        # Programs of 0.4.0 refuse a field that they do not know.
+        del fields["task"]["ready"]
+    annotations[COPIES] = json.dumps(fields)
     values = {volumes.COPY_NODES: ",".join(sorted(copies.nodes() - {volumes.node_of(volume)}))}
     if was_held or _hold(copies.task):
         values[volumes.HOLD] = _hold(copies.task)

@@ -21,7 +21,7 @@ from orchestra_agent.volumes.copier.tree import HASH, Found
 SETTLED_NS: Final = 2_000_000_000
 _ROUNDS_MAX: Final = 4
 _SMALL_BYTES: Final = 8 << 20
-_NO_ROOM: Final = "the copy does not fit: it needs {}, and its disk can spare {} before pods are evicted"
+_NO_ROOM: Final = "it needs {}, and its disk can spare {} before pods are evicted"
 
 Pause = Callable[[], AbstractContextManager[object]]
 

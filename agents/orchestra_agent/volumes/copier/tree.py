@@ -14,6 +14,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.volumes.copies import NO_ROOM
 from orchestra.pb.trees_v1_pb2 import Attribute, Entry, KnownHashes
 
 BLOCK_BYTES: Final = 64 << 10
@@ -32,6 +33,9 @@ Tree = dict[bytes, Entry]
 
 class NoRoom(OrchestraError):
     """The copy does not fit on the disk."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(f"{NO_ROOM}: {why}")
 
 
 class Found(NamedTuple):
@@ -74,7 +78,7 @@ def naming(path: bytes) -> Iterator[None]:
         raise
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            raise NoRoom(f"the copy does not fit: {error.strerror}") from error
+            raise NoRoom(str(error.strerror)) from error
         raise OrchestraError(f"./{path.decode(errors='replace')[-300:]}: {error.strerror}") from error
 
 

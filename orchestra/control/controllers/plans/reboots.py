@@ -12,11 +12,14 @@ from orchestra.objects.nodes.reboots import Reboot, reboot_of
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.policies.budgets import is_healthy
+from orchestra.objects.volumes.standing import awaited_copies, claim_of
 from orchestra.objects.workloads.replacements import Workload, is_daemon, owner_of
-from orchestra.pb import core
+from orchestra.pb import core, storage
 
 # A stage that takes longer has failed.
 STAGE_SECONDS: Final = 30 * 60
+# A reboot goes on without a last copy that takes longer. The volume's pods then wait for their node.
+LAST_COPY_SECONDS: Final = 20 * 60
 # Statuses from before the boot may still say ready, until the agent's first reports are written.
 SETTLE_SECONDS: Final = 3
 # A machine that asks for a reboot after every boot must not reboot in a loop.
@@ -40,6 +43,7 @@ class Cluster:
     masters_away: Sequence[str] = ()
     # Whether nodes that need a reboot may get one at this time without a user's request.
     is_automatic: bool = False
+    volumes: Callable[[], Sequence[storage.PersistentVolume]] = tuple
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,6 +156,9 @@ def _drain(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
     waits += [workload.coming for workload in _lacking(cluster, reboot) if workload.coming]
     if pods or waits:
         return Step(node, replace(reboot, message=waits[0] if waits else "its pods are stopping"), evict)
+    owed = awaited_copies(cluster.volumes(), name_of(node), cluster.pods_on(name_of(node)))
+    if owed and cluster.now - reboot.since < LAST_COPY_SECONDS:
+        return Step(node, replace(reboot, message=f"claim {'/'.join(claim_of(owed[0]))} gets its last copy"))
     return Step(node, reboot.at(stages.REBOOTING, cluster.now))
 
 

@@ -7,14 +7,14 @@ volume's node changes only after the new node has installed a whole copy. The ol
 after that.
 """
 
-from orchestra.control.controllers.plans.copies import chores, replicas, tasks
+from orchestra.control.controllers.plans.copies import chores, failovers, replicas, tasks
 from orchestra.control.controllers.plans.copies.model import Seen, Step, Wait
 
 
 def plan(seen: Seen) -> Step:
     """Returns the one step to take now. The caller carries it out, and then plans again."""
     times = []
-    for part in (replicas.plan_failover, chores.plan, tasks.plan, replicas.plan_copy):
+    for part in (failovers.plan, chores.plan, tasks.plan, replicas.plan_copy):
         step = part(seen)
         if not isinstance(step, Wait):
             return step

@@ -3,19 +3,35 @@
 Times named *_ns are monotonic.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, NamedTuple
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.nodes import tolerates
 from orchestra.objects import volumes
+from orchestra.objects.pods.fencing import safe_after_ns
 from orchestra.objects.pods.placement import selects_node
-from orchestra.objects.volumes.copies import SNAPSHOTS_FOLDER, Copies, Copy, read_copies, write_copies
+from orchestra.objects.volumes.copies import (
+    COPY_SECONDS,
+    FAILOVER_SECONDS,
+    REPLICATED_PARAMETERS,
+    SNAPSHOTS_FOLDER,
+    Copies,
+    Copy,
+    read_copies,
+    seconds_of,
+    write_copies,
+)
+from orchestra.objects.volumes.matching import is_reachable
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 _RETRY_S_MAX: Final = 180
+# After a change of leader, the agents need this long to connect to the new one.
+ARRIVAL_NS: Final = 10 * NS_PER_SECOND
+# Taints with this prefix show a passing state of the node.
+_PASSING: Final = "node.kubernetes.io/"
 
 # One command for a node, or two for nodes that talk to each other.
 Commands = Sequence[tuple[str, CopyCommand]]
@@ -99,6 +115,17 @@ Step = Wait | Write | Stop | Run
 
 
 @dataclass(frozen=True, slots=True)
+class Company:
+    """What has to be on one node with a volume: its pods, their other claims, their pods, and so on."""
+
+    pods: Sequence[core.Pod]
+    # The other volumes that Orchestra has made, and those that move with this one.
+    others: Sequence["Seen"] = ()
+    # The volumes that a user has declared.
+    declared: Sequence[storage.PersistentVolume] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Seen:
     """Everything that the plans know about one volume and the cluster at one moment."""
 
@@ -119,6 +146,40 @@ class Seen:
     copied_ns: int | None = None
     # Whether so many other replicas are being copied that this one has to wait.
     is_busy: bool = False
+    # When the last replica that this leader has made began, and when it last saw a pod of the volume end.
+    begun_ns: int | None = None
+    ended_ns: int | None = None
+    # The nodes that have had no room for the replica.
+    full: Collection[str] = ()
+    # Tells whether a node's agent has said that it stops, or that its machine does.
+    is_leaving: Callable[[str], bool] = lambda node: False
+    # Finds the volume's company. Without it the volume and its pods are alone.
+    find_company: Callable[[], Company] | None = None
+    # Returns the scheduler's reason for not putting these pods on a node, or "".
+    why_unplaced: Callable[[Sequence[core.Pod], core.Node], str] = lambda pods, node: ""
+
+    @property
+    def company(self) -> Company:
+        """What has to be on one node with the volume."""
+        return self.find_company() if self.find_company else Company(self.pods)
+
+    @property
+    def claim(self) -> str:
+        """Names the volume's claim for messages."""
+        return f'claim "{self.volume.spec.claimRef.name}"'
+
+    @property
+    def is_replicated(self) -> bool:
+        """Whether the volume's class asks for a replica."""
+        return COPY_SECONDS in self.parameters
+
+    def parameter_ns(self, name: str) -> int:
+        """A time that the volume's class gives, or its default."""
+        return (seconds_of(self.parameters.get(name, "")) or int(REPLICATED_PARAMETERS[name])) * NS_PER_SECOND
+
+    def dead_ns(self, lost_ns: int) -> int:
+        """The time at which a lost node is given up, which is never before its lease has surely ended."""
+        return lost_ns + max(self.parameter_ns(FAILOVER_SECONDS), safe_after_ns(self.lease_ns))
 
     @property
     def node(self) -> str:
@@ -162,18 +223,34 @@ class Seen:
         return Copy(name, node, f"{SNAPSHOTS_FOLDER}/{name.removesuffix(f'-{task}')}-{task}", self.time)
 
     def why_unfit(self, node: core.Node) -> str:
-        """Why the volume's pods could not follow it to a node; "" if nothing lasting speaks against it."""
+        """Why the volume's pods could not follow it to a node now; "" if they could."""
         if not self.is_up(node.metadata.name):
             return "is not connected"
         if node.spec.unschedulable:
             return "is cordoned"
-        for pod in self.pods:
+        return self.why_ruled_out(node, passing=True) or self.why_crowded(node)
+
+    def why_crowded(self, node: core.Node) -> str:
+        """Why the scheduler would not put all pods of the volume's company on a node; "" if it would."""
+        why = self.why_unplaced(self.company.pods, node)
+        return why and f"cannot take {why}"
+
+    def why_ruled_out(self, node: core.Node, *, passing: bool = False) -> str:
+        """Why a node is none for the volume's company; "" if it is. `passing` also counts passing states."""
+        company = self.company
+        for pod in company.pods:
             if not _selects(pod, node):
                 return f'does not match the node selector or affinity of pod "{pod.metadata.name}"'
             for taint in node.spec.taints:
                 is_tolerated = any(tolerates(each, taint) for each in pod.spec.tolerations)
-                if taint.effect != "PreferNoSchedule" and not is_tolerated:
+                counts = taint.effect != "PreferNoSchedule" and (
+                    passing or not taint.key.startswith(_PASSING)
+                )
+                if counts and not is_tolerated:
                     return f'has the taint {taint.key}, which pod "{pod.metadata.name}" does not tolerate'
+        for volume in company.declared:
+            if not is_reachable(volume, node.metadata):
+                return f'does not reach claim "{volume.spec.claimRef.name}", which its pods need too'
         return ""
 
 

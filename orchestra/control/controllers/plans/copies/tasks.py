@@ -14,8 +14,17 @@ from functools import partial
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.plans.copies import chores
-from orchestra.control.controllers.plans.copies.model import Event, Run, Seen, Step, Stop, Wait, Write
+from orchestra.control.controllers.plans.copies import chores, together
+from orchestra.control.controllers.plans.copies.model import (
+    ARRIVAL_NS,
+    Event,
+    Run,
+    Seen,
+    Step,
+    Stop,
+    Wait,
+    Write,
+)
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.objects import names
 from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED
@@ -29,7 +38,6 @@ TRIES_MAX: Final = 10
 # How long a task waits for a lost node: while the pods still run, and while the volume is on hold.
 PATIENCE_NS: Final = 600 * NS_PER_SECOND
 HELD_PATIENCE_NS: Final = 60 * NS_PER_SECOND
-_ARRIVAL_NS: Final = 10 * NS_PER_SECOND
 
 
 def plan(seen: Seen) -> Step:
@@ -37,7 +45,8 @@ def plan(seen: Seen) -> Step:
     copies = seen.copies()
     task = copies.task
     if task is None:
-        return Wait()
+        joined = together.joined(seen)
+        return Write(replace(copies, task=joined)) if joined else Wait()
     if task.stage == record.ASKED:
         return _admit(seen, copies, task)
     problem, give_up_ns = _problem(seen, copies, task)
@@ -47,6 +56,8 @@ def plan(seen: Seen) -> Step:
     is_stuck = give_up_ns is not None and give_up_ns <= seen.now_ns
     if task.cancelled and (is_stuck or not is_final):
         return give_up(seen, "it was cancelled")
+    if not is_final and (why := together.failure(seen, task)):
+        return give_up(seen, why)
     if is_stuck and not is_final:
         return give_up(seen, problem)
     if problem != task.problem:
@@ -114,7 +125,7 @@ def _refusal(seen: Seen, copies: Copies, task: Task) -> str:
         return f'the name "{task.name}" is taken'
     if task.verb == record.SNAPSHOT and names.dns_label(task.name):
         return "a snapshot's name has at most 63 lower-case letters, digits and inner hyphens"
-    return _place_refusal(seen, task) or _pod_refusal(seen, task)
+    return _place_refusal(seen, task) or _pod_refusal(seen, task) or together.refusal(seen, task)
 
 
 def _place_refusal(seen: Seen, task: Task) -> str:
@@ -139,11 +150,10 @@ def _admit(seen: Seen, copies: Copies, task: Task) -> Step:
         return Write(
             replace(copies, task=None, ended=Ended(task.id, False, f"is on node {task.node} already"))
         )
-    # After a change of leader, the agents need a moment to connect to the new one.
     lost_ns = seen.lost_ns(task.node)
     exists = any(node.metadata.name == task.node for node in seen.nodes())
-    if exists and lost_ns is not None and seen.now_ns < lost_ns + _ARRIVAL_NS:
-        return Wait(lost_ns + _ARRIVAL_NS)
+    if exists and lost_ns is not None and seen.now_ns < lost_ns + ARRIVAL_NS:
+        return Wait(lost_ns + ARRIVAL_NS)
     if why := _refusal(seen, copies, task):
         return give_up(seen, why)
     if task.verb != record.REMOVE:
@@ -168,6 +178,8 @@ def _advance(seen: Seen, copies: Copies, task: Task) -> Step:
             task.node, CopyCommand.INSTALL, task=task.id, source=_incoming(task), target=folder
         )
         return seen.when_due(Run(_job(task), [commands], partial(_installed, seen, copies, task)))
+    if task.ready == task.stage:
+        return Wait() if together.is_ahead(seen, task) else _next_stage(seen, copies, task)
     if task.stage == record.STOPPING:
         # Later pods wait for the hold's end. Deleting those would only make their controller create more.
         if pods := [
@@ -201,14 +213,26 @@ def _copied(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Write
         made = seen.snapshot(task.name, task.node, task.id)
         copies.snapshots.append(replace(made, size=result.size, checksum=result.checksum))
         return _succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
-    if task.stage == record.STOPPING:
-        return begin_install(copies, task)
+    if followers := together.followers(seen, task):
+        task.summary += f"; it moves with {', '.join(each.claim for each in followers)}"
+        task.ready = task.stage
+        return Write(copies)
     source = _source(seen, copies, task)
     # The replica may be newer than its record.
     if source.name != REPLICA and source.checksum not in ("", result.checksum) and not task.force:
         return give_up(
             seen, "the snapshot's files have changed since it was taken (use --force to take them)"
         )
+    return _next_stage(seen, copies, task)
+
+
+def _next_stage(seen: Seen, copies: Copies, task: Task) -> Write:
+    task.ready = ""
+    if task.stage == record.STOPPING:
+        return begin_install(copies, task)
+    # A long copy leaves time for the node to be cordoned, or to fill up.
+    if why := _place_refusal(seen, task):
+        return give_up(seen, why)
     task.stage, task.pods = record.STOPPING, [pod.metadata.uid for pod in seen.pods if pod.spec.nodeName]
     return Write(copies)
 

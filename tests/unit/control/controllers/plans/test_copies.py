@@ -112,6 +112,7 @@ class World:
         seen = Seen(
             *(self.volume, [self.pod], lambda: self.nodes, self.lost.get, self.parameters),
             *(self.now, self.now // S, LEASE_NS, self.troubles, self.copied),
+            begun_ns=self.copied,
         )
         step = self.planner(seen)
         if isinstance(step, Stop):

@@ -20,7 +20,10 @@ from orchestra.objects.nodes.reboots import (
     write_reboot,
 )
 from orchestra.objects.nodes.windows import parse_window
+from orchestra.objects.volumes import set_node
+from orchestra.objects.volumes.standing import STANDING
 from orchestra.objects.workloads.replacements import Workload
+from tests.unit.control.controllers.plans.test_copies import World
 from tests.unit.objects.workloads import node, workload
 
 
@@ -112,3 +115,15 @@ def test_windows_on_a_sunday_at_one(window: str, is_open: bool) -> None:
     assert (
         parse_window(window).is_open(int(datetime.fromisoformat("2026-01-04T01:00Z").timestamp())) == is_open
     )
+
+
+@pytest.mark.parametrize(
+    ("standing", "now", "stage"),
+    [("owed", 10, DRAINING), ("ageing", 10, DRAINING), ("whole", 10, REBOOTING), ("owed", 1500, REBOOTING)],
+)
+def test_a_reboot_waits_a_while_for_the_last_copy(standing: str, now: int, stage: str) -> None:
+    volume = World().volume
+    set_node(volume, "a")
+    volume.metadata.annotations[STANDING] = standing
+    (step,) = plan(replace(cluster(DRAINING, "bb"), now=now, volumes=lambda: [volume]))
+    assert step.reboot.stage == stage
