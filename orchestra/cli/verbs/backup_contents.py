@@ -45,7 +45,7 @@ def tell_contents(session: Session, file: Path) -> Contents:
     contents = contents_of(file)
     for problem in contents.problems:
         session.warn(f"Warning: the backup lacks {problem}")
-    if session.options.output or session.options.no_headers:
+    if getattr(session.options, "output", "") or getattr(session.options, "no_headers", False):
         return contents
     for noun, count, flag in (
         ("pushed images", contents.images, "without --no-images"),

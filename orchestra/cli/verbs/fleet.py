@@ -4,6 +4,7 @@ This module has only the flags and the help of its subcommands.
 """
 
 from orchestra.cli.command import Command
+from orchestra.cli.daemons.backup_flags import S3_FLAGS
 from orchestra.cli.flags import Flag
 from orchestra.cli.verbs import fleet_commands as do
 
@@ -40,7 +41,9 @@ COMMANDS = (
             Command("fleet up", "Check hosts, install Orchestra on them, and write the context.",
                     "(-f FILE | [USER@]HOST...) [options]",
                     (*_LAUNCH,
-                     Flag("masters", "How many masters (default: 3, or 1 of fewer hosts).", shape="int")),
+                     Flag("masters", "How many masters (default: 3, or 1 of fewer hosts).", shape="int"),
+                     Flag("restore", "Begin from this backup, with its images and volumes: FILE, FOLDER or s3://."),
+                     Flag("key-file", "The keys of the backup (default: FILE.keys)."), *S3_FLAGS),
                     "orchestra fleet up -f fleet.yaml --dry-run", do.up),
             Command("fleet status", "Show each host's release and health.", "[options]", _COMMON,
                     "orchestra fleet status", do.status),
@@ -62,7 +65,8 @@ COMMANDS = (
                     (*_COMMON, _SETTLE, _FORCE, Flag("all", "Every host.", shape="bool")),
                     "orchestra fleet reboot --all", do.reboot),
             Command("fleet reset", "End the cluster, and uninstall Orchestra on all hosts.", "[options]",
-                    (*_COMMON, _DELETE_DATA, Flag("yes", "Do not ask.", shape="bool")),
+                    (*_COMMON, _DELETE_DATA, Flag("yes", "Do not ask.", shape="bool"),
+                     Flag("force", "Also if the cluster has more machines than these.", shape="bool")),
                     "orchestra fleet reset", do.reset),
             Command("fleet run", "Run a command on all hosts. A single word is a shell script.",
                     "[HOST...] [options] -- COMMAND", (*_COMMON, Flag("sudo", "As root.", shape="bool")),

@@ -3,18 +3,21 @@
 import os
 import shlex
 import sys
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.fleets import operation, saved_fleet
+from orchestra.cli.verbs.fleets import backup_to_restore, operation, saved_fleet
+from orchestra.hosts.doctor.findings import some
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.bundles.maker import Bundles
 from orchestra.hosts.fleet.changes import Changes, bring
+from orchestra.hosts.fleet.control import Other
 from orchestra.hosts.fleet.launch import Launch
+from orchestra.hosts.fleet.operation import Operation
 from orchestra.hosts.fleet.plans import Member, is_older, key_of
 from orchestra.hosts.fleet.remote import Remote
 from orchestra.hosts.fleet.saved import SavedFleet
@@ -37,7 +40,7 @@ def _ended(remotes: Sequence[Remote], advice: str = "mend what is named above, a
 
 async def up(session: Session) -> int:
     """Launches a fleet, or brings it in line with its inventory."""
-    return await _launch(session, _saved(session, session.words), session.options.masters)
+    return await _launch(session, saved_fleet(session, session.words), session.options.masters)
 
 
 async def add(session: Session) -> int:
@@ -50,34 +53,60 @@ async def add(session: Session) -> int:
         raise UsageError(
             "name the new hosts of a fleet that `orchestra fleet up` has launched from this computer"
         )
-    return await _launch(session, saved, 0)
+    return await _launch(session, saved, 0, are_added=True)
 
 
-async def _launch(session: Session, saved: SavedFleet, masters: int) -> int:
+async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_added: bool = False) -> int:
     options = session.options
     saved.check_context_is_free()
-    async with operation(session, saved, changes=not options.dry_run) as fleet:
-        launch = Launch(fleet, Bundles(options.release, say=fleet.say), Changes(fleet, options.settle))
+    async with (
+        backup_to_restore(session) as restore,
+        operation(session, saved, changes=not options.dry_run) as fleet,
+    ):
+        await saved.recognize(fleet, are_added=are_added)
+        launch = Launch(
+            fleet, Bundles(options.release, say=fleet.say), Changes(fleet, options.settle), restore
+        )
         await launch.check(masters, fix=options.fix and not options.dry_run)
         if options.dry_run:
             await launch.describe()
             return _ended(fleet.remotes)
         # A misspelt host must not stay in the fleet.
-        known = {key_of(host): host for host in saved.known}
-        saved.save([*(known | {key_of(each.host): each.host for each in fleet.working}).values()])
+        known = {*map(key_of, saved.known)}
+        saved.save([each.host for each in fleet.remotes if not each.failure or key_of(each.host) in known])
         await launch.install()
-        await saved.write_context(fleet, use=True)
+        user = await saved.write_context(fleet, use=True)
+        await _tell_others(fleet)
     if len({each.installed.release for each in fleet.working}) > 1:
         session.warn("warning: the hosts run different releases: run `orchestra fleet upgrade`")
+    session.say(f"If this computer is lost, run on another: orchestra user revoke {user}")
     session.say(f'The context "{saved.name}" is in use. Next: orchestra get nodes')
     return _ended(fleet.remotes)
 
 
+def _others_text(others: Mapping[str, Other]) -> str:
+    names = [f"{name} ({each.address})" if each.address else name for name, each in others.items()]
+    return f"the cluster also has {some(names)}, which this computer's fleet does not name"
+
+
+async def _tell_others(fleet: Operation) -> None:
+    """Warns of the cluster's machines that a command for all hosts leaves out."""
+    if others := await fleet.control.others():
+        fleet.say(f"warning: {_others_text(others)}: `orchestra fleet add USER@HOST...` takes them in")
+
+
+async def _survey(fleet: Operation) -> None:
+    await fleet.survey()
+    for each in fleet.working:
+        if each.has_moved:
+            each.note(f"its address is no longer {each.installed.address}: `orchestra fleet up` mends that")
+
+
 async def status(session: Session) -> int:
-    """Prints a row for each host. Fails unless all are well."""
+    """Prints a row for each host, and for the cluster's other machines. Fails unless all are well."""
     session.take_no_words()
     async with operation(session, _saved(session), changes=False) as fleet:
-        await fleet.survey()
+        await _survey(fleet)
         members, nodes = {}, {}
         try:
             members = await fleet.control.members()
@@ -85,23 +114,35 @@ async def status(session: Session) -> int:
         except OrchestraError as error:
             session.warn(f"error: {error}")
     rows = [_row(each, members.get(each.name), nodes.get(each.name)) for each in fleet.remotes]
+    for name in sorted({*members, *nodes} - {each.name for each in fleet.remotes}):
+        master, agent, is_well = _health(members.get(name), nodes.get(name), ())
+        rows.append(
+            ["<not in this fleet>", name, "<unknown>", master, agent, "ok" if is_well else "unhealthy"]
+        )
     session.write(plain_table(["HOST", "NAME", "RELEASE", "MASTER", "NODE", "STATUS"], rows))
     return int(any(row[-1] != "ok" for row in rows))
 
 
-def _row(remote: Remote, member: Member | None, node: ApiObject) -> list[str]:
-    master, agent = ("Unknown" if role in remote.host.roles else "<none>" for role in (MASTER, AGENT))
+def _health(member: Member | None, node: ApiObject, roles: Collection[str]) -> tuple[str, str, bool]:
+    """Returns the cells MASTER and NODE of a machine that is to have these roles, and whether it is well."""
+    master, agent = ("Unknown" if role in roles else "<none>" for role in (MASTER, AGENT))
     if member is not None:
         master = member.role if member.status == "started" else member.status
     if node is not None:
         agent = "Ready" if is_ready(node) else "NotReady"
+    is_well = {master, agent} <= {"leader", "follower", "Ready", "<none>"}
+    return master, agent + ",SchedulingDisabled" * (node is not None and node.spec.unschedulable), is_well
+
+
+def _row(remote: Remote, member: Member | None, node: ApiObject) -> list[str]:
+    master, agent, is_well = _health(member, node, remote.host.roles)
     faults = {
         "unreachable": remote.failure,
         "not installed": not remote.installed.roles,
+        "address changed": remote.has_moved,
         "change interrupted": remote.installed.fallback,
-        "unhealthy": {master, agent} - {"leader", "follower", "Ready", "<none>"},
+        "unhealthy": not is_well,
     }
-    agent += ",SchedulingDisabled" * (node is not None and node.spec.unschedulable)
     state = next((name for name, holds in faults.items() if holds), "ok")
     return [remote.label, remote.name, remote.installed.release or "<none>", master, agent, state]
 
@@ -127,11 +168,13 @@ async def upgrade(session: Session) -> int:
             remote.step("waits for its turn")
 
     async with operation(session, _saved(session), changes=not options.dry_run) as fleet:
-        await fleet.survey()
+        await _survey(fleet)
         remotes = fleet.named(session.words)
         bundles = Bundles(options.to, say=fleet.say)
         await fleet.each(remotes, partial(prepare, bundles, await bundles.release()))
         await Changes(fleet, options.settle, options.drain, options.force).upgrade(targets)
+        if not session.words and len(fleet.working) == len(fleet.remotes):
+            await _tell_others(fleet)
     return _ended(remotes, "`orchestra fleet status` shows the release of each host")
 
 
@@ -141,9 +184,11 @@ async def reboot(session: Session) -> int:
     if options.all == bool(session.words):
         raise UsageError("name the hosts to reboot, or use --all")
     async with operation(session, _saved(session)) as fleet:
-        await fleet.survey()
+        await _survey(fleet)
         remotes = fleet.named(session.words)
         await Changes(fleet, options.settle, force=options.force).reboot(remotes)
+        if options.all and len(fleet.working) == len(fleet.remotes):
+            await _tell_others(fleet)
     return _ended(remotes)
 
 
@@ -153,7 +198,7 @@ async def remove(session: Session) -> int:
         raise UsageError("name the hosts to remove")
     options, saved = session.options, _saved(session)
     async with operation(session, saved) as fleet:
-        await fleet.survey()
+        await _survey(fleet)
         remotes = fleet.named(session.words)
         if not options.force:
             _ended(remotes, "if a host is gone for good, add --force")
@@ -189,11 +234,30 @@ async def reset(session: Session) -> int:
         if (await in_daemon_thread(sys.stdin.readline)).strip() != saved.name:
             raise OrchestraError("nothing is changed")
     async with operation(session, saved) as fleet:
-        await fleet.survey()
+        await _survey(fleet)
+        await _check_whole(fleet, force=options.force)
         await fleet.each(fleet.remotes, partial(removal.uninstall, delete_data=options.delete_data))
         if saved.known:
             saved.save([each.host for each in fleet.remotes if each.failure])
     return _ended(fleet.remotes)
+
+
+async def _check_whole(fleet: Operation, *, force: bool) -> None:
+    """Refuses to uninstall only a part of a cluster, unless `force` says so."""
+    if not any(each.installed.roles for each in fleet.working):
+        return
+    try:
+        others = await fleet.control.others()
+    except OrchestraError as error:
+        fleet.say(f"warning: the cluster may have more machines, on which Orchestra stays: {error}")
+        return
+    if others and not force:
+        raise OrchestraError(
+            f"nothing is changed, because {_others_text(others)}: take them in with `orchestra fleet add`, "
+            "or add --force to leave Orchestra on them"
+        )
+    if others:
+        fleet.say(f"warning: Orchestra stays on {some(list(others))}")
 
 
 async def run(session: Session) -> int:

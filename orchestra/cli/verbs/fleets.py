@@ -6,16 +6,20 @@ import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
-from orchestra.base.errors import UsageError
+from orchestra.aio.waiting import in_daemon_thread
+from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.daemons import agent, master_flags
 from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.session import Session
+from orchestra.hosts.doctor.findings import some
 from orchestra.hosts.fleet.inventory.files import Host, Inventory, load_inventory, parse_hosts
 from orchestra.hosts.fleet.operation import Operation
 from orchestra.hosts.fleet.plans import OWN_FLAGS
 from orchestra.hosts.fleet.progress import Progress
+from orchestra.hosts.fleet.restoring import Restore
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.fleet.ssh.shell import Ssh
 from orchestra.hosts.services.layout import AGENT, MASTER
@@ -30,6 +34,11 @@ def saved_fleet(session: Session, words: Sequence[str] = (), roles: Sequence[str
         raise UsageError("--timeout must be more than 0, such as 5m")
     if options.filename:
         given = load_inventory(Path(options.filename))
+        for groups, names in given.left_out.items():
+            session.warn(
+                f"warning: left out, because the group {groups} gives no role: {some(names)}. To take them, "
+                "set orchestra_roles=agent for them, or put them into the group workers."
+            )
     else:
         hosts = parse_hosts(words) if words else ()
         given = Inventory("", tuple(replace(host, roles=frozenset(roles)) for host in hosts))
@@ -53,6 +62,27 @@ async def operation(session: Session, saved: SavedFleet, *, changes: bool = True
     with saved.locked() if changes else nullcontext():
         async with Ssh(options.ssh_config, ask) as ssh:
             yield Operation(saved.hosts, ssh, progress, options.timeout)
+
+
+@asynccontextmanager
+async def backup_to_restore(session: Session) -> AsyncIterator[Restore | None]:
+    """Fetches and checks the backup of --restore with its keys, before any host is touched."""
+    options = session.options
+    if not (text := getattr(options, "restore", "")):
+        yield None
+        return
+    from orchestra.cli.verbs.backup_contents import tell_contents
+    from orchestra.cli.verbs.stored_backups import local_backup
+    from orchestra.security.access.backups import restored_keys
+    from orchestra.store.replication.backup import check_backup, store_of
+
+    async with local_backup(session, text=text) as file:
+        await in_daemon_thread(partial(check_backup, file))
+        keys = Path(options.key_file or f"{file}.keys") if options.key_file or file == Path(text) else None
+        if restored_keys(store_of(file), keys) is None:
+            raise OrchestraError(f"{text}: is of an open cluster, and a fleet is secure: restore it by hand")
+        assert keys is not None
+        yield Restore(file, keys, tell_contents(session, file).volumes.held > 0)
 
 
 def _check_settings(host: Host) -> None:

@@ -243,9 +243,8 @@ async def volumes(session: Session) -> int:
     """Brings volumes back from a backup."""
     from orchestra.cli.verbs.volume_backups import restore_volumes
 
-    claims, session.words = session.words[1:], session.words[:1]
-    async with local_backup(session) as path:
-        return await restore_volumes(session, path, claims)
+    async with local_backup(session, text="".join(session.words[:1])) as path:
+        return await restore_volumes(session, path, session.words[1:])
 
 
 def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "BackupInfo":

@@ -42,11 +42,13 @@ async def print_backups(session: Session, form: str) -> None:
 
 
 @contextlib.asynccontextmanager
-async def local_backup(session: Session, *, must_be_named: bool = False) -> AsyncIterator[Path]:
-    """The backup that the line names, as a file. A folder stands for its newest one."""
-    if len(session.words) != 1:
+async def local_backup(
+    session: Session, *, must_be_named: bool = False, text: str = ""
+) -> AsyncIterator[Path]:
+    """Yields the backup that `text` or the line's one word names, as a file. A folder means its newest."""
+    if not text and len(session.words) != 1:
         raise UsageError("exactly one FILE is required, or a folder of scheduled backups")
-    text, name = session.words[0], ""
+    text, name = text or session.words[0], ""
     if "://" not in text and not os.path.isdir(text):
         yield Path(text)
         return

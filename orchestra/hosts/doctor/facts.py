@@ -49,6 +49,8 @@ class Facts:
     python: str = ""
     python_version: tuple[int, ...] = ()
     address: str = ""
+    # All addresses of its devices.
+    addresses: frozenset[str] = frozenset()
     # The networks that the machine reaches without a router.
     networks: tuple[IPv4Network, ...] = ()
     # The ports in use, by protocol and number, each with the name of its program if that is known.
@@ -67,6 +69,19 @@ class Facts:
     system_age: int = 0
     # The lines of `timedatectl show`.
     time_settings: frozenset[str] = frozenset()
+
+    def lacks(self, address: str) -> bool:
+        """Whether an address at which others are to reach the machine is certainly not its own.
+
+        A name is not judged. Nor is a public address of a machine with private ones, as clouds translate it.
+        """
+        try:
+            wanted, own = ip_address(address), [ip_address(each) for each in self.addresses]
+        except ValueError:
+            return False
+        if not own or wanted in own or wanted.is_loopback:
+            return False
+        return not wanted.is_global or any(each.is_global and each.version == wanted.version for each in own)
 
 
 def parse_facts(output: str, asked: float, answered: float) -> Facts:
@@ -109,6 +124,7 @@ def _facts(lines: Mapping[str, list[str]], asked: float, answered: float) -> Fac
         python=python,
         python_version=version,
         address=next(filter(_is_reachable, [*one("ssh").split()[2:3], *lines["address"]]), ""),
+        addresses=frozenset((*lines["own"], *lines["address"])),
         networks=tuple(_networks(lines["route"][1:])),
         ports=_ports(lines["port"], lines["socket"]),
         firewalls=firewalls_of(lines["nft"], lines["iptables"]),

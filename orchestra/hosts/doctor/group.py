@@ -95,7 +95,10 @@ def blocked_findings(peers: Sequence[Peer], blocked: Iterable[Path]) -> Iterator
         is_fatal = port != TUNNEL or any(_needs_tunnel(peer, each) for each in callers)
         if not is_fatal:
             problem += " once nodes are on different networks"
-        yield at, Finding(problem, opening(peer.facts.firewalls, port), is_fatal)
+        remedy = opening(peer.facts.firewalls, port)
+        if peer.facts.lacks(peer.address):
+            remedy = f"the machine has {peer.facts.address} instead: correct its `address` in the inventory"
+        yield at, Finding(problem, remedy, is_fatal)
 
 
 def _needs_tunnel(peer: Peer, other: Peer) -> bool:

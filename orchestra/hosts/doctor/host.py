@@ -41,11 +41,22 @@ def host_findings(facts: Facts, purpose: Purpose) -> list[Finding]:
         problem = f"the machine runs {facts.system}, and masters and agents need Linux"
         return [Finding(problem, "use a virtual machine with Linux", True)]
     found = [*_ports(facts, purpose), *_data(facts, purpose), *own_clock(facts, MASTER in purpose.roles)]
+    found += _advertised(facts, purpose)
     if AGENT in purpose.roles:
         found += [*_architecture(facts), *_control_groups(facts)]
     if purpose.has_pod_network:
         found += [*_network_tools(facts), *_forwarding(facts)]
     return worst_first(found)
+
+
+def _advertised(facts: Facts, purpose: Purpose) -> Iterator[Finding]:
+    address = purpose.flag(MASTER, "advertise").rpartition(":")[0].strip("[]")
+    if facts.lacks(address):
+        yield Finding(
+            f"the master advertises {address}, but the machine has {facts.address}",
+            "run `orchestra fleet up` in a fleet, or correct --advertise unless a router translates it",
+            False,
+        )
 
 
 def _architecture(facts: Facts) -> Iterator[Finding]:

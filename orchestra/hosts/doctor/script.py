@@ -32,6 +32,7 @@ for family in -4 -6; do
     [ -n "$device" ] && ip -o $family address show dev "$device" scope global
 done | sed -n 's/.* inet6* \([^ /]*\).*/address \1/p'
 for address in $(hostname -I); do say address "$address"; done
+ip -o address show scope global | sed -n 's/.* inet6* \([^ /]*\).*/own \1/p' | head -n 1000
 grep -v '^orch' /proc/net/route | head -n 1000 | each route
 awk 'FILENAME ~ /tcp/ && $4 == "0A" { print "port tcp", $2 }
     FILENAME ~ /udp/ && $4 == "07" { print "port udp", $2 }' /proc/net/tcp* /proc/net/udp /proc/net/udp?

@@ -8,8 +8,9 @@ import json
 import secrets
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from typing import Final
+from typing import Final, NamedTuple
 
+from orchestra.base.addresses import host_and_port
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.plans import Member, other_masters_away
 from orchestra.hosts.fleet.remote import Remote, until
@@ -23,6 +24,25 @@ from orchestra.objects.pods.readiness import is_ready
 _COMMANDS_AT_ONCE: Final = 4
 # Within this time a new leader has heard from all running masters.
 _ELECTION_S: Final = 15.0
+
+
+class Other(NamedTuple):
+    """A machine of the cluster that the fleet's inventory does not name."""
+
+    member: Member | None
+    node: ApiObject
+
+    @property
+    def address(self) -> str:
+        """Where the cluster reaches it, or "" if that is unknown."""
+        own = [each.address for each in self.node.status.addresses] if self.node is not None else []
+        return (
+            own[0]
+            if own
+            else host_and_port(self.member.address)[0]
+            if self.member and self.member.address
+            else ""
+        )
 
 
 class Control:
@@ -106,6 +126,39 @@ class Control:
             return "" if member.is_healthy else f"its master is still {member.status} as a {member.role}"
 
         await until(why_not, self._seconds)
+
+    async def is_connected(self, name: str) -> bool:
+        """Whether a node's agent answers now. A ready status may date from before a restart or a restore."""
+        try:
+            await self.ask("image", "ls", f"--node={name}")
+        except CommandFailed as error:
+            if "not connected" not in str(error):
+                raise
+            return False
+        return True
+
+    async def until_connected(self, name: str) -> None:
+        """Waits until a node is ready, and its agent answers."""
+
+        async def why_not() -> str:
+            return "" if await self.is_connected(name) else "its agent has not reached the masters"
+
+        await self.until_in_cluster(name, AGENT)
+        await until(why_not, self._seconds)
+
+    async def others(self) -> dict[str, Other]:
+        """Returns the cluster's masters and nodes that are not among the fleet's hosts, by name."""
+        nodes = {node.metadata.name: node for node in await self.objects("nodes")}
+        members, names = await self.members(), {each.name for each in self._remotes}
+        return {
+            name: Other(members.get(name), nodes.get(name)) for name in sorted({*members, *nodes} - names)
+        }
+
+    async def user_of(self, token: str) -> str:
+        """Returns the user that a token belongs to, or "" if the cluster does not take it."""
+        await self.members()
+        assert self._last is not None
+        return await self._last.user_of(token)
 
     async def pods(self, node: str) -> dict[str, bool]:
         """Returns, for each pod that is meant to keep running on a node, whether it is ready."""

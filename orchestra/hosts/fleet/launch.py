@@ -5,17 +5,18 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.doctor.findings import Finding
+from orchestra.hosts.doctor.findings import Finding, some
 from orchestra.hosts.fleet import checks, plans
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.maker import Bundles
 from orchestra.hosts.fleet.changes import Changes, bring
+from orchestra.hosts.fleet.moves import move_masters, point_agents
 from orchestra.hosts.fleet.operation import Operation
 from orchestra.hosts.fleet.plans import Settings
 from orchestra.hosts.fleet.remote import Remote
+from orchestra.hosts.fleet.restoring import Restore
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
-from orchestra.objects.pods.readiness import is_ready
 
 
 @dataclass
@@ -28,14 +29,24 @@ class Launch:
     fleet: Operation
     bundles: Bundles
     changes: Changes
+    # The backup that a new cluster begins from.
+    restore: Restore | None = None
     _said: set[str] = field(default_factory=set)
 
     async def check(self, masters: int, *, fix: bool) -> None:
         """Examines the hosts and assigns their roles. Raises: OrchestraError unless the launch can begin."""
         fleet = self.fleet
-        for each in fleet.remotes:
-            each.step("checking")
-        await fleet.survey()
+        await fleet.each([each for each in fleet.remotes if not each.facts.hostname], Remote.survey)
+        joined = [each.label for each in fleet.remotes if each.installed.roles]
+        if joined and not fleet.control.masters():
+            advice = "name them too, or begin anew with `orchestra fleet reset`"
+            if len(fleet.working) < len(fleet.remotes):
+                advice = "if they have new addresses, name them by these"
+            raise OrchestraError(
+                f"the masters of {some(joined)} are not among the hosts that answer: {advice}"
+            )
+        if self.restore is not None:
+            await self.restore.check(fleet)
         roles = plans.assign_roles([each.host.roles for each in fleet.remotes], masters)
         for each, own in zip(fleet.remotes, roles, strict=True):
             each.host = replace(each.host, roles=own)
@@ -44,16 +55,9 @@ class Launch:
             await self._fix(found)
             found = await self._examine()
         await fleet.each(found, lambda each: _report(each, found[each]))
-        if fleet.control.masters():
-            return
         # A host that does not answer may be the master of a cluster that exists.
-        if len(fleet.working) < len(fleet.remotes):
+        if not fleet.control.masters() and len(fleet.working) < len(fleet.remotes):
             raise OrchestraError("nothing is installed until every host of a new cluster passes its checks")
-        if joined := [each.label for each in fleet.remotes if each.installed.roles]:
-            raise OrchestraError(
-                f"the masters of {', '.join(joined)} are not among these hosts: name them too, or begin "
-                "anew with `orchestra fleet reset`"
-            )
 
     async def _examine(self) -> dict[Remote, list[Finding]]:
         remotes = self.fleet.working
@@ -92,6 +96,7 @@ class Launch:
         async def say(remote: Remote) -> None:
             steps = [] if remote.installed.release else [f"install {release}"]
             steps += [f"make it the {role} {remote.name}" for role in _missing(remote)]
+            steps += [f"move its master to {remote.address}"] * remote.has_moved
             steps += [f"restart its {role} with new settings" for role in _outdated(remote)]
             steps += [f"start its {role}" for role in await _stopped(remote)]
             remote.step(f"would {', '.join(steps)}" if steps else "unchanged")
@@ -108,6 +113,8 @@ class Launch:
         fleet = self.fleet
         is_new = not fleet.control.masters()
         await fleet.each(fleet.remotes, self._prepare)
+        have_moved = await move_masters(fleet)
+        await point_agents(fleet, all_of_them=have_moved)
         masters = [each for each in fleet.remotes if MASTER in _missing(each)]
         if is_new and not await fleet.one(masters.pop(0), self._found):
             raise OrchestraError("no master runs: mend what is named above, and run this again")
@@ -119,6 +126,8 @@ class Launch:
         for remote in await fleet.in_turn(each for each in fleet.working if _outdated(each)):
             if not await fleet.one(remote, partial(self.changes.apply, settings=_outdated(remote))):
                 return
+        if self.restore is not None:
+            await self.restore.finish(fleet)
         await fleet.each(fleet.remotes, self._finish)
 
     async def _prepare(self, remote: Remote) -> None:
@@ -127,8 +136,8 @@ class Launch:
             await releases.switch(remote.shell, release)
             remote.installed = replace(remote.installed, release=release)
             remote.step("waits for its turn")
-        for role in await _stopped(remote):
-            await self._start(remote, role, _wanted(remote, role))
+        if MASTER in await _stopped(remote) and not remote.has_moved:
+            await self._start(remote, MASTER, remote.wanted(MASTER))
 
     async def _start(self, remote: Remote, role: str, settings: Settings) -> None:
         remote.step(f"starting its {role}")
@@ -138,11 +147,13 @@ class Launch:
             remote.note(how)
 
     async def _found(self, remote: Remote) -> None:
-        await self._start(remote, MASTER, _wanted(remote, MASTER))
+        if self.restore is not None:
+            await self.restore.make_store(remote)
+        await self._start(remote, MASTER, remote.wanted(MASTER))
         await self.fleet.control.until_in_cluster(remote.name, MASTER)
 
     async def _join(self, role: str, remote: Remote) -> None:
-        control, settings = self.fleet.control, _wanted(remote, role)
+        control, settings = self.fleet.control, remote.wanted(role)
         if role not in remote.installed.settings:
             await self._free_name(remote.name, role)
         string = await control.ask(
@@ -150,6 +161,8 @@ class Launch:
         )
         await self._start(remote, role, {**settings, "join": string.strip()})
         await control.until_in_cluster(remote.name, role)
+        if role == AGENT and self.restore is not None:
+            await control.until_connected(remote.name)
         await remote.configure(role, settings)
 
     async def _free_name(self, name: str, role: str) -> None:
@@ -161,7 +174,7 @@ class Launch:
         known = (await control.members()).get(name) if role == MASTER else await control.node(name)
         if known is None:
             return
-        if known.is_healthy if isinstance(known, plans.Member) else is_ready(known):
+        if known.is_healthy if isinstance(known, plans.Member) else await control.is_connected(name):
             raise OrchestraError(
                 f"a running {role} of the cluster is named {name}: give this host another name"
             )
@@ -202,17 +215,13 @@ async def _report(remote: Remote, findings: Sequence[Finding]) -> None:
         raise OrchestraError("\nerror: ".join(faults))
 
 
-def _wanted(remote: Remote, role: str) -> Settings:
-    return plans.settings_of(role, remote.host, remote.address)
-
-
 def _missing(remote: Remote) -> list[str]:
     return [role for role in ROLES if role in remote.host.roles and not remote.installed.has_joined(role)]
 
 
 def _outdated(remote: Remote) -> dict[str, Settings]:
     installed = remote.installed
-    wanted = {role: _wanted(remote, role) for role in ROLES if installed.has_joined(role)}
+    wanted = {role: remote.wanted(role) for role in ROLES if installed.has_joined(role)}
     return {
         role: new for role, new in wanted.items() if installed.fallback or new != installed.settings[role]
     }

@@ -1,6 +1,7 @@
 """Pure functions that decide each host's roles and settings, and the order in which hosts change."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
@@ -66,8 +67,17 @@ class Member(NamedTuple):
 
 
 def key_of(host: Host) -> tuple[str, int]:
-    """Returns the key that identifies a host within a fleet."""
+    """Returns the key that identifies a host within a fleet, unless jump hosts give it to several."""
     return host.target, host.port
+
+
+def keyed(hosts: Iterable[Host]) -> dict[tuple[str, int, int], Host]:
+    """Returns hosts by their keys. Those with equal keys are told apart by their order."""
+    found, counts = {}, Counter[tuple[str, int]]()
+    for host in hosts:
+        found[*key_of(host), counts[key_of(host)]] = host
+        counts[key_of(host)] += 1
+    return found
 
 
 def merged(known: Sequence[Host], given: Sequence[Host], *, are_words: bool) -> list[Host]:
@@ -76,9 +86,9 @@ def merged(known: Sequence[Host], given: Sequence[Host], *, are_words: bool) -> 
     `are_words` says that `given` comes from command-line arguments, which carry no settings. A known host
     then keeps its own settings, and a new one gets the settings that all known hosts share.
     """
-    hosts = {key_of(host): host for host in known}
-    for host in given:
-        if (old := hosts.get(key_of(host))) is not None:
+    hosts = keyed(known)
+    for key, host in keyed(given).items():
+        if (old := hosts.get(key)) is not None:
             base = replace(old, user=host.user or old.user) if are_words else host
             host = replace(base, name=host.name or old.name, roles=host.roles or old.roles)
         elif are_words and known:
@@ -89,7 +99,7 @@ def merged(known: Sequence[Host], given: Sequence[Host], *, are_words: bool) -> 
                 master=_shared([each.master for each in known]),
                 agent=_shared([each.agent for each in known]),
             )
-        hosts[key_of(host)] = host
+        hosts[key] = host
     return list(hosts.values())
 
 

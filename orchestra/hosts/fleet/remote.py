@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from posixpath import basename
@@ -13,10 +14,10 @@ from orchestra.hosts.doctor.facts import Facts
 from orchestra.hosts.fleet import checks
 from orchestra.hosts.fleet.bundles.releases import CURRENT, PROGRAM, ROOT
 from orchestra.hosts.fleet.inventory.files import Host
-from orchestra.hosts.fleet.plans import Installed, Settings
+from orchestra.hosts.fleet.plans import Installed, Settings, settings_of
 from orchestra.hosts.fleet.progress import Progress
-from orchestra.hosts.fleet.ssh.shell import Result, Shell, Unreachable
-from orchestra.hosts.services.layout import ROLES, Layout
+from orchestra.hosts.fleet.ssh.shell import CommandFailed, Result, Shell, Unreachable
+from orchestra.hosts.services.layout import MASTER, ROLES, Layout
 from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
@@ -34,6 +35,10 @@ _WRITE: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
 # Runs a command against the host's own master. Root's configuration is ignored, because its context may point
 # to another cluster.
 _ORCHESTRA: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
+# The token comes on standard input, because ps shows arguments.
+_WHOAMI: Final = f"""set -e; export ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT}
+file=$(mktemp); trap 'rm "$file"' EXIT; "$1" cluster authority >"$file" </dev/null
+ORCHESTRA_TOKEN=$(cat) ORCHESTRA_CA_FILE=$file "$1" auth whoami -o json"""
 _POLL_S: Final = 0.5
 # The extra time that a command gets, so that it can report its own timeout.
 _SLACK_S: Final = 60.0
@@ -66,7 +71,7 @@ class Remote:
     progress: Progress
     # The time limit of each step.
     seconds: float
-    facts: Facts = field(init=False)
+    facts: Facts = field(default_factory=Facts)
     installed: Installed = field(default_factory=Installed)
     # Why the command has given up on this host, or "" if it has not.
     failure: str = ""
@@ -84,7 +89,22 @@ class Remote:
     @property
     def address(self) -> str:
         """The address at which the other hosts reach this one."""
-        return self.host.address or self.installed.address or self.facts.address
+        kept = "" if self.facts.lacks(self.installed.address) else self.installed.address
+        return self.host.address or kept or self.facts.address
+
+    @property
+    def has_moved(self) -> bool:
+        """Whether the host's master advertises an address that the machine has lost."""
+        former = self.installed.address
+        return self.installed.has_joined(MASTER) and self.facts.lacks(former) and former != self.address
+
+    def wanted(self, role: str) -> Settings:
+        """Returns the settings that the inventory gives one of the host's roles."""
+        return settings_of(role, self.host, self.address)
+
+    def wanted_addresses(self) -> Settings:
+        """Returns those of the master's wanted settings that depend on the host's address."""
+        return {flag: self.wanted(MASTER)[flag] for flag in ("listen", "advertise", "peer-listen")}
 
     def step(self, text: str) -> None:
         """Shows the step that this host is at."""
@@ -105,11 +125,22 @@ class Remote:
         name = self.host.name or self.installed.name or self.facts.hostname.split(".")[0].lower()
         self.host = replace(self.host, name=name, roles=self.host.roles or frozenset(settings))
 
-    async def orchestra(self, *words: str, stdin: bytes = b"", check: bool = True) -> Result:
+    async def orchestra(
+        self, *words: str, stdin: bytes = b"", check: bool = True, seconds: float = 0
+    ) -> Result:
         """Runs the host's own command line. A master lets root call it without credentials."""
         return await self.shell.run(
-            _ORCHESTRA, PROGRAM, *words, stdin=stdin, check=check, seconds=self.seconds + _SLACK_S
+            _ORCHESTRA, PROGRAM, *words, stdin=stdin, check=check, seconds=seconds or self.seconds + _SLACK_S
         )
+
+    async def user_of(self, token: str) -> str:
+        """Asks the host's master whose token this is. It returns "" for one that is not valid."""
+        found = await self.shell.run(
+            _WHOAMI, PROGRAM, stdin=token.encode(), check=False, seconds=self.seconds
+        )
+        if found.code and "(Unauthorized)" not in found.err:
+            raise CommandFailed(self.host, found)
+        return "" if found.code else str(json.loads(found.out)["status"]["userInfo"]["username"])
 
     async def configure(self, role: str, settings: Settings) -> None:
         """Writes a role's configuration file. It is sent on standard input, as it may hold a join string."""

@@ -4,6 +4,7 @@ from posixpath import dirname
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.hosts.fleet import restoring
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.control import Control
 from orchestra.hosts.fleet.plans import Installed
@@ -70,6 +71,7 @@ async def uninstall(remote: Remote, *, delete_data: bool) -> None:
             await shell.run(_EMPTY, folder)
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
         folders.append(folder)
+    await shell.run('rm -rf "$1"', restoring.FOLDER)
     await remote.set_fallback("")
     await releases.remove_all(shell)
     remote.installed = Installed()

@@ -1,8 +1,11 @@
 """The fleets that this computer has launched. Each has a saved inventory and a context."""
 
 import fcntl
+import getpass
 import os
+import re
 import secrets
+import socket
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,11 +17,15 @@ from orchestra.client.contexts import Context, config_path, load_config
 from orchestra.hosts.fleet.inventory.files import Host, Inventory, inventory_text, load_inventory
 from orchestra.hosts.fleet.operation import Operation
 from orchestra.hosts.fleet.plans import key_of, merged
+from orchestra.hosts.fleet.recognizing import at_place, former_places, with_installed_settings
+from orchestra.hosts.fleet.remote import Remote
+from orchestra.hosts.services.layout import MASTER
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.syntax.documents import read_value
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 
 _DEFAULT_NAME: Final = "fleet"
+_PEM_END: Final = "-----END CERTIFICATE-----\n"
 
 
 class SavedFleet:
@@ -37,6 +44,7 @@ class SavedFleet:
         self._path = self._folder / f"{self.name}.yaml"
         self.known = load_inventory(self._path).hosts if self._path.exists() else ()
         self.given = given.hosts
+        self._are_words = are_words
         self.hosts = merged(self.known, given.hosts, are_words=are_words)
         if not self.hosts:
             raise UsageError(
@@ -50,11 +58,61 @@ class SavedFleet:
 
     def check_is_same(self) -> None:
         """Refuses hosts that have nothing in common with the fleet of this name."""
-        if self.known and self.given and {*map(key_of, self.known)}.isdisjoint(map(key_of, self.given)):
-            raise OrchestraError(
-                f'the fleet "{self.name}" has other hosts: add these with `orchestra fleet add`, or name '
-                "another fleet with --context NAME"
-            )
+        if self._are_all_new():
+            raise self._other_hosts()
+
+    def _are_all_new(self) -> bool:
+        return bool(self.known and self.given) and {*map(key_of, self.known)}.isdisjoint(
+            map(key_of, self.given)
+        )
+
+    def _other_hosts(self) -> OrchestraError:
+        return OrchestraError(
+            f'the fleet "{self.name}" has other hosts: add these with `orchestra fleet add`, or name '
+            "another fleet with --context NAME"
+        )
+
+    async def recognize(self, fleet: Operation, *, are_added: bool) -> None:
+        """Surveys the hosts, and tells them by what is installed there.
+
+        A known host that answers at a new address keeps its settings, and its former address is forgotten. A
+        host that is new to this computer, and named by a word, keeps the settings that it runs with.
+        """
+        remotes = list(fleet.remotes)
+        for each in remotes:
+            each.step("checking")
+        await fleet.survey()
+        places = former_places([host.name for host in self.hosts], [each.installed.name for each in remotes])
+        if places and not await self._is_own_cluster([remotes[at] for at in places]):
+            places = {}
+        if self._are_all_new() and not places and not are_added:
+            raise self._other_hosts()
+        for at, remote in enumerate(remotes):
+            is_new = at >= len(self.known)
+            if at in places:
+                remote.note(f"this is {remote.installed.name}, which was at {remotes[places[at]].label}")
+                if self._are_words or not is_new:
+                    remote.host = at_place(self.hosts[places[at]], remote.host)
+            elif at in places.values():
+                fleet.remotes.remove(remote)
+            elif is_new and self._are_words:
+                remote.host = with_installed_settings(remote.host, remote.installed)
+        gone = {*places.values()} | places.keys()
+        self.known = tuple(host for at, host in enumerate(self.known) if at not in gone)
+
+    async def _is_own_cluster(self, remotes: Sequence[Remote]) -> bool:
+        """Whether no master on these hosts has another authority than the context. Names may repeat."""
+        trusted = load_config().contexts.get(self.name, Context()).authorities.decode()
+        for remote in remotes:
+            if MASTER in remote.installed.roles:
+                found = await remote.orchestra("cluster", "authority", check=False)
+                if (
+                    trusted
+                    and found.out
+                    and {*trusted.split(_PEM_END)[:-1]}.isdisjoint(found.out.split(_PEM_END))
+                ):
+                    return False
+        return True
 
     def check_context_is_free(self) -> None:
         """Refuses to replace the credentials of another cluster."""
@@ -89,16 +147,34 @@ class SavedFleet:
             save_config(config._replace(current=current, contexts=contexts))
             self._path.unlink()
 
-    async def write_context(self, fleet: Operation, *, use: bool) -> None:
-        """Names all masters in the context. Makes an administrator for it unless it has one."""
+    async def write_context(self, fleet: Operation, *, use: bool) -> str:
+        """Names all masters in the context, and makes an administrator for it unless its own is valid.
+
+        It returns the name of the administrator.
+        """
         control = fleet.control
         context = load_config().contexts.get(self.name, Context())
         authorities = (await control.ask("cluster", "authority")).encode()
-        if context.authorities != authorities:
-            user = f"fleet-{secrets.token_hex(4)}"
+        if not (user := context.token and await control.user_of(context.token)):
+            user = _user_name()
             made = read_value((await control.ask("user", "create", user, "--groups=system:masters")).encode())
-            context = Context("", context.namespace, authorities, token=made["contexts"][user]["token"])
+            context = Context("", context.namespace, token=made["contexts"][user]["token"])
         server = ",".join(each.address for each in (await control.members()).values() if each.address)
         config = load_config()
-        contexts = {**config.contexts, self.name: context._replace(server=server)}
+        contexts = {**config.contexts, self.name: context._replace(server=server, authorities=authorities)}
         save_config(config._replace(current=self.name if use else config.current, contexts=contexts))
+        return user
+
+
+def _user_name() -> str:
+    """Returns a new name that says who has launched from which computer, for the day that it is lost."""
+    try:
+        login = getpass.getuser()
+    except (KeyError, OSError):
+        # The account has no name, as in some containers.
+        login = ""
+    words = (
+        re.sub("[^a-z0-9]+", "-", each.lower()).strip("-")[:24]
+        for each in (login, socket.gethostname().partition(".")[0])
+    )
+    return "-".join(filter(None, ("fleet", *words, secrets.token_hex(2))))

@@ -7,6 +7,7 @@ systemd. The user pi has sudo without a password (/etc/sudoers.d/pi), and root m
 
 import itertools
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -239,6 +240,18 @@ class Machines:
     def power_on(self, name: str) -> None:
         """Boots with a new boot id, starts the @reboot lines of /etc/cron.d, and returns when sshd listens."""
         self._machines[name].power_on()
+
+    def readdress(self, name: str, number: int) -> str:
+        """Gives a running machine another address, as a router would. Its name in ssh follows."""
+        old, self._numbers[name] = self.address(name), number
+        new = self.address(name)
+        self.run(name, f"ip address flush dev eth0 scope global && ip address add {new}/24 dev eth0")
+        _ip(f"neighbour flush dev lan{self._lan}")
+        for each in self.names:
+            self.run(each, "ip neighbour flush dev eth0")
+        for path in (self.ssh_config, self._folder / "known_hosts"):
+            path.write_text(re.sub(rf"{re.escape(old)}\b", new, path.read_text()))
+        return new
 
     def require_password(self, name: str, password: str) -> None:
         """Makes sudo ask pi for this password."""

@@ -140,14 +140,17 @@ class AnsibleInventory:
             layers += [member.variables, self._variables_beside("host_vars", name)]
             variables = {key: value for layer in layers for key, value in layer.items()}
             roles = frozenset(_ROLE_OF_GROUP[each] for each in groups if each in _ROLE_OF_GROUP)
-            found.append((Host(name, roles=roles), variables, member.line))
+            found.append((Host(name, roles=roles), variables, member))
         # An inventory often lists other machines too, and nothing may be installed on those.
         has_roles = any(host.roles for host, _, _ in found)
         hosts: dict[tuple[object, ...], Host] = {}
-        for host, variables, line in found:
+        left_out = defaultdict(list)
+        for host, variables, member in found:
             if host.roles or "orchestra_roles" in variables or not has_roles:
-                add_host(hosts, _with_variables(host, variables), line)
-        return Inventory("", tuple(hosts.values()))
+                add_host(hosts, _with_variables(host, variables), member.line)
+            else:
+                left_out[", ".join(sorted(member.parents))].append(host.target)
+        return Inventory("", tuple(hosts.values()), left_out)
 
     def _depths(self) -> dict[str, int]:
         parents = {name: sorted(group.parents) for name, group in self._groups.items()}

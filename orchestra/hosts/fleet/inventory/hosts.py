@@ -2,7 +2,7 @@
 
 import re
 import string
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from orchestra.base.errors import OrchestraError
@@ -51,6 +51,8 @@ class Inventory:
     # The fleet's name, or "" if none is given.
     name: str = ""
     hosts: tuple[Host, ...] = ()
+    # The hosts of an Ansible inventory that have no role, by the groups that they are in.
+    left_out: Mapping[str, Sequence[str]] = field(default_factory=dict, compare=False)
 
 
 class InventoryError(OrchestraError):

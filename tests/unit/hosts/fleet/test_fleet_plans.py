@@ -1,9 +1,11 @@
 import pytest
 
 from orchestra.base.errors import OrchestraError
+from orchestra.hosts.doctor.facts import Facts
 from orchestra.hosts.fleet import plans
 from orchestra.hosts.fleet.inventory.files import Host
 from orchestra.hosts.fleet.plans import Installed, Member
+from orchestra.hosts.fleet.recognizing import former_places, with_installed_settings
 
 ROLES = {"-": set(), "m": {"master"}, "a": {"agent"}, "b": {"master", "agent"}}
 
@@ -66,3 +68,44 @@ def test_masters_stop_last_and_never_two():
     }
     assert sorted("abn", key=lambda name: plans.turn_of(name, members)) == list("nba")
     assert [plans.other_masters_away(name, members) for name in "abcn"] == [["c"], ["c"], [], []]
+
+
+def test_one_address_behind_two_jump_hosts_is_two_hosts():
+    hosts = [Host("10.0.0.2", ssh_options=("-J", gate)) for gate in ("a", "b")]
+    assert plans.merged([], hosts, are_words=False) == plans.merged(hosts, hosts, are_words=False) == hosts
+
+
+@pytest.mark.parametrize(
+    ("names", "found", "places"),
+    [
+        (["a", "b"], ["a", "b"], {}),
+        (["a", "b", ""], ["a", "", "b"], {2: 1}),
+        (["a", "b"], ["b", "a"], {0: 1, 1: 0}),
+        (["a", ""], ["a", "a"], {}),
+        (["a", "", ""], ["", "a", "a"], {1: 0}),
+    ],
+)
+def test_a_host_is_known_by_what_is_installed_there(names, found, places):
+    assert former_places(names, found) == places
+
+
+def test_a_host_that_is_named_by_a_word_keeps_its_settings():
+    host = Host("a", name="a", address="nas", master={"backup-to": "/b"}, agent={"data-dir": "/ssd"})
+    settings = {role: plans.settings_of(role, host, "nas") for role in ("master", "agent")}
+    assert with_installed_settings(Host("a", name="a"), Installed(settings=settings)) == host
+
+
+@pytest.mark.parametrize(
+    ("address", "own", "lacks"),
+    [
+        ("192.168.1.5", {"192.168.1.6"}, True),
+        ("192.168.1.5", {"192.168.1.6", "192.168.1.5"}, False),
+        ("192.168.1.5", set(), False),
+        ("nas.local", {"192.168.1.6"}, False),
+        ("8.8.4.4", {"10.0.0.2"}, False),
+        ("2a02::1", {"2a02::2", "10.0.0.2"}, True),
+        ("fd00:0::1", {"fd00::1"}, False),
+    ],
+)
+def test_an_address_counts_as_lost_only_if_that_is_certain(address, own, lacks):
+    assert Facts(addresses=frozenset(own)).lacks(address) == lacks

@@ -182,3 +182,9 @@ def test_a_damaged_inventory_is_refused_or_round_trips(tmp_path_factory, text, a
     with suppress(OrchestraError):
         inventory = load(folder, text[:at] + put + text[at + cut :])
     assert inventory is None or load(folder, inventory_text(inventory)) == inventory
+
+
+def test_hosts_without_a_role_are_named_with_their_groups(tmp_path):
+    (tmp_path / "hosts").write_text("printer\n[master]\none\n[nodes]\ntwo\nthree\n")
+    found = load_inventory(tmp_path / "hosts")
+    assert found.left_out == {"ungrouped": ["printer"], "nodes": ["two", "three"]}
