@@ -58,12 +58,12 @@ _REFUSED: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # syslog
     (34, {"x86_64": (103,), "i386": (103,), "aarch64": (116,), "arm": (103,)}),
 )  # fmt: skip
-# (AUDIT_ARCH_*, the number of clone). clone3 is 435 everywhere.
+# (AUDIT_ARCH_*, the numbers of clone and socket). clone3 is 435 everywhere.
 _ARCHITECTURES = {
-    "x86_64": (0xC000003E, 56),
-    "i386": (0x40000003, 120),
-    "aarch64": (0xC00000B7, 220),
-    "arm": (0x40000028, 120),
+    "x86_64": (0xC000003E, 56, 41),
+    "i386": (0x40000003, 120, 359),
+    "aarch64": (0xC00000B7, 220, 198),
+    "arm": (0x40000028, 120, 281),
 }
 # A 64-bit kernel runs both kinds of program.
 _FAMILIES = {
@@ -88,6 +88,9 @@ _ALLOWED = _step(_RETURN, 0x7FFF0000)
 _REFUSED_CALL = _step(_RETURN, 0x00050000 | _EPERM)
 _NO_SUCH_CALL = _step(_RETURN, 0x00050000 | _ENOSYS)
 _NO_NAMESPACES = _step(_LOAD, _FIRST) + _step(_ANY_BIT, _NEW_NAMESPACES, 0, 1) + _REFUSED_CALL + _ALLOWED
+# No network namespace confines these sockets, which lead to a virtual machine's host and to the node.
+_AF_VSOCK = 40
+_NO_VSOCK = _step(_LOAD, _FIRST) + _step(_EQUAL, _AF_VSOCK, 0, 1) + _REFUSED_CALL + _ALLOWED
 
 
 def _rules(architecture: str, capabilities: int) -> bytes:
@@ -98,6 +101,7 @@ def _rules(architecture: str, capabilities: int) -> bytes:
         if capability < 0 or not capabilities >> capability & 1
         for number in found[architecture]
     }
+    answers[_ARCHITECTURES[architecture][2]] = _NO_VSOCK
     if not capabilities >> _SYS_ADMIN & 1:
         answers[_ARCHITECTURES[architecture][1]] = _NO_NAMESPACES
         # clone3 passes its flags in memory, which a filter cannot read. On ENOSYS the C library uses clone.
@@ -136,6 +140,6 @@ def default_filter(machine: str, capabilities: int) -> bytes:
     program = _step(_LOAD, _ARCHITECTURE)
     for architecture in _FAMILIES[machine]:
         rules = _rules(architecture, capabilities)
-        number, _ = _ARCHITECTURES[architecture]
+        number, *_ = _ARCHITECTURES[architecture]
         program += _step(_EQUAL, number, 1, 0) + _step(_JUMP, len(rules) // 8) + rules
     return program + _REFUSED_CALL

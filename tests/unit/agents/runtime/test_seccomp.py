@@ -60,6 +60,15 @@ def test_calls_are_refused_by_architecture(
     assert answer(program, architecture, 435) == MISSING
 
 
+@pytest.mark.parametrize(
+    ("machine", "architecture", "number"),
+    [("x86_64", X86_64, 41), ("x86_64", I386, 359), ("aarch64", AARCH64, 198), ("aarch64", ARM, 281)],
+)
+def test_sockets_to_a_virtual_machines_host_are_refused(machine: str, architecture: int, number: int) -> None:
+    program, inet, vsock = default_filter(machine, DEFAULT_CAPABILITIES), 2, 40
+    assert [answer(program, architecture, number, family) for family in (inet, vsock)] == [ALLOWED, REFUSED]
+
+
 def test_a_capability_allows_its_calls() -> None:
     reboot, mount, add_key = 169, 165, 248
     program = default_filter("x86_64", DEFAULT_CAPABILITIES | capability_mask(["SYS_BOOT"]))
