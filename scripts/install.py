@@ -57,6 +57,13 @@ DEBIAN = {
         "mke2fs": "e2fsprogs",
         "ssh": "openssh-client",
     },
+    "vm-arm64": {
+        "qemu-system-aarch64": "qemu-system-arm",
+        "mmdebstrap": "mmdebstrap",
+        "mke2fs": "e2fsprogs",
+        "depmod": "kmod",
+        "cpio": "cpio",
+    },
 }
 # For each program that is built from source: the folder of the Go module that pins its version, and its package.
 GO_PROGRAMS = {
@@ -70,7 +77,7 @@ GO_PROGRAMS = {
 }
 NAMES = [*DEBIAN, *GO_PROGRAMS, "grpc-js"]
 # The name `tests` stands for these.
-FOR_TESTS = [name for name in NAMES if name not in ("http", "vm", "etcd-benchmark")]
+FOR_TESTS = [name for name in NAMES if name not in ("http", "vm", "vm-arm64", "etcd-benchmark")]
 # For each program that conda-forge can bring: its package, the argument that prints its version, and the oldest
 # version that will do.
 _CONDA = {

@@ -1,24 +1,37 @@
-"""Takes Debian 13 with systemd, in qemu, from `orchestra fleet up` to `fleet reset`, and checks each step."""
+"""Takes Debian 13 with systemd, in qemu, from `orchestra fleet up` to `fleet reset`, and checks each step.
+
+With --arch arm64 it runs an agent on Debian's kernel with 16K pages instead, against a master on this machine.
+"""
 
 import argparse
+import os
 import signal
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
+from typing import TypeVar
 
-from scripts.tour import Failed
+from orchestra.base.errors import OrchestraError
+from scripts.install import ROOT
+from scripts.own_network import own_network
+from scripts.tour import Failed, expect
+from scripts.virtual import arm_image, arm_steps
+from scripts.virtual.arm_node import ArmNode
 from scripts.virtual.image import image
 from scripts.virtual.machine import HOST, Machine, has_kvm
 from scripts.virtual.steps import STEPS
 
+T = TypeVar("T")
 
-def walk(machine: Machine) -> bool:
+
+def walk(machine: T, steps: Sequence[Callable[[T], str]], how: str) -> bool:
     """Stops at the first step that fails. Returns whether none did."""
     began = time.monotonic()
-    for step in STEPS:
+    for step in steps:
         start = time.monotonic()
         try:
             output, mark = step(machine), "ok"
@@ -27,32 +40,51 @@ def walk(machine: Machine) -> bool:
         print(f"{time.monotonic() - start:5.0f}s  {mark}  {step.__doc__}: {output}", flush=True)
         if mark != "ok":
             return False
-    print(f"{time.monotonic() - began:5.0f}s  all steps succeeded ({'KVM' if has_kvm() else 'emulated'})")
+    print(f"{time.monotonic() - began:5.0f}s  all steps succeeded ({how})")
     return True
+
+
+def _fleet(folder: Path, hold: bool) -> bool:
+    with closing(Machine(image(), folder)) as machine:
+        is_right = walk(machine, STEPS, "KVM" if has_kvm() else "emulated")
+        if hold and not is_right:
+            print(f"Look around with: ssh -F {machine.ssh_config} {HOST}", flush=True)
+            signal.pause()
+    return is_right
+
+
+def _arm_node(folder: Path, hold: bool) -> bool:
+    expect(os.geteuid() == 0, "only root can give the master and qemu a network of their own")
+    built = arm_image.image()
+    (folder / "software/packages").mkdir(parents=True)
+    arm_image.unpack_orchestra(folder / "software/packages")
+    with own_network(), closing(ArmNode(built, folder)) as node:
+        is_right = walk(node, arm_steps.STEPS, "emulated")
+        if hold and not is_right:
+            command = f"nsenter --net=/proc/{os.getpid()}/ns/net orchestra get pods"
+            print(f"The agent's log is {folder}/console. Look around with: {command}", flush=True)
+            signal.pause()
+    return is_right
 
 
 def main() -> int:
     """Returns the exit code."""
     parser = argparse.ArgumentParser(prog="./scripts/vm", description=__doc__)
+    parser.add_argument("--arch", choices=("amd64", "arm64"), default="amd64", help="the machine's processor")
     parser.add_argument("--hold", action="store_true", help="after a failure, keep the machine until Ctrl-C")
-    hold = parser.parse_args().hold
+    options = parser.parse_args()
+    is_arm = options.arch == "arm64"
+    if code := subprocess.call([ROOT / "scripts/install", "vm-arm64" if is_arm else "vm"]):
+        return code
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with (
-        tempfile.TemporaryDirectory(prefix="orchestra-vm-") as folder,
-        closing(Machine(image(), Path(folder))) as machine,
-    ):
-        if walk(machine):
-            return 0
-        if hold:
-            print(f"Look around with: ssh -F {machine.ssh_config} {HOST}", flush=True)
-            signal.pause()
-    return 1
+    with tempfile.TemporaryDirectory(prefix="orchestra-vm-") as folder:
+        return 0 if (_arm_node if is_arm else _fleet)(Path(folder), options.hold) else 1
 
 
 if __name__ == "__main__":
     try:
         sys.exit(main())
-    except Failed as error:
+    except (Failed, OrchestraError) as error:
         sys.exit(f"vm: {error}")
     except KeyboardInterrupt:
         sys.exit(130)

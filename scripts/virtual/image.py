@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 from scripts.tour import expect
@@ -44,37 +45,47 @@ BUILD_SECONDS = 1800
 
 def image() -> Path:
     """The folder that holds `disk`, `kernel` and `initrd`."""
+    return cached("amd64", (PACKAGES, FILES, HOOKS), _build)
+
+
+def cached(architecture: str, recipe: object, build: Callable[[Path], Path]) -> Path:
+    """The folder that `build` makes in an empty one. It is built again when the recipe changes."""
     cache = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache/orchestra")
-    recipe = hashlib.sha256(repr((SUITE, PACKAGES, FILES, HOOKS)).encode()).hexdigest()[:12]
-    folder = cache / f"{SUITE}-{recipe}"
+    folder = cache / f"{SUITE}-{architecture}-{hashlib.sha256(repr(recipe).encode()).hexdigest()[:12]}"
     if not folder.exists():
         expect(os.geteuid() == 0, "only root can build the image of Debian")
-        print("vm: building Debian 13 (once)", file=sys.stderr)
+        print(f"vm: building Debian 13 for {architecture} (once)", file=sys.stderr)
         cache.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=cache) as work:
-            _build(Path(work)).rename(folder)
+            build(Path(work)).rename(folder)
     return folder
+
+
+def bootstrap(root: Path, *options: str) -> None:
+    """Has mmdebstrap fill a new folder. It keeps apt's state there, so this machine's stays as it is."""
+    # What reaches the mirror from this machine, such as a proxy, is needed for the image too.
+    settings = run("apt-config", "dump", "Acquire").splitlines()
+    proxies = [f"--aptopt={line}" for line in settings if _is_about_mirror(line)]
+    # In a namespace of its own, a build that is interrupted leaves no mount in the folder that is then removed.
+    run("nice", "unshare", "--mount", "mmdebstrap", *options, *proxies, SUITE, str(root), _mirror())
+
+
+def make_disk(folder: Path, disk: Path, size: str) -> None:
+    """Makes a file with a file system that has the folder's files."""
+    run("nice", "mke2fs", "-q", "-t", "ext4", "-d", str(folder), str(disk), size)
 
 
 def _build(work: Path) -> Path:
     root, built = work / "root", work / "image"
-    options = ["--variant=apt", "--architectures=amd64", f"--include={PACKAGES}"]
-    options += [f"--customize-hook={hook}" for hook in HOOKS]
-    # What reaches the mirror from this machine, such as a proxy, is needed for the image too.
-    options += [
-        f"--aptopt={line}"
-        for line in _run("apt-config", "dump", "Acquire").splitlines()
-        if _is_about_mirror(line)
-    ]
-    # In a namespace of its own, a build that is interrupted leaves no mount in the folder that is then removed.
-    _run("nice", "unshare", "--mount", "mmdebstrap", *options, SUITE, str(root), _mirror())
+    hooks = [f"--customize-hook={hook}" for hook in HOOKS]
+    bootstrap(root, "--variant=apt", "--architectures=amd64", f"--include={PACKAGES}", *hooks)
     for name, text in FILES.items():
         (root / name).unlink(missing_ok=True)
         (root / name).write_text(text)
     built.mkdir()
     shutil.copy(next(root.glob("boot/vmlinuz-*")), built / "kernel")
     shutil.copy(root / "boot/initrd", built / "initrd")
-    _run("nice", "mke2fs", "-q", "-t", "ext4", "-d", str(root), str(built / "disk"), "16G")
+    make_disk(root, built / "disk", "16G")
     return built
 
 
@@ -83,12 +94,13 @@ def _is_about_mirror(option: str) -> bool:
 
 
 def _mirror() -> str:
-    mirrors = _run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
+    mirrors = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
     expect(mirrors, "apt knows no mirror of Debian: run this on Debian, after apt-get update")
     return mirrors[0]
 
 
-def _run(*words: str) -> str:
+def run(*words: str) -> str:
+    """What a program prints. Raises: Failed."""
     done = subprocess.run(words, capture_output=True, text=True, timeout=BUILD_SECONDS, check=False)
     expect(done.returncode == 0, f"{' '.join(words)} ended with {done.returncode}:\n{done.stderr[-3000:]}")
     return done.stdout
