@@ -7,6 +7,7 @@ every shift of a clock is treated alike, whatever its hour and its size.
 import re
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
+from fractions import Fraction
 from functools import lru_cache
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -21,7 +22,18 @@ _NAMED = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-_EVERY = re.compile(r"@every (?:(\d{1,6})h)?(?:(\d{1,6})m)?(?:(\d{1,9})s)?", re.ASCII)
+_UNIT_NS = {
+    "ns": 1,
+    "us": 10**3,
+    "µs": 10**3,
+    "μs": 10**3,
+    "ms": 10**6,
+    "s": 10**9,
+    "m": 60 * 10**9,
+    "h": 3600 * 10**9,
+}
+_AMOUNT = re.compile(r"(\d++\.?\d*+|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
+_EVERY = re.compile(rf"@every ([-+]?)(0|(?:{_AMOUNT.pattern})+)", re.ASCII)
 _ZONE = re.compile(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
 _LENGTH_MAX = 512
 _EPOCH = datetime(1970, 1, 1)
@@ -129,11 +141,27 @@ def parse_schedule(text: str, zone: str = "") -> Schedule:
 
 
 def _interval(text: str) -> int:
+    """Reads one of Go's durations. As in Kubernetes, it is cut to whole seconds, and is at least one."""
     found = _EVERY.fullmatch(text)
-    hours, minutes, seconds = map(int, found.groups("0")) if found else (0, 0, 0)
-    if not (hours or minutes or seconds):
-        raise ValueError("@every needs a duration of whole seconds, such as 90s or 1h30m")
-    return hours * 3600 + minutes * 60 + seconds
+    ns = sum(Fraction(number) * _UNIT_NS[unit] for number, unit in _AMOUNT.findall(found[2])) if found else 0
+    if not found or ns >= 1 << 63:
+        raise ValueError("@every needs a duration of less than 292 years, such as 90s, 1.5h or 1h30m")
+    return 1 if found[1] == "-" else max(int(ns) // 10**9, 1)
+
+
+def _terms(field: str) -> list[str]:
+    """Splits a list. Kubernetes skips empty terms, takes signs, and ignores what a range adds to `*`."""
+    terms = (re.sub(r"^\*-[^/]*", "*", re.sub(r"(^|[-/])\+(?=\d)", r"\1", each)) for each in field.split(","))
+    return [re.sub(r"^\*/0*1$", "*", each) for each in terms if each]
+
+
+def _days(field: str, everything: str) -> str:
+    """Rewrites a field of days, so that it begins with `*` only if Kubernetes takes it as unrestricted.
+
+    If both fields are restricted, a day has to match only one of them. A step restricts as a list does.
+    """
+    terms = _terms(field)
+    return "*" if "*" in terms else ",".join(each.replace("*", everything) for each in terms)
 
 
 def _checked(minute: str, hour: str, day: str, month: str, weekday: str) -> str:
@@ -141,9 +169,10 @@ def _checked(minute: str, hour: str, day: str, month: str, weekday: str) -> str:
 
     Returns "" if no date can match.
     """
-    # In Kubernetes, a step restricts the days as a list does, and a week ends on day 6.
-    day = re.sub(r"^\*/(?!1$)", "1-31/", day)
-    weekday = re.sub(r"(^|,)([0-6]|[A-Za-z]{3})/", r"\1\2-6/", re.sub(r"^\*/(?!1$)", "0/", weekday))
+    minute, hour, month = (",".join(_terms(each)) or each for each in (minute, hour, month))
+    day = _days(day, "1-31") or day
+    # In Kubernetes a week ends on day 6.
+    weekday = re.sub(r"(^|,)([0-6]|[A-Za-z]{3})/", r"\1\2-6/", _days(weekday, "0-6") or weekday)
     try:
         CronSim(f"{minute} {hour} {day} * {weekday}", _EPOCH)
         CronSim(f"* * * {month} *", _EPOCH)
