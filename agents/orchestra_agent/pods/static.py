@@ -25,6 +25,7 @@ _BATCH_WAIT_S: Final = 0.05
 # Where inotify does not work.
 _POLL_S: Final = 20.0
 _BYTES_MAX: Final = 1 << 20
+_MANIFEST_SUFFIXES: Final = (".yaml", ".yml", ".json")
 
 
 def _uid(node: str, path: Path, data: bytes) -> str:
@@ -52,6 +53,22 @@ def read_pods(paths: Mapping[Path, str], node: str) -> dict[Path, core.Pod | str
     return found
 
 
+def _title(pod: core.Pod) -> str:
+    return f"{pod.metadata.namespace}/{pod.metadata.name}"
+
+
+def passed_over(pods: Mapping[Path, core.Pod]) -> dict[Path, Path]:
+    """Maps each file whose pod another file has too to the one that counts.
+
+    A file that is named as a manifest wins over a copy such as `web.yaml.bak`, and then the shorter name.
+    """
+    first: dict[str, Path] = {}
+    order = sorted(
+        pods, key=lambda path: (path.suffix.lower() not in _MANIFEST_SUFFIXES, len(path.name), path)
+    )
+    return {path: other for path in order if (other := first.setdefault(_title(pods[path]), path)) != path}
+
+
 class StaticPods:
     """Keeps the running static pods in line with the folder. Give `run` to a supervisor.
 
@@ -77,6 +94,7 @@ class StaticPods:
         self._changed = asyncio.Event()
         self._wanted: dict[Path, core.Pod] = {}
         self._bad: dict[Path, str] = {}
+        self._passed_over: dict[Path, Path] = {}
         # Files that were invalid when the agent started, and the uids of running pods that may be theirs.
         self._bad_at_start: set[Path] = set()
         self._maybe_bad: set[str] | None = None
@@ -160,7 +178,14 @@ class StaticPods:
             self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, ""))
 
     async def _apply(self) -> None:
-        wanted = {pod.metadata.uid: pod for pod in self._wanted.values()}
+        before, self._passed_over = self._passed_over, passed_over(self._wanted)
+        for path, other in sorted(self._passed_over.items() - before.items()):
+            why = f"{path}: is passed over, because {other.name} has the pod {_title(self._wanted[path])} too"
+            log.warning("ignoring the manifest of a static pod", why=why)
+            self._record(instructions.RecordEvent("Warning", "FailedStaticPod", why, ""))
+        wanted = {
+            pod.metadata.uid: pod for path, pod in self._wanted.items() if path not in self._passed_over
+        }
         here = [worker for worker in self._registry if is_static(worker.pod)]
         if self._maybe_bad is None:
             # At start: a running pod may belong to a file that is invalid by now.
@@ -176,8 +201,5 @@ class StaticPods:
         titles = {worker.title for worker in here}
         for uid, pod in wanted.items():
             # An old pod of the same name has to end first, which triggers another sync.
-            if (
-                f"{pod.metadata.namespace}/{pod.metadata.name}" not in titles
-                and self._registry.get(uid) is None
-            ):
+            if _title(pod) not in titles and self._registry.get(uid) is None:
                 self._start(pod)
