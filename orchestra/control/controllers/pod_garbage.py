@@ -5,7 +5,7 @@ from functools import partial
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import NotFound
 from orchestra.base.log import get_logger
-from orchestra.base.units import NS_PER_MS
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.contract import (
     DONE,
     ControllerContext,
@@ -15,7 +15,13 @@ from orchestra.control.controllers.contract import (
     key_of,
     until,
 )
-from orchestra.control.controllers.plans.pod_garbage import FINISHED_PODS_MAX, garbage_reason, surplus_pods
+from orchestra.control.controllers.plans.pod_garbage import (
+    FINISHED_PODS_MAX,
+    UNKNOWN_NODE_SECONDS,
+    garbage_reason,
+    surplus_pods,
+    waits_for_node_until_ns,
+)
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.control.controllers.writes import all_of, delete_options, note_disruption, unless_gone
 from orchestra.objects.kinds import NODE, POD, ApiObject
@@ -36,6 +42,7 @@ class PodGarbageCollector:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._clock = context.clock
+        self._recorder = context.recorder("pod-garbage-collector")
         self._safe_after_ns = safe_after_ns(context.settings.node_lease_ms * NS_PER_MS)
         # When each leased pod without a Node has certainly stopped, by uid; monotonic.
         self._safe_at_ns: dict[str, int] = {}
@@ -84,6 +91,11 @@ class PodGarbageCollector:
         reason = garbage_reason(pod, await self._node_exists(pod.spec.nodeName))
         if reason is None:
             return DONE
+        if (left_ns := waits_for_node_until_ns(pod) - self._clock.wall_ns()) > 0:
+            why = f"The pod is deleted after {UNKNOWN_NODE_SECONDS} s unless its node joins: {reason}"
+            self._recorder.record(pod, "Warning", "NodeNotFound", why)
+            now_ns = self._clock.monotonic_ns()
+            return until(now_ns + min(left_ns, UNKNOWN_NODE_SECONDS * NS_PER_SECOND), now_ns)
         if is_fenced(pod) and not is_finished(pod):
             return await self._remove_fenced(pod, reason)
         await self._remove(pod, reason)
@@ -116,5 +128,7 @@ class PodGarbageCollector:
         options = delete_options(pod)
         options.gracePeriodSeconds = 0
         log.info("removing pod", pod=f"{namespace}/{name}", why=reason)
+        if pod.spec.nodeName and not is_finished(pod):
+            self._recorder.record(pod, "Warning", "DeletionByPodGC", f"The pod is deleted: {reason}")
         await note_disruption(self._objects, pod, "DeletionByPodGC", reason)
         await unless_gone(self._objects.delete(POD, namespace, name, options))

@@ -4,9 +4,11 @@ import asyncio
 
 from orchestra.control.controllers.plans import nodes as plans
 from orchestra.control.controllers.plans.nodes import Disruption
+from orchestra.control.controllers.plans.pod_garbage import waits_for_node_until_ns
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.kinds import NODE, POD, REPLICA_SET
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta
 from tests.unit.control.controllers.cluster import World, is_node_ready, replica_set
 
@@ -208,6 +210,19 @@ async def test_pods_of_a_deleted_node_are_collected(world: World) -> None:
     await world.objects.delete(NODE, "", "n3")
     await world.gone(POD, "default", pod.metadata.name)
     await world.until_all(lambda: len(on(world, "n1")) + len(on(world, "n2")) == 3, "replaced")
+    assert (
+        pod.metadata.name,
+        "DeletionByPodGC",
+        "The pod is deleted: node n3 no longer exists",
+    ) in world.notes.events
+
+
+async def test_a_pod_that_names_an_unknown_node_waits_for_it_and_says_so(world: World) -> None:
+    spec = {"nodeName": "typo", "containers": [{"name": "c", "command": ["true"]}]}
+    made = await world.objects.create(core.Pod(metadata={"name": "p", "namespace": "default"}, spec=spec))
+    await world.until_all(lambda: "NodeNotFound" in world.notes.reasons(), "an event")
+    await world.objects.get(POD, "default", "p")
+    assert waits_for_node_until_ns(made) == ns_of(made.metadata.creationTimestamp) + 40 * 10**9
 
 
 async def test_a_node_under_memory_pressure_is_tainted(world: World) -> None:
