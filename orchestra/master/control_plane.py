@@ -25,6 +25,7 @@ from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import LeaderElection, LeaderTerm
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.encoding import UnreadableObject
 
 log = get_logger("control-plane")
 
@@ -61,7 +62,7 @@ class ControlPlane:
     ) -> None:
         self.objects = objects.guarded(term.guards)
         self._needs_ranges = settings.default_objects
-        self.informers = Informers(self.objects)
+        self.informers = Informers(self.objects, self._report_unreadable)
         # No agent has connected yet: every node gets the full grace period to do so.
         self.liveness = Liveness()
         self.recorder = EventRecorder(self.objects, "master", host=name)
@@ -107,6 +108,10 @@ class ControlPlane:
             await supervisor.failed()
         finally:
             agents.stop_agents()
+
+    def _report_unreadable(self, error: UnreadableObject) -> None:
+        log.warning("an object cannot be read", why=error)
+        self.recorder.record(error.stand_in, "Warning", "Unreadable", error.message)
 
     async def _ensure_namespaces(self) -> None:
         # In this order, the first Service of a new cluster gets its address with its create.

@@ -14,12 +14,14 @@ from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import ApiObject, Kind, name_of
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.watch import ObjectBatch
+from orchestra.store.objects.encoding import UnreadableObject
+from orchestra.store.objects.watch import ObjectBatch, ObjectEvent
 
 log = get_logger("store.informer")
 
 Handler = Callable[[ApiObject | None, ApiObject | None], None]
 IndexBy = Callable[[ApiObject], Iterable[str]]
+Report = Callable[[UnreadableObject], None]
 Key = tuple[str, str]
 Objects = list[ApiObject]
 
@@ -31,6 +33,10 @@ WAIT_REVISION_SECONDS = 5.0
 BY_OWNER = "owner"
 BY_CONTROLLER = "controller"
 BY_NODE = "node"
+
+
+def _log_unreadable(error: UnreadableObject) -> None:
+    log.warning("an object cannot be read", why=error)
 
 
 def owners(obj: ApiObject) -> Iterable[str]:
@@ -96,11 +102,12 @@ class Informer:
     """The objects of one kind, in memory, as of `revision`.
 
     It returns the cached objects themselves: copy one before changing it. `synced` is set after the first
-    full list.
+    full list. A key that holds no object goes to `unreadable`, and its last state stays in the cache.
     """
 
-    def __init__(self, objects: ObjectStore, kind: Kind) -> None:
+    def __init__(self, objects: ObjectStore, kind: Kind, unreadable: Report = _log_unreadable) -> None:
         self.kind = kind
+        self._unreadable = unreadable
         self.synced = asyncio.Event()
         self._objects = objects
         self._cache: dict[Key, ApiObject] = {}
@@ -224,7 +231,8 @@ class Informer:
                     backoff.reset()
                     if fresh is not None:
                         for event in batch.events:
-                            fresh[self._key(event.obj)] = event.obj
+                            if (obj := self._read(event)) is not None:
+                                fresh[self._key(obj)] = obj
                         if batch.initial_end:
                             self._replace(fresh, batch.revision)
                             fresh = None
@@ -252,9 +260,18 @@ class Informer:
 
     def _apply(self, batch: ObjectBatch) -> None:
         for event in batch.events:
-            obj = event.obj
-            self._change(self._key(obj), None if event.type == "DELETED" else obj)
+            if (obj := self._read(event)) is not None:
+                self._change(self._key(obj), None if event.type == "DELETED" else obj)
         self._advance(batch.revision)
+
+    def _read(self, event: ObjectEvent) -> ApiObject | None:
+        try:
+            return event.obj
+        except UnreadableObject as error:
+            if event.type == "DELETED":
+                return error.stand_in
+            self._unreadable(error)
+            return self._cache.get(self._key(error.stand_in))
 
     def _change(self, key: Key, new: ApiObject | None) -> None:
         old = self._cache.get(key)
@@ -302,8 +319,9 @@ class Informer:
 class Informers:
     """The shared informers of the process: one for each kind in use."""
 
-    def __init__(self, objects: ObjectStore) -> None:
+    def __init__(self, objects: ObjectStore, unreadable: Report = _log_unreadable) -> None:
         self._objects = objects
+        self._unreadable = unreadable
         self._informers: dict[Kind, Informer] = {}
         self._supervisor: Supervisor | None = None
 
@@ -311,7 +329,7 @@ class Informers:
         """The informer of a kind, created at first use. It runs while run() does."""
         informer = self._informers.get(kind)
         if informer is None:
-            informer = self._informers[kind] = Informer(self._objects, kind)
+            informer = self._informers[kind] = Informer(self._objects, kind, self._unreadable)
             self._start(informer)
         return informer
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from orchestra.base.errors import NotFound, OrchestraError, Reported, UsageError
+from orchestra.base.errors import InternalError, NotFound, OrchestraError, Reported, UsageError
 from orchestra.cli.errors import sentences
 from orchestra.cli.resources.arguments import Selection, select
 from orchestra.cli.session import Session
@@ -41,14 +41,25 @@ def scope(kind: Kind, namespace: str) -> str:
     return namespace if kind.namespaced else ""
 
 
-async def get_all(session: Session, targets: Sequence[tuple[Kind, str, str]]) -> Found:
-    """Gets objects by kind, namespace and name."""
+async def get_all(
+    session: Session, targets: Sequence[tuple[Kind, str, str]], *, with_unreadable: bool = False
+) -> Found:
+    """Gets objects by kind, namespace and name.
+
+    With `with_unreadable`, an object that is damaged in the store is returned with nothing but its name.
+    """
 
     async def one(kind: Kind, namespace: str, name: str) -> ApiObject | NotFound:
         try:
             return await session.client.get(kind, scope(kind, namespace), name)
         except NotFound as error:
             return error
+        except InternalError as error:
+            if not (with_unreadable and error.name == name):
+                raise
+            obj = kind.new()
+            obj.metadata.name, obj.metadata.namespace = name, scope(kind, namespace)
+            return obj
 
     found = Found(as_list=len(targets) != 1)
     for answer in await session.gather(one(*target) for target in targets):
@@ -91,7 +102,13 @@ def check_words(session: Session, selection: Selection, *, need_names: bool) -> 
         raise UsageError("resource(s) were provided, but no name was specified")
 
 
-async def find(session: Session, *, words: Sequence[str] | None = None, need_names: bool = True) -> Found:
+async def find(
+    session: Session,
+    *,
+    words: Sequence[str] | None = None,
+    need_names: bool = True,
+    with_unreadable: bool = False,
+) -> Found:
     """Gets the objects that the line names by file, by name, or by kind and selectors.
 
     Raises: UsageError, ApiError; Reported for manifests that name no object at all.
@@ -103,7 +120,8 @@ async def find(session: Session, *, words: Sequence[str] | None = None, need_nam
     if names:
         return await _find_in_manifests(session, names)
     if selection.targets:
-        return await get_all(session, [(kind, session.namespace, name) for kind, name in selection.targets])
+        targets = [(kind, session.namespace, name) for kind, name in selection.targets]
+        return await get_all(session, targets, with_unreadable=with_unreadable)
     return await list_all(session, selection.kinds, session.namespace)
 
 

@@ -63,7 +63,7 @@ async def _delete(session: Session) -> int:
             f'invalid cascade value ({options.cascade}). Must be "background", "foreground", or "orphan"'
         )
     grace = _grace_seconds(session)
-    found = await find(session)
+    found = await find(session, with_unreadable=True)
     if options.ignore_not_found or options.all:
         found.ignore_missing()
     if not found.objects and not found.failures:

@@ -7,8 +7,12 @@ from orchestra.base.errors import BadRequest, NotFound, forbidden
 from orchestra.objects.kinds import NAMESPACE, SERVICE_CIDR, ApiObject, Kind
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import meta
+from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Result, Target
+from orchestra.store.objects.encoding import Decoder, UnreadableObject, name_only
+from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import Filter, Lister
 from orchestra.store.objects.namespaces import PERMANENT
+from orchestra.store.objects.writing import modified
 
 COLLECTION_PAGE = 500
 COLLECTION_AT_ONCE = 64
@@ -61,3 +65,15 @@ async def delete_matching(
         if not page.continue_:
             return count
         after = page.kvs[-1].key
+
+
+async def remove_unreadable(store: GuardedStore, kind: Kind, kv: KeyValue) -> ApiObject:
+    """Deletes a key that holds no object, and returns an object with only its name. Raises: Conflict."""
+    obj = name_only(kind, kv.key)
+    try:
+        Decoder().decode(kind, kv)
+    except UnreadableObject:
+        unchanged = Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision)
+        if (await store.commit([unchanged], [DeleteRange(kv.key)])).succeeded:
+            return obj
+    raise modified(kind, obj.metadata.name)

@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import InternalError
 from orchestra.base.varint import read_varint, varint
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import SECRET, ApiObject, Kind
 from orchestra.store.mvcc.model import KeyValue
 
 # The size of the cache, counted in encoded objects; decoded ones take about seven times as much memory.
@@ -52,11 +52,33 @@ def with_revision(kind: Kind, key: bytes, value: bytes, revision: int) -> bytes:
     return b"".join((_METADATA, varint(size + len(field)), value[start:end], field, value[end:]))
 
 
-def _foreign(kind: Kind, key: bytes) -> InternalError:
-    return InternalError(
-        f"the store's key {key.decode(errors='replace')} does not hold a {kind.kind}: delete the key, it was "
-        "not written by Orchestra"
+class UnreadableObject(InternalError):
+    """A key of the store holds no object of its kind. `stand_in` has only the object's name and namespace."""
+
+    stand_in: ApiObject
+
+
+def name_only(kind: Kind, key: bytes) -> ApiObject:
+    """Returns an object with nothing but the name and the namespace that its key has."""
+    obj = kind.new()
+    namespace, _, obj.metadata.name = key.decode(errors="replace").removeprefix(kind.prefix).rpartition("/")
+    if namespace:
+        obj.metadata.namespace = namespace
+    return obj
+
+
+def _foreign(kind: Kind, key: bytes) -> UnreadableObject:
+    metadata = (obj := name_only(kind, key)).metadata
+    cause = "does not decrypt" if kind is SECRET else "is damaged"
+    where = f" -n {metadata.namespace}" * bool(metadata.namespace)
+    error = UnreadableObject(
+        f"the store's key {key.decode(errors='replace')} does not hold a {kind.kind}: it {cause}, or was not "
+        f"written by Orchestra. Run `orchestra delete {kind.singular} {metadata.name}{where}`",
+        kind=kind.plural,
+        name=metadata.name,
     )
+    error.stand_in = obj
+    return error
 
 
 def encoded(kind: Kind, kv: KeyValue) -> bytes:

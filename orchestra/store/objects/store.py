@@ -18,7 +18,7 @@ from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.model import Compare, KeyValue
 from orchestra.store.objects import deleting, namespaces, patching, scaling
 from orchestra.store.objects.claims import Claims
-from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.evicting import BY_API, Cause, Evictor
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -298,7 +298,14 @@ class ObjectStore:
                 return Written(old)
             return await self._writer.put(kind, kv, plan.updated)
 
-        written = await self._retried(kind, namespace, name, write)
+        try:
+            written = await self._retried(kind, namespace, name, write)
+        except UnreadableObject:
+            if dry_run or (options is not None and options.HasField("preconditions")):
+                raise
+            return await deleting.remove_unreadable(
+                self._guarded_store, kind, await self._kv(kind, namespace, name)
+            ), True
         return written.obj, written.removed
 
     async def evict(

@@ -11,7 +11,7 @@ from orchestra.base.errors import Expired
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.store.kv.contract import Compacted, Watch
 from orchestra.store.mvcc.model import Event, EventType, KeyValue, Range
-from orchestra.store.objects.encoding import Decoder, with_revision
+from orchestra.store.objects.encoding import Decoder, name_only, with_revision
 from orchestra.store.objects.errors import mapped
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import CHUNK_KEYS, Filter
@@ -226,12 +226,7 @@ class ObjectWatch:
 
     def _name_only(self, key: bytes) -> bytes:
         """An object with name and namespace only: its last state has been compacted."""
-        obj = self._wanted.kind.new()
-        namespace, _, name = key.decode().removeprefix(self._wanted.kind.prefix).rpartition("/")
-        if namespace:
-            obj.metadata.namespace = namespace
-        obj.metadata.name = name
-        data: bytes = obj.SerializeToString()
+        data: bytes = name_only(self._wanted.kind, key).SerializeToString()
         return data
 
     def _event(

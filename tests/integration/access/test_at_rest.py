@@ -10,7 +10,7 @@ from orchestra.client import Credentials
 from orchestra.pb import core
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.security.access.sealed_store import key_number
-from orchestra.store.mvcc.model import Range
+from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.integration.access.secure_master import files_with, secure_master, typed
 from tests.needs import needs
 from tests.waiting import until
@@ -160,3 +160,17 @@ async def test_etcdctl_calls_with_a_certificate_or_a_password(master, tmp_path):
     await master.good("cluster rotate-authority --finish")
     assert "retired authority" in await etcdctl(f"{certificate} put app/k v")
     assert await etcdctl(f"{password} put app/k v") == "OK\n"
+
+
+async def test_a_secret_that_does_not_decrypt_is_named_and_stops_nothing(tmp_path):
+    async with secure_master(tmp_path) as master:
+        await master.good("create secret generic s --from-literal=k=v")
+        (secret,) = (await master.backend.store.range(Range(b"/registry/secrets/default/s"))).kvs
+        await master.backend.store.txn(Txn((), [Put(secret.key, secret.value[:-1])]))
+    async with secure_master(tmp_path) as master:
+        await master.good("create deployment web -- true")
+        await until(lambda: master.owner.list("pods", "default"), lambda found: found.items)
+        await until(lambda: master.run("events --for secret/s"), lambda said: "does not decrypt" in said[1])
+        assert "orchestra delete secret s -n default" in (await master.run("get secrets"))[2]
+        await master.good("delete secret s")
+        await master.good("create secret generic s --from-literal=k=v")

@@ -13,7 +13,7 @@ from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informer, Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.memory import MemoryStore
-from orchestra.store.mvcc.model import DeleteRange, Put, Range, RangeResult, Txn, TxnResult
+from orchestra.store.mvcc.model import Put, Range, RangeResult, Txn, TxnResult
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -92,15 +92,18 @@ async def test_an_informer_resumes_when_the_store_is_back(
     await asyncio.wait([task])
 
 
-async def test_a_crashed_informer_does_not_affect_others(
+async def test_a_damaged_object_stops_no_informer_and_can_be_deleted(
     objects: ObjectStore, store: InterruptedStore
 ) -> None:
-    informers = Informers(objects)
+    told = []
+    await store.txn(Txn(success=[Put(b"/registry/pods/default/early", b"\xff")]))
+    informers = Informers(objects, lambda error: told.append(error.name))
     pods, nodes = informers.of(POD), informers.of(NODE)
     task = asyncio.create_task(informers.run())
     try:
         async with asyncio.timeout(10):
             await informers.wait_synced()
+            await objects.create(pod("bad"))
             await store.txn(Txn(success=[Put(b"/registry/pods/default/bad", b"\xff")]))
             await objects.create(pod("a"))
             await objects.create(node("n"))
@@ -108,11 +111,15 @@ async def test_a_crashed_informer_does_not_affect_others(
             assert nodes.get("", "n") is not None
             with pytest.raises(InternalError, match="/registry/pods/default/bad does not hold a Pod"):
                 await objects.list(POD)
-            await store.txn(Txn(success=[DeleteRange(b"/registry/pods/default/bad")]))
+            await pods.wait_revision(store.revision)
+            assert pods.get("default", "bad") is not None
+            for name in ("bad", "early"):
+                assert (await objects.delete(POD, "default", name))[1]
             await pods.wait_revision(store.revision)
         assert [obj.metadata.name for obj in pods.list()] == ["a"]
         restarts = {status.name: status.restarts for status in informers.status()}
-        assert restarts == {"informer/pods": 1, "informer/nodes": 0}
+        assert restarts == {"informer/pods": 0, "informer/nodes": 0}
+        assert told == ["early", "bad"]
     finally:
         task.cancel()
         await asyncio.wait([task])
