@@ -204,11 +204,13 @@ def _text(written: object) -> str:
         return str(written).lower()
     text = "" if written is None else str(written).strip()
     if not text.isprintable():
+        if odd := next((each for each in text if each > "\x9f" and not each.isprintable()), ""):
+            raise ValueError(f"has the space or invisible character U+{ord(odd):04X}: type it again")
         raise ValueError("must be one line, without control characters")
     return text
 
 
-def _read_text(path: str) -> str:
+def _read_bytes(path: str) -> bytes:
     try:
         if not stat.S_ISREG(os.stat(path).st_mode):
             raise _error(path, "the configuration must be a regular file")
@@ -216,18 +218,16 @@ def _read_text(path: str) -> str:
             data = file.read(_FILE_BYTES_MAX + 1)
         if len(data) > _FILE_BYTES_MAX:
             raise _error(path, f"the configuration is larger than {_FILE_BYTES_MAX >> 10} KiB")
-        return data.decode().removeprefix("\ufeff")
+        return data
     except OSError as error:
         raise _error(path, f"the configuration cannot be read: {error.strerror}") from None
-    except UnicodeDecodeError:
-        raise _error(path, "the configuration is not text in UTF-8") from None
 
 
 def _read_file(path: str) -> list[tuple[str, str, object]]:
     try:
         parser = subprocess.run(
             [sys.executable, "-P", "-m", "orchestra.hosts.services.flag_file"],
-            input=_read_text(path).encode(),
+            input=_read_bytes(path),
             capture_output=True,
             timeout=_PARSE_SECONDS,
             check=True,

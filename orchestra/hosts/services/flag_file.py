@@ -11,38 +11,21 @@ from collections.abc import Iterator
 import yaml
 
 from orchestra.base.exiting import skip_last_collections
+from orchestra.objects.syntax.settings import NULL, compose
 from orchestra.objects.syntax.tree import Unreadable
-from orchestra.objects.syntax.yaml_errors import explain_without_text
 
-_NULL = "tag:yaml.org,2002:null"
 # Aliases multiply what a small file holds.
 _KEYS_MAX = 200
 
 
-def entries(text: str) -> list[tuple[int, str, object]]:
+def entries(text: str | bytes) -> list[tuple[int, str, object]]:
     """Returns the line, key and value of each setting. Its error, Unreadable, never quotes the text."""
-    root = _compose(text)
-    if root is None or root.tag == _NULL:
+    root = compose(text.encode() if isinstance(text, str) else text)
+    if root is None or root.tag == NULL:
         return []
     if not isinstance(root, yaml.MappingNode) or len(root.value) > _KEYS_MAX:
         raise Unreadable(_line(root), 'expected one "FLAG: VALUE" for each setting, such as "name: pi1"')
     return [(line, key, _value(node)) for line, key, node in _pairs(root)]
-
-
-def _compose(text: str) -> yaml.Node | None:
-    if text.lstrip().startswith("{"):
-        # JSON may be indented with tabs.
-        text = text.replace("\t", " ")
-    try:
-        root: yaml.Node | None = yaml.compose(text, Loader=yaml.SafeLoader)
-    except yaml.MarkedYAMLError as problem:
-        raise explain_without_text(problem, text) from None
-    except yaml.reader.ReaderError as problem:
-        line = text.count("\n", 0, problem.position) + 1
-        raise Unreadable(line, "a control character is not allowed: remove it") from None
-    except RecursionError:
-        raise Unreadable(1, "lists or maps are nested too deeply") from None
-    return root
 
 
 def _line(node: yaml.Node) -> int:
@@ -64,7 +47,7 @@ def _value(node: yaml.Node) -> object:
         return {key: _word(value) for _, key, value in _pairs(node)}
     if isinstance(node, yaml.SequenceNode):
         return [_word(each) for each in node.value]
-    return None if node.tag == _NULL else _word(node)
+    return None if node.tag == NULL else _word(node)
 
 
 def _word(node: yaml.Node) -> str:
@@ -72,12 +55,12 @@ def _word(node: yaml.Node) -> str:
         raise Unreadable(_line(node), "expected a single value here, not a list or a map")
     if node.tag.startswith("!"):
         raise Unreadable(_line(node), 'a text that starts with "!" needs quotes')
-    return "" if node.tag == _NULL else str(node.value)
+    return "" if node.tag == NULL else str(node.value)
 
 
 if __name__ == "__main__":
     skip_last_collections()
     try:
-        json.dump({"entries": entries(sys.stdin.buffer.read().decode())}, sys.stdout)
+        json.dump({"entries": entries(sys.stdin.buffer.read())}, sys.stdout)
     except Unreadable as error:
         json.dump({"line": error.line, "error": error.message}, sys.stdout)

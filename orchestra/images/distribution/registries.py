@@ -7,8 +7,6 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-import yaml
-
 from orchestra.aio.rpc.contract import Tls
 from orchestra.base.addresses import is_loopback
 from orchestra.images.distribution.endpoints import Endpoint, Login
@@ -16,6 +14,9 @@ from orchestra.images.distribution.logins import DOCKER_HUB_SERVER, canonical_ho
 from orchestra.images.oci.documents import member, members, string_map
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import DOCKER_HUB, Reference, is_repository
+from orchestra.objects.syntax.settings import read_settings
+from orchestra.objects.syntax.tree import Unreadable
+from orchestra.objects.syntax.yaml_reader import plain_value
 
 # In k3s this is a command-line flag. Here it is a key of the file.
 _ONLY_MIRRORS: Final = "disable-default-registry-endpoint"
@@ -50,7 +51,7 @@ class Registries:
         self._configs: dict[str, _Config] = {}
         with _within(str(path)):
             top = _section(document, "mirrors", "configs", _ONLY_MIRRORS)
-            self._only_mirrors = member(top, _ONLY_MIRRORS, bool)
+            self._only_mirrors = _switch(top, _ONLY_MIRRORS)
             for host, entry in member(top, "mirrors", dict).items():
                 with _within(f"mirrors: {host}"):
                     self._mirrors[_host(host)] = _mirror(entry)
@@ -92,16 +93,13 @@ class Registries:
 def load_registries(path: Path) -> Registries:
     """Reads a registries.yaml. A missing file counts as empty. Raises: FormatError."""
     try:
-        return Registries(yaml.safe_load(path.read_bytes()), path)
+        return Registries(read_settings(path.read_bytes()), path)
     except FileNotFoundError:
         return Registries(None, path)
     except OSError as error:
         raise FormatError(f"cannot read {path}: {error.strerror}") from None
-    except (yaml.YAMLError, ValueError, RecursionError) as error:
-        # The parser's own message quotes the line, which may have a password, and errors become events.
-        mark = getattr(error, "problem_mark", None)
-        where = f" at line {mark.line + 1}, column {mark.column + 1}" if mark else ""
-        raise FormatError(f"{path}: invalid YAML{where}") from None
+    except Unreadable as problem:
+        raise FormatError(f"{path}:{problem.line}: {problem.message}") from None
 
 
 @contextmanager
@@ -122,6 +120,11 @@ def _section(value: object, *known: str) -> Mapping[str, Any]:
             # YAML reads `{password:x}` as one key, so the message leaves out what follows a colon.
             raise FormatError(f"unknown field {str(key).partition(':')[0]!r}; known are {', '.join(known)}")
     return value
+
+
+def _switch(section: Mapping[str, Any], key: str) -> bool:
+    word = section.get(key)
+    return member({key: plain_value(word) if isinstance(word, str) else word}, key, bool)
 
 
 def _host(key: object) -> str:
@@ -162,7 +165,7 @@ def _config(entry: object) -> _Config:
     login = login_of(_section(section.get("auth"), "username", "password", "auth", "identity_token"))
     tls = _section(section.get("tls"), *_TLS_FILES, "insecure_skip_verify")
     files = tuple(member(tls, name, str) for name in _TLS_FILES)
-    return _Config(login if any(login) else None, files, not member(tls, "insecure_skip_verify", bool))
+    return _Config(login if any(login) else None, files, not _switch(tls, "insecure_skip_verify"))
 
 
 def _rewritten(repository: str, mirror: _Mirror) -> str:

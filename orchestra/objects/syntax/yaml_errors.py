@@ -64,6 +64,10 @@ def explain_without_text(problem: yaml.MarkedYAMLError, text: str) -> Unreadable
     mark = problem.problem_mark or problem.context_mark
     line = mark.line if mark else 0
     message = _EXPLANATIONS.get(str(problem.problem), "check the indentation, the quotes and the brackets")
+    # The parser often reports the line after the mistake.
+    for number, near in list(enumerate(text.split("\n", line + 1)))[max(line - 1, 0) : line + 1]:
+        if character := invisible.in_line(near):
+            return Unreadable(number + 1, f"not YAML: {invisible.error_message(character)}")
     if mark and text[mark.index : mark.index + 1] == "\t":
         message = "a tab: use spaces"
     elif "another document" in str(problem.problem):

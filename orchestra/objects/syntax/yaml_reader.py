@@ -34,6 +34,7 @@ _RESOLVED_TAGS = tuple(_TAG + name for name in ("int", "float", "bool", "null"))
 _CONTROL = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 # Tabs on empty lines and before comments, which editors leave. No line of a text block can begin with one.
 _IDLE_TAB = re.compile(r"^\t[ \t]*+(?=#|$)", re.MULTILINE)
+_TAB_AFTER_MARKER = re.compile(r"^(---|\.\.\.)[ \t]++", re.MULTILINE)
 
 
 def read_yaml(text: str, budget: Budget) -> Iterator[Document]:
@@ -44,14 +45,17 @@ def read_yaml(text: str, budget: Budget) -> Iterator[Document]:
         message = f"control character U+{ord(control[0]):04X} is not allowed: remove it"
         yield unreadable_document(Unreadable(line, message))
         return
-    if "\t" in text:
-        text = _IDLE_TAB.sub("", text)
-    for line_offset, chunk in _chunks(text):
+    for line_offset, chunk in _chunks(without_idle_tabs(text)):
         if chunk and not chunk.isspace():
             budget.next_document()
             yield from _read_chunk(chunk, line_offset, budget)
         if budget.is_used_up:
             break
+
+
+def without_idle_tabs(text: str) -> str:
+    """Takes out the tabs that mean nothing and that YAML's parsers refuse."""
+    return _IDLE_TAB.sub("", _TAB_AFTER_MARKER.sub(r"\1 ", text)) if "\t" in text else text
 
 
 def _chunks(text: str) -> Iterator[tuple[int, str]]:

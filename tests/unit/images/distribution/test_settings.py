@@ -57,11 +57,11 @@ def test_mirrors_come_before_the_registry(tmp_path, text, name, urls):
         ("mirrors: {a: {rewrite: {'a{99999999999}': b}}}", "too large"),
         ("configs: {r.test: {tls: {ca_file: none}}}", "tls: .*No such file"),
         ("configs: {a: {auth: {auth: sesame}}}", "base64"),
-        ("configs: {a: {auth: {password: *sesame}}}", "invalid YAML at line 1"),
+        ("configs: {a: {auth: {password: *sesame}}}", "not YAML"),
     ],
 )
 def test_errors_name_the_place_and_no_password(tmp_path, text, why):
-    with pytest.raises(FormatError, match=f"r.yaml: .*{why}") as raised:
+    with pytest.raises(FormatError, match=f"r.yaml:(1:)? .*{why}") as raised:
         places(tmp_path, text)
     assert "sesame" not in str(raised.value)
 
@@ -91,3 +91,9 @@ def test_no_proxy_knows_domains_and_networks(monkeypatch):
     assert [proxy_for("https", each, 443) for each in direct + others] == [None] * 4 + [
         "http://p.test:3128"
     ] * 2
+
+
+def test_a_password_may_be_digits(tmp_path):
+    (tmp_path / "r.yaml").write_text("configs: {r.test: {auth: {username: no, password: 012345}}}")
+    (place,) = load_registries(tmp_path / "r.yaml").places(parse_reference("r.test/a").qualified())
+    assert place.endpoints[0].login == Login("no", "012345")

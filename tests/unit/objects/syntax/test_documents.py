@@ -3,9 +3,9 @@
 import pytest
 
 from orchestra.objects.manifests import load_documents
-from orchestra.objects.syntax.documents import read_value
+from orchestra.objects.syntax.documents import read_documents, read_value
 from orchestra.objects.syntax.encodings import decode_text
-from orchestra.objects.syntax.tree import Unreadable
+from orchestra.objects.syntax.tree import Budget, Unreadable
 
 MANIFEST = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: größe\ndata:\n  note: 世界 😀\n"
 
@@ -102,3 +102,9 @@ def test_errors_name_line_cause_and_remedy(text, said):
 @pytest.mark.parametrize("text", ["“é\xa0!\u200f", "שלום\u200f", "10\xa0€", "a\u200bb"])
 def test_invisible_characters_inside_a_string_are_kept(text):
     assert read_value(f"a: {text}\nb: '{text}\xa0'\n".encode()) == {"a": text, "b": text + "\xa0"}
+
+
+@pytest.mark.parametrize("after", ["\t", " \t ", "\t# b"])
+def test_a_tab_may_follow_a_separator(after):
+    documents = read_documents(f"a: 1\n---{after}\nb: 2\n---\t{{c: 3}}\n".encode(), Budget())
+    assert [each.root.value for each in documents] == [{"a": 1}, {"b": 2}, {"c": 3}]
