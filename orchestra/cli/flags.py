@@ -289,6 +289,12 @@ NO_HEADERS = Flag("no-headers", "Print no header line.", shape="bool")
 MANAGED_FIELDS = Flag("show-managed-fields", "Keep metadata.managedFields in json and yaml.", shape="bool")
 QUIET = Flag("quiet", "Print only the container's output, and no hints.", "q", shape="bool")
 FIELD_MANAGER = Flag("field-manager", "The name under which the change is recorded.")
+VALIDATE = Flag(
+    "validate",
+    "strict or true: an unknown field is a mistake. warn, ignore or false: it is left out, with a warning.",
+    default="strict",
+    bare="strict",
+)
 # For masters and agents.
 IMAGES = Flag(
     "images",

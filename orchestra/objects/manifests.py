@@ -76,13 +76,14 @@ class _Item:
     path: TreePath
 
 
-def load_documents(data: bytes, source: str, *, by_name: bool = False) -> ManifestResult:
+def load_documents(data: bytes, source: str, *, by_name: bool = False, strict: bool = True) -> ManifestResult:
     """Reads all objects of a text, with any number of documents. Mistakes are returned, never raised.
 
     by_name: the caller needs only kinds, namespaces and names; mistakes elsewhere are not reported.
+    Without `strict`, an unknown field is left out with a warning, and is no mistake.
     Bound: 16 MiB of text, 64 levels, 250,000 values in a document, 100,000 more by aliases, 200 mistakes.
     """
-    loader, budget = _Loader(source, by_name), Budget()
+    loader, budget = _Loader(source, by_name, strict), Budget()
     is_whole = True
     try:
         for document in read_documents(data, budget):
@@ -102,12 +103,13 @@ def load_documents(data: bytes, source: str, *, by_name: bool = False) -> Manife
 class _Loader:
     """Collects the objects and mistakes of one source."""
 
-    def __init__(self, source: str, by_name: bool) -> None:
+    def __init__(self, source: str, by_name: bool, strict: bool) -> None:
         self.objects: list[ManifestObject] = []
         self.problems: list[Problem] = []
         self.warnings: list[Problem] = []
         self._source = source
         self._by_name = by_name
+        self._strict = strict
 
     def take(self, document: Document) -> bool:
         """Adds one document. Returns False when there are too many mistakes to go on."""
@@ -177,6 +179,11 @@ class _Loader:
 
     def _take_item(self, root: Node, item: _Item, is_valid: bool) -> None:
         obj, problems = decode_manifest(item.data)
+        if problems and not self._strict:
+            every, (obj, problems) = problems, decode_manifest(item.data, strict=False)
+            for unknown in [one for one in every if one not in problems][: PROBLEMS_MAX - len(self.warnings)]:
+                path = (*item.path, *unknown.path)
+                self.warnings.append(self._problem(root.line_at(path), render_path(path), unknown.message))
         if self._by_name:
             # Mistakes in metadata and at the top level count: they may hide the namespace, and the name would
             # then refer to another object.

@@ -142,16 +142,13 @@ async def test_a_deployments_name_instead_of_a_pods_gets_a_hint(shell: Shell) ->
     assert 'the pod "web" in the namespace "deploy"; name one pod' in (await shell("cp deploy/web:/a b"))[2]
 
 
-async def test_lax_validation_gets_a_warning(shell: Shell) -> None:
-    path = shell.file("a.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
-    said = ": manifests are always checked strictly\n"
-    for value, warning in (
-        ("strict", ""),
-        ("false", f"warning: --validate=false{said}"),
-        ("maybe", f"warning: --validate=maybe is none of strict, warn, ignore{said}"),
-    ):
-        code, _, err = await shell(f"apply -f {path} --validate={value}")
-        assert (code, err) == (0, warning)
+async def test_lax_validation_leaves_unknown_fields_out(shell: Shell) -> None:
+    path = shell.file("a.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, color: red}")
+    for verb in ("create", "apply", "replace"):
+        for value, wanted in (("strict", 1), ("maybe", 1), ("false", 0)):
+            code, _, err = await shell(f"{verb} -f {path} --validate={value}")
+            assert (code, "color: unknown field" in err) == (wanted, True), err
+    assert (await shell("create namespace lax --validate=false"))[0] == 0
 
 
 CHART = """\

@@ -9,6 +9,7 @@ from orchestra.base.errors import Reported, UsageError
 from orchestra.objects.kinds import NAMESPACE, ApiObject, kind_of
 from orchestra.objects.manifests import BYTES_MAX, load_documents
 
+_STRICT = ("strict", "true")
 _EXTENSIONS = (".json", ".yaml", ".yml")
 # One byte over the limit, so that load_documents() reports a manifest that is too large.
 _READ_BYTES_MAX = BYTES_MAX + 1
@@ -66,16 +67,24 @@ def read_bytes(name: str) -> bytes:
         raise UsageError(f'cannot read "{name}": {error.strerror}') from error
 
 
-def load(names: Sequence[str], *, recursive: bool = False, by_name: bool = False) -> Loaded:
+def load(
+    names: Sequence[str], *, recursive: bool = False, by_name: bool = False, validate: str = "strict"
+) -> Loaded:
     """Loads the objects and the mistakes of all files.
 
     by_name: the caller needs only kinds, namespaces and names; mistakes elsewhere are not reported.
+    `validate` is the value of --validate.
     Raises: Reported, with the mistakes, for a file that could not be read to its end.
     """
     loaded = Loaded([], [], [])
+    if validate not in (*_STRICT, "warn", "ignore", "false"):
+        loaded.warnings.append(
+            f"warning: --validate={validate} is none of strict, warn, ignore: it counts as strict"
+        )
+        validate = "strict"
     for name in expand(names, recursive):
         source = "standard input" if name == "-" else name
-        result = load_documents(read_bytes(name), source, by_name=by_name)
+        result = load_documents(read_bytes(name), source, by_name=by_name, strict=validate in _STRICT)
         loaded.objects.extend(found.obj for found in result.objects)
         loaded.problems.extend(map(str, result.problems))
         loaded.warnings.extend(f"Warning: {warning}" for warning in result.warnings)

@@ -11,6 +11,7 @@ from orchestra.cli.flags import (
     OUTPUT,
     RECURSIVE,
     SELECTOR,
+    VALIDATE,
     Flag,
 )
 from orchestra.cli.resources.changes import Changes
@@ -26,11 +27,7 @@ async def _apply(session: Session) -> int:
     if not filenames(session):
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = Changes(session)
-    validate = session.options.validate
-    if validate not in ("strict", "true"):
-        known = "" if validate in ("warn", "ignore", "false") else " is none of strict, warn, ignore"
-        session.warn(f"warning: --validate={validate}{known}: manifests are always checked strictly")
-    loaded = load(filenames(session), recursive=session.options.recursive)
+    loaded = load(filenames(session), recursive=session.options.recursive, validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to apply")
     failed = list(loaded.problems)
@@ -102,12 +99,7 @@ COMMANDS = (
                 shape="bool",
                 default=True,
             ),
-            Flag(
-                "validate",
-                "Accepted for kubectl's sake: manifests are always checked strictly.",
-                default="strict",
-                bare="strict",
-            ),
+            VALIDATE,
         ),
         """
         # A file, a folder, or standard input

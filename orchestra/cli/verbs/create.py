@@ -3,7 +3,16 @@
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, Flag
+from orchestra.cli.flags import (
+    DRY_RUN,
+    FIELD_MANAGER,
+    FILENAME,
+    MANAGED_FIELDS,
+    OUTPUT,
+    RECURSIVE,
+    VALIDATE,
+    Flag,
+)
 from orchestra.cli.resources import generated
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.files import load, set_namespaces
@@ -24,7 +33,7 @@ async def _create(session: Session) -> int:
     if not names:
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = Changes(session)
-    loaded = load(names, recursive=session.options.recursive)
+    loaded = load(names, recursive=session.options.recursive, validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to create")
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.namespace_given)
@@ -91,7 +100,7 @@ async def _priority_class(session: Session) -> int:
     return 0
 
 
-_COMMON = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER)
+_COMMON = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
 _DEPLOYMENT_FLAGS = (
     *_COMMON,
     Flag("image", "The image to run; each one gets a container of its own.", shape="list"),

@@ -5,7 +5,7 @@ from functools import partial
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
 from orchestra.cli.resources.arguments import kind_word
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.generated import key_values
@@ -119,7 +119,7 @@ ACCESS = (
             f"create {word}",
             f"Create a {kind.kind}.",
             "NAME [options]",
-            (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, *flags),
+            (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE, *flags),
             f"orchestra create {word} {example}",
             partial(_create, kind),
         )

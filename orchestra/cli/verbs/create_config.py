@@ -4,7 +4,7 @@ import ssl
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
 from orchestra.cli.resources import config_sources as sources
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
@@ -98,6 +98,7 @@ _COMMON = (
     OUTPUT,
     MANAGED_FIELDS,
     FIELD_MANAGER,
+    VALIDATE,
     Flag("append-hash", "Add a hash of the content to the name.", shape="bool"),
 )
 _FROM_FILE = Flag(

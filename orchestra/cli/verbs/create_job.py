@@ -2,7 +2,7 @@
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
 from orchestra.cli.resources import generated
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
@@ -63,7 +63,7 @@ async def _cron_job(session: Session) -> int:
     return 0
 
 
-_COMMON = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, Flag("image", "The image to run."))
+_COMMON = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE, Flag("image", "The image to run."))
 _CRON_FLAGS = (
     *_COMMON,
     Flag("restart", "OnFailure retries in the same pod, Never in a new one.", default="OnFailure"),

@@ -4,7 +4,7 @@ import re
 
 from orchestra.base.errors import BadRequest, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
 from orchestra.objects import intstr
@@ -69,7 +69,7 @@ async def _quota(session: Session) -> int:
     return 0
 
 
-_COMMON = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER)
+_COMMON = (DRY_RUN, OUTPUT, MANAGED_FIELDS, FIELD_MANAGER, VALIDATE)
 POLICIES = (
     *(
         Command(

@@ -4,7 +4,7 @@ from functools import partial
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.generated import port_number
 from orchestra.cli.session import Session
@@ -60,6 +60,7 @@ _FLAGS = (
     OUTPUT,
     MANAGED_FIELDS,
     FIELD_MANAGER,
+    VALIDATE,
     Flag("tcp", "A port, with the pods' port if it differs (80:8080, 80:http).", shape="list"),
 )
 _KINDS = (

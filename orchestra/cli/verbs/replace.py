@@ -3,7 +3,16 @@
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
-from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, Flag
+from orchestra.cli.flags import (
+    DRY_RUN,
+    FIELD_MANAGER,
+    FILENAME,
+    MANAGED_FIELDS,
+    OUTPUT,
+    RECURSIVE,
+    VALIDATE,
+    Flag,
+)
 from orchestra.cli.printing.words import qualified
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.files import load, set_namespaces
@@ -18,7 +27,7 @@ async def _replace(session: Session) -> int:
     if not filenames(session):
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = Changes(session)
-    loaded = load(filenames(session), recursive=session.options.recursive)
+    loaded = load(filenames(session), recursive=session.options.recursive, validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to replace")
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.namespace_given)
@@ -72,6 +81,7 @@ COMMANDS = (
             OUTPUT,
             MANAGED_FIELDS,
             FIELD_MANAGER,
+            VALIDATE,
             Flag("force", "Delete the resource at once, and create it again.", shape="bool"),
         ),
         """
