@@ -1,17 +1,15 @@
 """ObjectStore: reads and writes typed objects with the semantics of Kubernetes' API."""
 
-import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Literal
 
-from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound, Unavailable, not_found
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle
-from orchestra.objects.kinds import POD, SERVICE, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import POD, SECRET, SERVICE, ApiObject, Kind, kind_of
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.pb import autoscaling, core, meta
 from orchestra.store.kv.contract import Store
@@ -23,19 +21,13 @@ from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.evicting import BY_API, Cause, Evictor
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import EncodedPage, Filter, Lister, Page
+from orchestra.store.objects.retrying import WRITE_TRIES_AT_ONCE, Retrier, Write
 from orchestra.store.objects.watch import ObjectWatch
 from orchestra.store.objects.writing import Review, WriteConflict, Writer, Written, modified
 
 Outcome = Literal["created", "configured", "unchanged"]
 # Makes the new object from the stored one; None: nothing to write.
 Make = Callable[[ApiObject], ApiObject | None]
-# One attempt to write, given the stored object.
-Write = Callable[[KeyValue, ApiObject], Awaitable[Written | WriteConflict]]
-
-# Each conflict means that another writer succeeded; after this many the error is the caller's.
-WRITE_TRIES = 64
-# Conflicts before a writer begins to back off.
-WRITE_TRIES_AT_ONCE = 3
 
 
 class ObjectStore:
@@ -65,6 +57,7 @@ class ObjectStore:
         self.decoder = decoder or Decoder()
         self._lister = Lister(self._guarded_store, self.decoder)
         self._writer = Writer(self._guarded_store, self.decoder, clock, self.rng, review)
+        self._retrier = Retrier(self._guarded_store, self.decoder, self._writer.pipeline, self.rng)
         self._evictor = Evictor(self._guarded_store, self.decoder, self._writer, clock)
 
     def guarded(self, guards: Sequence[Compare]) -> "ObjectStore":
@@ -193,7 +186,15 @@ class ObjectStore:
         return (await self._rewrite(kind, namespace, name, make, subresource, False)).obj
 
     async def _rewrite(
-        self, kind: Kind, namespace: str, name: str, make: Make, subresource: str, dry_run: bool
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        make: Make,
+        subresource: str,
+        dry_run: bool,
+        *,
+        pipelined: bool = False,
     ) -> Written:
         async def write(kv: KeyValue, old: ApiObject) -> Written | WriteConflict:
             new = make(old)
@@ -201,23 +202,13 @@ class ObjectStore:
                 return Written(old)
             return await self._writer.replace(kind, kv, new, subresource=subresource, dry_run=dry_run)
 
-        return await self._retried(kind, namespace, name, write)
+        return await self._retried(kind, namespace, name, write, pipelined=pipelined)
 
-    async def _retried(self, kind: Kind, namespace: str, name: str, write: Write) -> Written:
-        """Calls `write` with the stored object, again after each conflict."""
-        kv: KeyValue | None = await self._kv(kind, namespace, name)
-        backoff = Backoff(1, 100, rng=self.rng)
-        for conflicts in range(WRITE_TRIES):
-            if kv is None:
-                raise not_found(kind.resource, name)
-            written = await write(kv, self.decoder.decode(kind, kv))
-            if isinstance(written, Written):
-                return written
-            kv = written.kv
-            if conflicts >= WRITE_TRIES_AT_ONCE:
-                await asyncio.sleep(backoff.next_ms() / 1000)
-                kv = await self._guarded_store.get(kind.key(namespace, name).encode())
-        raise modified(kind, name)
+    async def _retried(
+        self, kind: Kind, namespace: str, name: str, write: Write, *, pipelined: bool = False
+    ) -> Written:
+        kv = await self._kv(kind, namespace, name)
+        return await self._retrier.run(kind, name, kv, write, pipelined=pipelined)
 
     async def patch(
         self,
@@ -240,8 +231,16 @@ class ObjectStore:
         make = patching.patched
         if subresource == "scale":
             make, subresource = patching.patched_scale, ""
+        # A JSON patch can copy the resourceVersion, and the stored bytes of a Secret are encrypted.
+        pipelined = patch_type != "json" and kind is not SECRET and not dry_run
         written = await self._rewrite(
-            kind, namespace, name, lambda old: make(kind, old, patch_type, body), subresource, dry_run
+            kind,
+            namespace,
+            name,
+            lambda old: make(kind, old, patch_type, body),
+            subresource,
+            dry_run,
+            pipelined=pipelined,
         )
         return written.obj
 

@@ -43,6 +43,7 @@ from orchestra.store.objects.guarded_store import Commit, GuardedStore
 from orchestra.store.objects.listing import Lister
 from orchestra.store.objects.namespaces import Namespaces
 from orchestra.store.objects.node_ports import NodePorts, release
+from orchestra.store.objects.pipeline import Pipeline, unchanged
 from orchestra.store.objects.policies import InForce, Policies
 
 # Sees a valid object before it is written, and the one that it replaces. Raises an ApiError to refuse it.
@@ -79,6 +80,7 @@ class Writer:
         rng: random.Random,
         review: Review | None = None,
     ) -> None:
+        self.pipeline = Pipeline()
         self._review = review
         self._store = store
         self._decoder = decoder
@@ -250,9 +252,14 @@ class Writer:
         data = stored(updated)
         if data == kv.value and not claims.taken:
             return Written(self._decoder.decode(kind, kv))
-        compare = [Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision), *claims.compare]
+        compare = [*unchanged(kv), *claims.compare]
         ops: list[Op] = [Put(kv.key, data, lease=kv.lease), *claims.ops]
-        commit = await self._store.commit(compare, ops, look=[kv.key, *claims.keys])
+        begun, succeeded = self.pipeline.begin(kv, data), False
+        try:
+            commit = await self._store.commit(compare, ops, look=[kv.key, *claims.keys])
+            succeeded = commit.succeeded
+        finally:
+            self.pipeline.end(begun, succeeded=succeeded)
         if commit.succeeded:
             self._admission.wrote(kind)
             return Written(self._decoder.remember(updated, kv.key, len(data), commit.revision))
@@ -269,9 +276,7 @@ class Writer:
         if kind is SERVICE:
             service = self._decoder.decode(kind, kv)
             ops += release(service) + await self.cluster_ips.release(service, addresses_of(service))
-        commit = await self._store.commit(
-            [Compare(kv.key, Target.MOD, Result.EQUAL, kv.mod_revision), *claims.compare], ops, look=[kv.key]
-        )
+        commit = await self._store.commit([*unchanged(kv), *claims.compare], ops, look=[kv.key])
         if not commit.succeeded:
             return WriteConflict(commit.seen[0])
         self._admission.wrote(kind)
