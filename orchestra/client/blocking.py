@@ -8,7 +8,7 @@ from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
-from orchestra.aio.rpc.metadata import MASTER_TIME, clock_ahead_ns
+from orchestra.aio.rpc.metadata import HAS_OTHERS, MASTER_TIME, clock_ahead_ns
 from orchestra.client.credentials import NO_CREDENTIALS, Credentials
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.pb import api_v1_reads_pb2 as api
@@ -66,8 +66,9 @@ class BlockingReader:
     def _call(self, method: str, request: Message, response: _Response) -> _Response:
         if self._channel is None:
             self._channel = self._connect()
+        sent = (*self._credentials.metadata(), *((HAS_OTHERS,) if "," in self._target else ()))
         data, metadata = self._channel.unary(
-            f"/orchestra.api.v1.Objects/{method}", request.SerializeToString(), self._credentials.metadata()
+            f"/orchestra.api.v1.Objects/{method}", request.SerializeToString(), sent
         )
         try:
             response.ParseFromString(data)
@@ -79,7 +80,8 @@ class BlockingReader:
     def _connect(self) -> BlockingChannel:
         for address in self._target.split(","):
             try:
-                return BlockingChannel(address.strip(), self._credentials.tls(address.strip()))
+                tls = self._credentials.tls(address.strip())
+                return BlockingChannel(address.strip(), tls, has_others="," in self._target)
             except ConnectionRefusedError:
                 continue
         raise Unanswered(f"cannot reach any master at {self._target}")

@@ -10,9 +10,9 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.racing import first_to_work
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.channel import check_address, open_channel
-from orchestra.aio.rpc.contract import Call, CallError
+from orchestra.aio.rpc.contract import Call, CallError, Code, Metadata
 from orchestra.aio.rpc.limits import FAILOVER_KEEPALIVE, UNARY_SECONDS_DEFAULT
-from orchestra.aio.rpc.metadata import MASTER_TIME, WARNING, clock_ahead_ns
+from orchestra.aio.rpc.metadata import HAS_OTHERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error
 from orchestra.base.errors import ApiError, TooManyRequests, Unavailable, UsageError
@@ -40,6 +40,10 @@ ELECTION_SECONDS = 5.0
 BACKOFF_MS_MIN = 50
 BACKOFF_MS_MAX = 400
 CLOSE_SECONDS = 2.0
+# With several masters: when a call takes this long, its master is asked for a sign of life, and has that long
+# to give it. Otherwise new calls go to another one, long before the keep-alive ends those that were sent.
+DOUBT_SECONDS = 0.4
+SIGN_SECONDS = 0.8
 
 
 class Endpoint:
@@ -50,7 +54,10 @@ class Endpoint:
         self.channel = open_channel(
             address, keepalive=FAILOVER_KEEPALIVE if several else None, tls=credentials.tls(address)
         )
-        self.metadata = credentials.metadata if any(credentials) else None
+        self.metadata: Callable[[], Metadata] | None = credentials.metadata if any(credentials) else None
+        if several:
+            self.metadata = lambda: (*credentials.metadata(), HAS_OTHERS)
+        self._asking: asyncio.Future[Code] | None = None
         services = api.DESCRIPTOR.services_by_name
         self.objects: ObjectsAsyncStub = stub(self.channel, services["Objects"], self.metadata)
         self.logs: LogsAsyncStub = stub(self.channel, services["Logs"], self.metadata)
@@ -77,7 +84,21 @@ class Endpoint:
 
     async def close(self) -> None:
         """Closes the channel."""
+        if self._asking is not None:
+            self._asking.cancel()
         await self.channel.close()
+
+    def doubt(self, silent: "Callable[[Endpoint], None]") -> None:
+        """Asks the master for a sign of life, and calls `silent` if none comes in time."""
+        if self._asking is None:
+            asking: Any = self.cluster.Version(api.VersionRequest(), timeout=SIGN_SECONDS)
+            self._asking = asyncio.ensure_future(asking.code())
+            self._asking.add_done_callback(partial(self._answered, silent))
+
+    def _answered(self, silent: "Callable[[Endpoint], None]", asking: "asyncio.Future[Code]") -> None:
+        self._asking = None
+        if not asking.cancelled() and asking.result() is Code.DEADLINE_EXCEEDED:
+            silent(self)
 
     def began(self) -> None:
         """A call begins on the channel; end it with ended()."""
@@ -243,6 +264,9 @@ class Connection:
         while True:
             endpoint = await self.endpoint(attempts)
             endpoint.began()
+            doubt = None
+            if len(self._addresses) > 1:
+                doubt = asyncio.get_running_loop().call_later(DOUBT_SECONDS, endpoint.doubt, self.leave)
             try:
                 call: Any = choose(endpoint)(request, timeout=attempts.seconds_left())
                 answer: Res = await call
@@ -253,6 +277,8 @@ class Connection:
                 if not (unsent or api_error.not_done or (not write and isinstance(api_error, Unavailable))):
                     raise api_error from None
             finally:
+                if doubt is not None:
+                    doubt.cancel()
                 endpoint.ended()
             if isinstance(api_error, TooManyRequests):
                 if await attempts.after_limit(api_error.retry_after_ms or 0):

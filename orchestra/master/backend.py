@@ -10,6 +10,7 @@ from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import Store
 from orchestra.store.kv.election import LeaderElection
 from orchestra.store.objects import ObjectStore
+from orchestra.store.replication.contact import Contact
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
@@ -30,6 +31,11 @@ class StoreBackend(Protocol):
     @property
     def members(self) -> Members | None:
         """Membership requests of the API. None on etcd, where the masters are not members of a group."""
+        ...
+
+    @property
+    def contact(self) -> Contact:
+        """Whether this master is in touch with the others."""
         ...
 
     @property

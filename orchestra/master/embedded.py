@@ -62,11 +62,14 @@ class EmbeddedBackend:
         self._began_open = gate is not None and not gate.keys.is_secure
         self._settings = settings
         self._member = member
+        self.contact = member.contact
         self._own = OwnMember(settings, member, ask_hello)
         self._links = links
         self._etcd: EtcdServer | None = None
         self._health = MemberHealth(member, ask_hello)
-        self.members: Members | None = Members(member, member.election, self._health.conditions)
+        self.members: Members | None = Members(
+            member, member.election, self._health.conditions, links.connected if links else None
+        )
         self._backups = self._scheduled_backups()
 
     def _scheduled_backups(self) -> "ScheduledBackups | None":
@@ -150,7 +153,13 @@ class EmbeddedBackend:
             supervisor.start("backups", partial(self._backups.run, recorder, items))
 
     def add_metrics(self, metrics: "Metrics") -> None:
-        """Adds the metrics of scheduled backups to a scrape, if this master takes any."""
+        """Adds the metrics of the log's disk to a scrape, and those of scheduled backups if there are any."""
+        pace = self._member.disk_pace
+        metrics.counter("orchestra_store_syncs_total", "Writes of the log, each with a sync.", pace.writes)
+        metrics.counter("orchestra_store_sync_seconds_total", "The time that they took.", pace.seconds)
+        metrics.counter(
+            "orchestra_store_slow_syncs_total", "Those that took a second or more.", pace.slow_writes
+        )
         if self._backups is not None:
             self._backups.add_metrics(metrics)
 

@@ -22,6 +22,7 @@ from orchestra.store.kv.etcd.presence import Presence
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.errors import mapped
+from orchestra.store.replication.contact import Contact
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
@@ -40,6 +41,8 @@ class EtcdBackend:
 
     def __init__(self, store: EtcdStore, election: EtcdElection, stack: AsyncExitStack, gate: Gate) -> None:
         self.gate = gate
+        # The masters form no group that this one could lose touch with.
+        self.contact = Contact()
         self._store = store
         self._election = election
         self._stack = stack

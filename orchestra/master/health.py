@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.pb import coordination
 from orchestra.store.events import Recorder
-from orchestra.store.replication.conditions import Condition, condition_of
+from orchestra.store.replication.conditions import SLOW_DISK, Condition, condition_of
 from orchestra.store.replication.hello import AskHello
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MemberInfo
@@ -86,15 +86,14 @@ class MemberHealth:
             self._checks[info.id] = reason, checks
             if checks < CHECKS or self._recorded.get(info.id, "") == reason:
                 continue
-            self._recorded[info.id] = reason
+            was, self._recorded[info.id] = self._recorded.get(info.id), reason
             if condition is not None:
                 recorder.record(
                     _subject(info), "Warning", condition.reason, f"master {info.name}: {condition.problem}"
                 )
             else:
-                recorder.record(
-                    _subject(info), "Normal", HEALTHY, f"master {info.name} follows the leader again"
-                )
+                well = "has a disk that keeps up" if was == SLOW_DISK else "follows the leader"
+                recorder.record(_subject(info), "Normal", HEALTHY, f"master {info.name} {well} again")
 
 
 def _subject(info: MemberInfo) -> coordination.Lease:

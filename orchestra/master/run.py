@@ -10,6 +10,7 @@ from orchestra.aio import notify
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.api.grpc.deflection import Deflection
 from orchestra.api.grpc.security.administration import AccessService
 from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
@@ -116,7 +117,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             leader=lambda: election.leader,
             leader_changed=election.changed,
             members=backend.members,
-            guard=PortGuard(gate, RULES),
+            guard=Deflection(PortGuard(gate, RULES), backend.contact),
             tls=gate.keys.dial_tls,
             http1=registry.protocol,
             registry=registry,
@@ -172,6 +173,7 @@ def _start_registry(
         None if settings.etcd else settings.data_dir / FOLDER,
         backend,
         (host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),
+        lambda: backend.contact.problem,
     )
     registry.start(supervisor)
     stack.push_async_callback(registry.close)

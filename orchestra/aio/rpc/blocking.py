@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 # After these times the caller repeats the call on a channel, with the full deadline.
 CONNECT_SECONDS: Final = 0.25
+GREETING_SECONDS: Final = 0.5
 ANSWER_SECONDS: Final = 2.0
 
 _READ_BYTES: Final = 1 << 18
@@ -43,10 +44,20 @@ class BlockingChannel:
     """
 
     def __init__(
-        self, address: str, tls: "Tls | None" = None, seconds: tuple[float, float] | None = None
+        self,
+        address: str,
+        tls: "Tls | None" = None,
+        seconds: tuple[float, float] | None = None,
+        *,
+        has_others: bool = False,
     ) -> None:
-        """Connects to HOST:PORT. `seconds` holds the time limits for connecting and for an answer."""
+        """Connects to HOST:PORT. `seconds` holds the time limits for connecting and for an answer.
+
+        has_others: the caller knows other servers, so one that says nothing at all is given up sooner.
+        """
         connect_seconds, self._seconds = seconds or (CONNECT_SECONDS, ANSWER_SECONDS)
+        # The time limit until the server has sent its first bytes.
+        self._greeting_seconds = GREETING_SECONDS if has_others else self._seconds
         host, _, port = address.rpartition(":")
         if not host or not port.isdecimal() or int(port) > 65535:
             raise Unanswered(f"{address} is not HOST:PORT")
@@ -71,7 +82,7 @@ class BlockingChannel:
         from orchestra.aio.rpc.http2.certificates import cause_of, client_context
 
         with self._socket as plain:
-            plain.settimeout(self._seconds)
+            plain.settimeout(self._greeting_seconds)
             try:
                 self._socket = client_context(tls).wrap_socket(plain, server_hostname=tls.server_name)
             except ssl.SSLError as error:
@@ -108,8 +119,9 @@ class BlockingChannel:
                 left = deadline - time.monotonic()
                 if left <= 0:
                     raise Unanswered("the answer takes too long")
-                self._socket.settimeout(left)
+                self._socket.settimeout(min(left, self._greeting_seconds))
                 data = self._socket.recv(_READ_BYTES)
+                self._greeting_seconds = self._seconds
                 if not data:
                     raise Unanswered("the server has closed the connection")
                 for kind, of, value, ended in http2.receive(data, time.monotonic()):

@@ -6,6 +6,10 @@ from typing import Final
 
 # Sent with an agent's Session call: the address of the master that the agent has just lost.
 LOST_MASTER: Final = "orchestra-lost"
+# Sent with an agent's Session call: if that master still leads, the agent wants its session relayed to it.
+WANTS_RELAY: Final = "orchestra-wants-relay"
+# Sent with a call by a client that knows other masters: one that cannot serve it now says so at once.
+HAS_OTHERS: Final = ("orchestra-has-others", "true")
 # Sent with a call that a master forwards to the leader: the forwarding master. It is not forwarded again.
 FORWARDED_BY: Final = "orchestra-forwarded-by"
 # Sent with a response: the master's time. Units: nanoseconds since the Unix epoch.

@@ -56,6 +56,9 @@ class StoreMember(Protocol):
     def cluster_id(self) -> str: ...
 
     @property
+    def member_id(self) -> str: ...
+
+    @property
     def leader(self) -> int:
         """The leader's id, 0 while there is none."""
         ...
@@ -87,8 +90,14 @@ class Members:
         member: StoreMember,
         election: LeaderElection,
         conditions: Callable[[], Mapping[int, Condition]] = dict,
+        connected: Callable[[], frozenset[int]] | None = None,
     ) -> None:
-        """Creates the service. `conditions` returns the problems of the unhealthy members, by id."""
+        """Creates the service.
+
+        `conditions` returns the problems of the unhealthy members, by id. `connected` returns the members
+        that this one has a link to.
+        """
+        self._connected = connected
         self._member = member
         self._election = election
         self._conditions = conditions
@@ -111,6 +120,8 @@ class Members:
             )
             if active is not None:
                 member.active = info.id in active
+            if self._connected is not None and member.id != self._member.member_id:
+                member.unreached = info.id not in self._connected()
             if condition := conditions.get(info.id):
                 member.reason, member.problem = condition.reason, condition.problem
         return response

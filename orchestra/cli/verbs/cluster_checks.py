@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
 from typing import Final, TypeVar
 
 from orchestra import __version__
@@ -10,9 +10,9 @@ from orchestra.base.errors import ApiError, Forbidden, NotSupported, OrchestraEr
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.errors import is_unreached
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.member import members_seen
+from orchestra.cli.verbs.member import members_at, members_seen
 from orchestra.client import Client
-from orchestra.hosts.doctor import cluster
+from orchestra.hosts.doctor import cluster, masters
 from orchestra.hosts.doctor.facts import Offset
 from orchestra.hosts.doctor.findings import Finding
 from orchestra.hosts.doctor.volumes import volume_findings
@@ -39,6 +39,7 @@ class ClusterChecks:
 
     def __init__(self, session: Session) -> None:
         self._session = session
+        self._members: Sequence[api.ClusterMember] = ()
         self.exists = True
         self.findings: list[Finding] = []
         self.skipped: list[str] = []
@@ -50,7 +51,10 @@ class ClusterChecks:
             version = (await session.client.version()).version
             members = await self._ask("the masters", members_seen(session))
             listed = members.members if members else ()
-            self.findings += cluster.master_findings(listed)
+            self._members = listed
+            views = await self._views(listed)
+            self.findings += masters.master_findings(listed, views)
+            self.findings += masters.link_findings(views)
             if listed and not any(each.leader for each in listed):
                 self.skipped.append("nodes and pods (no master leads)")
                 return
@@ -62,6 +66,16 @@ class ClusterChecks:
             return
         ahead, blur = session.now_ns() / NS_PER_SECOND - time.time(), time.monotonic() - began + 1
         self.clock = Offset(ahead - blur, ahead + blur)
+
+    async def _views(self, members: Sequence[api.ClusterMember]) -> masters.Views:
+        """Asks each master of a group how it sees the members."""
+        asked = [member for member in members if member.api_address and len(members) > 1]
+        answers = await asyncio.gather(*(members_at(self._session, each.api_address) for each in asked))
+        return {
+            member.id: answer.members
+            for member, answer in zip(asked, answers, strict=True)
+            if answer and answer.members
+        }
 
     def _failed(self, error: OrchestraError) -> None:
         if is_unreached(error) and not self._session.settings.server_named:
@@ -80,6 +94,7 @@ class ClusterChecks:
         client = self._session.client
         if status := await self._ask("the master's parts", client.status()):
             self.findings += cluster.actor_findings(status)
+            self.findings += masters.detour_findings(status.detours, self._members)
         nodes = await self._ask("the nodes", client.list(NODE))
         if nodes is not None:
             self.findings += cluster.node_findings(nodes.items)

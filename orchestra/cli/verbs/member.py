@@ -71,11 +71,15 @@ async def members_seen(session: Session) -> api.MembersResponse:
     if leader is not None:
         if leader.HasField("active"):
             return answer
-        seen = await _members_at(session, leader.api_address) if leader.api_address else None
+        seen = await members_at(session, leader.api_address) if leader.api_address else None
         if seen is not None and seen.members:
             return seen
     reached = [member for member in answer.members if member.api_address]
-    answers = await asyncio.gather(*(_members_at(session, member.api_address) for member in reached))
+    answers = await asyncio.gather(*(members_at(session, member.api_address) for member in reached))
+    for seen in filter(None, answers):
+        # The master that answered first may be the only one that does not know the leader.
+        if any(member.leader and member.active for member in seen.members):
+            return seen
     for member, seen in zip(reached, answers, strict=True):
         member.active = seen is not None
         own = next((each for each in seen.members if each.id == member.id), None) if seen else None
@@ -84,7 +88,7 @@ async def members_seen(session: Session) -> api.MembersResponse:
     return answer
 
 
-async def _members_at(session: Session, address: str) -> api.MembersResponse | None:
+async def members_at(session: Session, address: str) -> api.MembersResponse | None:
     """The members as one master sees them, None if it does not answer."""
     from orchestra.client import Client
 

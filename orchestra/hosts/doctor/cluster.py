@@ -22,27 +22,6 @@ _CONDITIONS: Final = {
 }
 
 
-def master_findings(members: Sequence[api.ClusterMember]) -> Iterator[Finding]:
-    """Yields the faults of the masters as a group. `members` is empty if they keep their data in etcd."""
-    if members and not any(member.leader for member in members):
-        remedy = "start more than half of the masters; if they are lost, see docs/masters.md"
-        yield Finding("no master leads, so nothing can change", remedy, True)
-    for member in members:
-        name = member.name or member.id
-        remedy = f"start it, or run `orchestra member remove {name}` if it is gone for good"
-        if not member.started:
-            yield Finding(f"master {name} has never started", remedy, False)
-        elif member.HasField("active") and not member.active:
-            why = f" ({member.problem})" if member.problem else ""
-            yield Finding(f"master {name} at {member.api_address} does not answer{why}", remedy, False)
-        elif member.problem:
-            yield Finding(f"master {name} has a problem: {member.problem}", _THERE, False)
-    voters = sum(not member.learner for member in members)
-    if voters and voters % 2 == 0:
-        problem = f"{voters} masters bear the loss of no more machines than {voters - 1} would"
-        yield Finding(problem, "add a master, or remove one", False)
-
-
 def actor_findings(status: api.ClusterStatusResponse) -> Iterator[Finding]:
     for actor in status.actors:
         if not actor.running and actor.last_error:

@@ -3,11 +3,13 @@
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple, Self, TypeVar
 
 from yarl import URL
 
+from orchestra.aio.rpc.metadata import HAS_OTHERS
 from orchestra.aio.waiting import to_its_end
 from orchestra.images.distribution.endpoints import Endpoint
 from orchestra.images.distribution.errors import RegistryError
@@ -47,6 +49,8 @@ class Registry:
     """
 
     def __init__(self, endpoints: Sequence[Endpoint]) -> None:
+        if len(endpoints) > 1 and all(each.in_cluster for each in endpoints):
+            endpoints = [replace(each, headers=(*each.headers, HAS_OTHERS)) for each in endpoints]
         self._sessions = [Session(each) for each in endpoints]
 
     async def __aenter__(self) -> Self:

@@ -11,7 +11,7 @@ from yarl import URL
 
 from orchestra.aio.rpc.contract import Context, Metadata, Method, Origin
 from orchestra.aio.rpc.http2.link import peer_of
-from orchestra.aio.rpc.metadata import AUTHORIZATION, IMPERSONATE_GROUP, IMPERSONATE_USER
+from orchestra.aio.rpc.metadata import AUTHORIZATION, HAS_OTHERS, IMPERSONATE_GROUP, IMPERSONATE_USER
 from orchestra.base.errors import (
     ApiError,
     BadRequest,
@@ -113,6 +113,8 @@ class Server:
         response: web.StreamResponse
         try:
             self._refuse_browsers(request, call.origin())
+            if (problem := self._service.out_of_touch()) and HAS_OTHERS[0] in request.headers:
+                raise Unavailable(problem)
             exchange = (
                 IssuerExchange(self._service.gate, request)
                 if request.path in ISSUER_PATHS

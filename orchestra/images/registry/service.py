@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -33,11 +33,19 @@ class RegistryService:
     """Holds the parts of a master's registry together, and runs its replication and garbage collection.
 
     `folder` is None for a master without a disk. `hosts` are the names by which local callers may address it.
+    `out_of_touch` returns why the master cannot serve now, or "".
     """
 
     def __init__(
-        self, store: Store, gate: Gate, folder: Path | None, masters: Masters, hosts: Sequence[str]
+        self,
+        store: Store,
+        gate: Gate,
+        folder: Path | None,
+        masters: Masters,
+        hosts: Sequence[str],
+        out_of_touch: Callable[[], str] = str,
     ) -> None:
+        self.out_of_touch = out_of_touch
         self.gate = gate
         self.hosts = hosts
         self.has_disk = folder is not None

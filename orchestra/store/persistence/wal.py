@@ -314,4 +314,4 @@ def _is_segment(name: str) -> bool:
 
 
 def _full(path: Path, error: OSError) -> str:
-    return f"no space left for {path} ({error.strerror}): writes are refused until there is; reads still work"
+    return f"no space left for {path} ({error.strerror})"

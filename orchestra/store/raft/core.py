@@ -41,7 +41,8 @@ class RaftCore:
     """A member of a Raft group, without I/O.
 
     The driver calls `ready`, does what the Ready says, in its order, and calls `advance`. In between it may
-    call any other method. There is one Ready at a time.
+    call any other method. There is one Ready at a time. While the disk is busy with it, `interim` hands out
+    what needs no disk, as etcd's asynchronous storage writes do.
     """
 
     def __init__(self, settings: RaftSettings, restored: Restored, rng: Rng) -> None:
@@ -56,6 +57,7 @@ class RaftCore:
         if settings.lease_reads and hard_state.term:
             self._state.no_vote_until = settings.election_ticks
         self._handed: Ready | None = None
+        self._interim: Ready | None = None
         restart_timer(self._state)
 
     # Input.
@@ -250,14 +252,16 @@ class RaftCore:
         """There is no snapshot now: one is wanted again after an election timeout."""
         snapshots.failed(self._state, node)
 
+    def set_stalled(self, stalled: bool) -> None:
+        """Says whether the disk is full or hangs. Then this member follows in memory and does not stand."""
+        self._state.stalled = stalled
+
     def abandon_incoming(self) -> Ready:
         """The disk is too full for the chunks of the current Ready, or to install the snapshot.
 
         Returns the Ready to do instead. The leader sends the snapshot again later.
         """
-        if self._handed is None:
-            raise AssertionError("there is no current Ready")
-        self._handed = snapshots.abandon(self._state, self._handed)
+        self._handed = snapshots.abandon(self._state, self.current)
         return self._handed
 
     def compact(self, index: int) -> None:
@@ -285,11 +289,38 @@ class RaftCore:
         self._handed = output.make_ready(self._state)
         return self._handed
 
+    @property
+    def current(self) -> Ready:
+        """The Ready that is being written, without what `interim` has taken over."""
+        if self._handed is None:
+            raise AssertionError("there is no current Ready")
+        return self._handed
+
+    @property
+    def has_interim(self) -> bool:
+        """Whether `interim` may be called for the Ready that was just handed out.
+
+        Not so for the only member: it commits entries before they are durable, and nobody waits for it.
+        """
+        return not self._state.is_alone
+
+    def interim(self) -> Ready | None:
+        """What can be done while the current Ready is written: it has nothing to write. None if nothing.
+
+        Call `advance` for it before the next one, and before that of `current`.
+        """
+        self._handed = output.only_writes(self._state, self.current)
+        self._interim = output.make_interim(self._state)
+        return self._interim
+
     def advance(self, ready: Ready) -> None:
         """The driver has done all of `ready`."""
-        if ready is not self._handed:
+        if ready is self._handed:
+            self._handed = None
+        elif ready is self._interim:
+            self._interim = None
+        else:
             raise AssertionError("this is not the current Ready")
-        self._handed = None
         output.done(self._state, ready)
 
     # State.
@@ -318,6 +349,17 @@ class RaftCore:
     def commit(self) -> int:
         """The last entry known to be committed."""
         return self._state.log.commit
+
+    @property
+    def durable(self) -> int:
+        """The last entry on this member's disk. It may be lower than `applied`."""
+        return self._state.log.durable
+
+    @property
+    def is_dispensable(self) -> bool:
+        """Whether this member leads, and those of its followers that work are a majority without it."""
+        working = {node: progress.is_working for node, progress in self._state.followers.items()}
+        return decided(self._state.log.configuration, working) is True
 
     @property
     def applied(self) -> int:
@@ -361,6 +403,6 @@ class RaftCore:
         """The progress of all followers; empty on any member but the leader."""
         learners = self._state.log.configuration.learners
         return [
-            FollowerProgress(node, p.match, p.next, p.state.value, p.heard_lately, node in learners)
+            FollowerProgress(node, p.match, p.next, p.state.value, p.is_working, node in learners)
             for node, p in self._state.followers.items()
         ]

@@ -21,22 +21,32 @@ _STAGGER_TICKS = 2
 _GRANTED_TICKS = 3
 # The number of elections with short timeouts after the loss of a leader.
 _FAST_ELECTIONS = 6
+# A slow write of the vote prolongs an election by at most this many election timeouts.
+_PATIENCE_TIMEOUTS = 10
 
 
 def may_stand(state: State) -> bool:
-    """Whether this member can be a candidate: it is a voter, and is not installing a snapshot.
+    """Whether this member can be a candidate: it is a voter with a working disk, and installs no snapshot.
 
     One that is being removed can, until the removal is known to be committed: perhaps no other member can win
     (thesis §4.2.2).
     """
-    return state.install is None and any(
-        state.node in configuration.all_voters
-        for configuration in state.log.configurations_from(state.log.commit)
+    return (
+        state.install is None
+        and not state.stalled
+        and any(
+            state.node in configuration.all_voters
+            for configuration in state.log.configurations_from(state.log.commit)
+        )
     )
 
 
 def tick_election(state: State) -> None:
     """Starts an election when the leader has been silent for too long (paper §5.2)."""
+    if state.is_vote_unsaved and state.leader == NO_NODE:
+        # The others' disks may be as slow as this one: the election gets that much more time.
+        state.elapsed = max(state.elapsed - 1, -_PATIENCE_TIMEOUTS * state.settings.election_ticks)
+        return
     state.elapsed += 1
     if state.suspect_ticks:
         state.suspect_ticks -= 1
@@ -44,12 +54,24 @@ def tick_election(state: State) -> None:
             state.elapsed = state.timeout
     if state.elapsed < state.timeout:
         return
-    if may_stand(state):
+    if may_stand(state) and not state.is_vote_unsaved:
         campaign(state, pre=state.settings.pre_vote)
     else:
         state.leader = NO_NODE
         abandon_reads(state)
         restart_timer(state)
+
+
+def announce_term(state: State) -> None:
+    """Tells the others of a candidate's term while its vote is slow to be written, lest they stand too.
+
+    A refused pre-vote does that: it promises nothing, and every version understands it.
+    """
+    if state.role is not Role.CANDIDATE or state.elapsed >= 0 or state.announced_term == state.term:
+        return
+    state.announced_term = state.term
+    for node in sorted(state.log.configuration.all_voters - {state.node}):
+        state.out.append(VoteResponse(state.node, node, state.term, granted=False, pre=True))
 
 
 def suspect(state: State, node: int) -> None:
@@ -156,11 +178,22 @@ def handle_vote_response(state: State, message: VoteResponse) -> None:
     """Counts a vote of the current election."""
     asked = Role.PRE_CANDIDATE if message.pre else Role.CANDIDATE
     if state.role is not asked:
+        if state.ballot and not message.pre:
+            _count_late(state, message)
         return
     if message.pre and message.granted and message.term != state.term + 1:
         return
     state.votes.setdefault(message.frm, message.granted)
     _count(state)
+
+
+def _count_late(state: State, message: VoteResponse) -> None:
+    """Counts a vote that has come after the timeout. A pre-vote changes neither term, vote nor log, so it
+    is as good as before.
+    """
+    state.ballot.setdefault(message.frm, message.granted)
+    if decided(state.log.configuration, state.ballot):
+        become_leader(state)
 
 
 def handle_timeout_now(state: State, message: TimeoutNow) -> None:

@@ -140,8 +140,9 @@ def message_to_wire(message: Message) -> pb.PeerMessage:
             )
         case Heartbeat(term=term, commit=commit, round=round_):
             return pb.PeerMessage(heartbeat=pb.Heartbeat(term=term, commit=commit, round=round_))
-        case HeartbeatResponse(term=term, round=round_):
-            return pb.PeerMessage(heartbeat_response=pb.HeartbeatResponse(term=term, round=round_))
+        case HeartbeatResponse(term=term, round=round_, received=received, stalled=stalled):
+            response = pb.HeartbeatResponse(term=term, round=round_, received=received, stalled=stalled)
+            return pb.PeerMessage(heartbeat_response=response)
         case ReadRequest(term=term, id=id_):
             return pb.PeerMessage(read_request=pb.ReadRequest(term=term, id=id_))
         case ReadResponse(term=term, id=id_, index=index):
@@ -225,7 +226,9 @@ _FROM_WIRE: dict[str, Callable[..., Message]] = {
     "append_request": _append_request,
     "append_response": _append_response,
     "heartbeat": lambda wire, frm, to: Heartbeat(frm, to, wire.term, wire.commit, wire.round),
-    "heartbeat_response": lambda wire, frm, to: HeartbeatResponse(frm, to, wire.term, wire.round),
+    "heartbeat_response": lambda wire, frm, to: HeartbeatResponse(
+        frm, to, wire.term, wire.round, wire.received, wire.stalled
+    ),
     "vote_request": _vote_request,
     "vote_response": lambda wire, frm, to: VoteResponse(frm, to, wire.term, wire.granted, wire.pre),
     "snapshot_chunk": _snapshot_chunk,

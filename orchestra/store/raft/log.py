@@ -232,11 +232,12 @@ class RaftLog:
         self._before = self._undo = None
 
     def compact(self, index: int) -> None:
-        """Drops applied entries up to `index`. Raises: ValueError."""
+        """Drops applied entries up to `index`, as far as they are durable. Raises: ValueError."""
+        if index > max(self.applied, self._start[0]):
+            raise ValueError(f"cannot drop entry {index}: only {self.applied} is applied")
+        index = min(index, self.durable)
         if index <= self._start[0]:
             return
-        if index > self.applied:
-            raise ValueError(f"cannot drop entry {index}: only {self.applied} is applied")
         term = self.term_at(index)
         assert term is not None
         del self._entries[: index - self._start[0]]

@@ -169,6 +169,11 @@ class HeartbeatResponse:
     to: int
     term: int
     round: int = 0
+    # The last entry that matches in memory, while that is not durable; else 0. It counts for no commit: it
+    # only tells the leader where to go on, so that the follower keeps up although its disk does not.
+    received: int = 0
+    # Whether the follower's disk is full, or hangs.
+    stalled: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,7 +301,10 @@ class Ready:
 
 @dataclass(frozen=True, slots=True)
 class FollowerProgress:
-    """A follower as the leader sees it. state: probe, replicate or snapshot. active: heard from lately."""
+    """A follower as the leader sees it. state: probe, replicate or snapshot.
+
+    active: it was heard from lately, and its disk takes writes.
+    """
 
     node: int
     match: int
@@ -326,6 +334,8 @@ class RaftSettings:
     inflight_bytes_max: int = 8 * 1024 * 1024
     # Bounds the uncommitted entries of a leader.
     uncommitted_bytes_max: int = 64 * 1024 * 1024
+    # Bounds the entries that a follower takes while its disk is busy with one Ready.
+    unwritten_bytes_max: int = 32 * 1024 * 1024
     # Bounds the committed entries of one Ready.
     apply_bytes_max: int = 1024 * 1024
     # Bounds the unanswered snapshot chunks to one follower.

@@ -1,13 +1,16 @@
 """Makes each Ready, and handles its completion."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from orchestra.store.raft.election import announce_term
 from orchestra.store.raft.membership import forget_leaving, leave_if_removed
 from orchestra.store.raft.model import (
     AppendResponse,
     Entry,
     HardState,
+    HeartbeatResponse,
     Message,
+    ReadRequest,
     ReadState,
     Ready,
     SnapshotResponse,
@@ -23,6 +26,8 @@ from orchestra.store.raft.state import State
 # Messages that rely on durable state. All others may be sent before the sync, unless the term has changed
 # (thesis §10.2.1).
 _NEED_SYNC = (AppendResponse, SnapshotResponse, VoteRequest, VoteResponse)
+# The most messages that wait for the next sync. Later ones say all that earlier ones did.
+_HELD_MAX = 64
 
 
 def make_ready(state: State) -> Ready | None:
@@ -31,8 +36,8 @@ def make_ready(state: State) -> Ready | None:
         _lead(state)
     flush_reads(state)
     log = state.log
-    changed = state.term != state.saved.term or state.vote != state.saved.vote
-    entries = log.hand_out()
+    changed = state.is_vote_unsaved
+    entries, state.unwritten_bytes = log.hand_out(), 0
     if entries and state.is_leader and state.is_alone:
         # They are applied after the sync, so the only member can commit them now.
         commit(state, log.last_index)
@@ -41,9 +46,7 @@ def make_ready(state: State) -> Ready | None:
     hard_state = None
     if changed or (entries and known != state.saved.commit and not state.is_alone):
         hard_state = HardState(state.term, state.vote, known)
-    committed: list[Entry] = []
-    if log.commit > log.applied and state.install is None:
-        committed = log.slice(log.applied + 1, state.settings.apply_bytes_max, log.commit)
+    committed = _to_apply(state)
     if not (
         entries
         or committed
@@ -70,6 +73,58 @@ def make_ready(state: State) -> Ready | None:
     )
     state.out, state.chunks, state.snapshots_wanted, state.reads.answers = [], [], [], []
     return ready
+
+
+def _to_apply(state: State) -> list[Entry]:
+    log = state.log
+    if log.commit > log.applied and state.install is None:
+        return log.slice(log.applied + 1, state.settings.apply_bytes_max, log.commit)
+    return []
+
+
+def only_writes(state: State, ready: Ready) -> Ready:
+    """Takes back what need not wait for the disk, for `make_interim` to hand out. Returns the rest."""
+    if not (ready.committed or ready.reads or ready.snapshots_wanted):
+        return ready
+    state.reads.answers[:0] = ready.reads
+    state.snapshots_wanted[:0] = ready.snapshots_wanted
+    return replace(ready, committed=(), reads=(), snapshots_wanted=())
+
+
+def make_interim(state: State) -> Ready | None:
+    """Collects what relies on no write of this member, for `RaftCore.interim`.
+
+    A committed entry is durable on a majority, so it may be applied before it is durable here (thesis
+    §10.2.1).
+    """
+    if state.is_leader:
+        _lead(state)
+    flush_reads(state)
+    announce_term(state)
+    now: list[Message] = []
+    held: list[Message] = []
+    for message in state.out:
+        (held if _waits_for_disk(state, message) else now).append(message)
+    state.out = held[-_HELD_MAX:]
+    committed, reads, wanted = _to_apply(state), state.reads.answers, state.snapshots_wanted
+    if not (now or committed or reads or wanted):
+        return None
+    state.snapshots_wanted, state.reads.answers = [], []
+    return Ready(send_now=now, committed=committed, reads=reads, snapshots_wanted=wanted)
+
+
+def _waits_for_disk(state: State, message: Message) -> bool:
+    if isinstance(message, VoteResponse) and not message.granted:
+        return False
+    if isinstance(message, VoteRequest | VoteResponse):
+        # A pre-vote promises nothing. But one that overtook a vote would end the election that this is for.
+        return not message.pre or state.is_vote_unsaved
+    if isinstance(message, AppendResponse):
+        return not message.refused
+    if isinstance(message, SnapshotResponse):
+        return True
+    # Only a lone voter leads before its term is durable. What a follower says here is true in any case.
+    return state.is_vote_unsaved and not isinstance(message, HeartbeatResponse | ReadRequest)
 
 
 def _lead(state: State) -> None:

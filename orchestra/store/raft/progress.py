@@ -61,9 +61,11 @@ class Progress:
         "must_send",
         "next",
         "paused",
+        "received",
         "refusals",
         "sending",
         "snapshot_after_tick",
+        "stalled",
         "state",
         "was_active",
     )
@@ -72,6 +74,10 @@ class Progress:
         """Starts by probing the follower at `next_index` (paper §5.3)."""
         # The last entry that the follower is known to have.
         self.match = 0
+        # The last entry that it has in memory only, 0 if there is none. It loses that in a restart.
+        self.received = 0
+        # Whether its disk is full, or hangs.
+        self.stalled = False
         # The next entry to send.
         self.next = next_index
         self.state = ProgressState.PROBE
@@ -94,15 +100,20 @@ class Progress:
         """Whether the leader has heard from it, now or before the last quorum check."""
         return self.active or self.was_active
 
+    @property
+    def is_working(self) -> bool:
+        """Whether the leader has heard from it lately, and its disk takes writes."""
+        return self.heard_lately and not self.stalled
+
     def probe(self) -> None:
         """Sends one message at a time, from the last match on."""
         self._become(ProgressState.PROBE)
-        self.next = self.match + 1
+        self.next = max(self.match, self.received) + 1
 
     def replicate(self) -> None:
         """Sends without waiting."""
         self._become(ProgressState.REPLICATE)
-        self.next = self.match + 1
+        self.next = max(self.match, self.received) + 1
 
     def want_snapshot(self) -> None:
         """Waits until the follower has a snapshot."""

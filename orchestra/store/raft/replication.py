@@ -12,8 +12,8 @@ from orchestra.store.raft.state import State
 
 def handle_append(state: State, message: AppendRequest) -> None:
     """Appends the entries if the log has the one before them; replaces conflicting ones (paper §5.3)."""
-    if state.install is not None:
-        # The leader sends again once the snapshot is installed.
+    if state.install is not None or state.unwritten_bytes > state.settings.unwritten_bytes_max:
+        # The leader sends again once the disk has caught up.
         return
     log = state.log
     prev_index = message.prev_index
@@ -37,6 +37,7 @@ def handle_append(state: State, message: AppendRequest) -> None:
             log.truncate(entries[0].index)
     if entries:
         log.extend(entries)
+        state.unwritten_bytes += size_of(entries)
     last = prev_index + len(message.entries)
     # Later entries of this log may be of another leader (paper figure 2, step 5).
     log.commit_to(min(message.commit, last))
@@ -44,6 +45,7 @@ def handle_append(state: State, message: AppendRequest) -> None:
 
 
 def _accept(state: State, message: AppendRequest, index: int) -> None:
+    state.received = max(state.received, index)
     state.out.append(AppendResponse(state.node, message.frm, state.term, index))
 
 
@@ -51,7 +53,10 @@ def handle_heartbeat(state: State, message: Heartbeat) -> None:
     """Commits up to the leader's commit index, and answers."""
     if state.install is None:
         state.log.commit_to(message.commit)
-    state.out.append(HeartbeatResponse(state.node, message.frm, state.term, message.round))
+    received = state.received if state.received > state.log.durable else 0
+    state.out.append(
+        HeartbeatResponse(state.node, message.frm, state.term, message.round, received, state.stalled)
+    )
 
 
 # The leader.
@@ -90,6 +95,7 @@ def _go_back(state: State, progress: Progress, message: AppendResponse) -> None:
     if message.index != progress.next - 1:
         # The answer to an older message.
         return
+    progress.received = 0
     last_common = message.hint_index
     if message.hint_term:
         last_common, _ = state.log.newest_not_above(message.hint_index, message.hint_term)
@@ -105,6 +111,11 @@ def handle_heartbeat_response(state: State, message: HeartbeatResponse) -> None:
         return
     progress.active = True
     progress.paused = False
+    progress.received, progress.stalled = message.received, message.stalled
+    if message.received > progress.match:
+        if progress.state is ProgressState.PROBE and message.received + 1 >= state.log.first_index:
+            progress.replicate()
+        progress.arrived(message.received)
     settings = state.settings
     if progress.state is ProgressState.REPLICATE and progress.is_full(
         settings.inflight_max, settings.inflight_bytes_max

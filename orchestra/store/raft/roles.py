@@ -33,10 +33,11 @@ def _reset(state: State, term: int, leader: int) -> None:
         state.term = term
         # A new vote for each term (paper §5.2).
         state.vote = NO_NODE
+        state.received = 0
     if state.is_leader or state.leader != leader:
         abandon_reads(state)
     state.leader = leader
-    state.votes = {}
+    state.votes, state.ballot = {}, {}
     state.followers = {}
     state.leaving = {}
     state.snapshots_wanted = []
@@ -60,7 +61,9 @@ def become_follower(state: State, term: int, leader: int, *, keep_timer: bool = 
 
 def become_pre_candidate(state: State) -> None:
     """Starts a pre-vote: term and vote do not change (thesis §9.6)."""
+    ballot = state.ballot
     _reset(state, state.term, NO_NODE)
+    state.ballot = ballot
     restart_timer(state)
     state.role = Role.PRE_CANDIDATE
     state.votes[state.node] = True
@@ -72,7 +75,7 @@ def become_candidate(state: State) -> None:
     restart_timer(state)
     state.role = Role.CANDIDATE
     state.vote = state.node
-    state.votes[state.node] = True
+    state.votes = state.ballot = {state.node: True}
 
 
 def become_leader(state: State) -> None:

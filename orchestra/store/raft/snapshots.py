@@ -30,7 +30,7 @@ _REFUSALS_MAX = 4
 
 def handle_chunk(state: State, message: SnapshotChunk) -> None:
     """Takes the next chunk. After the last one the snapshot is installed."""
-    if state.install is not None:
+    if state.install is not None or state.stalled:
         return
     log, mark = state.log, message.mark
     if log.term_at(mark.index) == mark.term:

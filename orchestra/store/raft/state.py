@@ -102,6 +102,17 @@ class State:
     # With lease reads: no votes before this tick, as the leader may have a lease from before the restart.
     no_vote_until: int = 0
     votes: dict[int, bool] = field(default_factory=dict)
+    # The votes of this member's candidacy in the current term. They outlast its timeout, until it follows or
+    # leads: a voter with a slow disk answers late.
+    ballot: dict[int, bool] = field(default_factory=dict)
+    # The last term that `announce_term` has told the others of.
+    announced_term: int = 0
+    # Whether the disk is full, or hangs.
+    stalled: bool = False
+    # On a follower: the last entry known to match the log of this term's leader, durable or not.
+    received: int = 0
+    # The size of what a follower has appended since the last Ready.
+    unwritten_bytes: int = 0
     # On the leader: all members that receive the log, ascending.
     followers: dict[int, Progress] = field(default_factory=dict)
     # On the leader: removed members that may not know it yet, with the tick of the removal.
@@ -133,6 +144,11 @@ class State:
         """Whether this is the only member, so that durable entries are committed."""
         configuration = self.log.configuration
         return configuration.everyone == {self.node}
+
+    @property
+    def is_vote_unsaved(self) -> bool:
+        """Whether the term or the vote is not durable yet."""
+        return self.term != self.saved.term or self.vote != self.saved.vote
 
     @property
     def has_committed_own_term(self) -> bool:

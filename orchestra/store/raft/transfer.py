@@ -18,7 +18,7 @@ def transfer(state: State, to: int) -> None:
         node: progress
         for node, progress in state.followers.items()
         if node in state.log.configuration.voters
-        and progress.heard_lately
+        and progress.is_working
         and progress.state is ProgressState.REPLICATE
     }
     if to == NO_NODE:

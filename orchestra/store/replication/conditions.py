@@ -1,4 +1,4 @@
-"""Why a member does not follow the leader, found from its answer to Hello."""
+"""The problems that a member may have: with its disk, or with following the leader."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -9,6 +9,8 @@ from orchestra.base.errors import ApiError, PreconditionFailed
 from orchestra.pb import raft_v1_pb2 as pb
 
 DISK_FULL: Final = "DiskFull"
+DISK_HANGS: Final = "DiskHangs"
+SLOW_DISK: Final = "SlowDisk"
 CATCHING_UP: Final = "CatchingUp"
 NOT_FOLLOWING: Final = "NotFollowing"
 STARTING: Final = "Starting"
@@ -37,7 +39,7 @@ def condition_of(member: int, address: str, answer: pb.HelloResponse | ApiError)
     if answer.member != member:
         who = f"master {answer.member:016x}" if answer.member else "a master without data"
         return Condition(OTHER_MEMBER, f"{who} answers at {address}: has its address changed, or its disk?")
-    if answer.reason:
+    if answer.reason not in ("", SLOW_DISK):
         return Condition(answer.reason, answer.problem)
     return Condition(NOT_FOLLOWING, "it runs, but the leader does not hear from it")
 
@@ -45,3 +47,15 @@ def condition_of(member: int, address: str, answer: pb.HelloResponse | ApiError)
 def catching_up(missing: int) -> Condition:
     """The condition of a member that lacks many log entries."""
     return Condition(CATCHING_UP, f"it is {missing} entries behind the leader")
+
+
+def slow_disk(seconds: float) -> Condition:
+    """The condition of a member whose longest recent write of its log took that long."""
+    return Condition(
+        SLOW_DISK, f"its disk is slow: a sync of its log took {seconds:.1f} s within the last minute"
+    )
+
+
+def disk_hangs(seconds: float) -> Condition:
+    """The condition of a member that has waited that long for one write of its log."""
+    return Condition(DISK_HANGS, f"its disk hangs: a sync of its log has not ended after {seconds:.0f} s")

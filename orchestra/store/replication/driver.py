@@ -1,4 +1,8 @@
-"""The loop that moves entries through a member: persist, sync, send, apply, advance."""
+"""The loop that moves entries through a member: persist, sync, send, apply, advance.
+
+While a write takes long, a second task does all that needs no disk: heartbeats, reads, replication, and
+applying what the others have committed. So a slow disk delays only the writes that it is needed for.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
@@ -11,14 +15,13 @@ from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.errors import DiskFull
 from orchestra.store.raft.core import RaftCore
-from orchestra.store.raft.errors import NotCaughtUp
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, Ready, Role, SnapshotMark
 from orchestra.store.replication.applier import SLICE_ENTRIES, Applier
 from orchestra.store.replication.datadir import DataDirectory
 from orchestra.store.replication.forwarding import Forwarding
 from orchestra.store.replication.incoming import IncomingSnapshot
 from orchestra.store.replication.io import IoThread
-from orchestra.store.replication.leader_placement import LeaderPlacement
+from orchestra.store.replication.leadership import Leadership
 from orchestra.store.replication.links import Links
 from orchestra.store.replication.log_writer import LogWriter
 from orchestra.store.replication.messages import (
@@ -36,6 +39,8 @@ from orchestra.store.replication.ticking import Ticking
 from orchestra.store.replication.trimming import Trimming
 
 INBOX_MAX = 16384
+# The loop just waits for a write that ends sooner: what arrives meanwhile then shares the next one.
+INTERIM_SECONDS = 0.01
 
 T = TypeVar("T")
 log = get_logger("cluster.driver")
@@ -54,6 +59,14 @@ class DriverEvents(Protocol):
 
     def applied(self, entries: Sequence[Entry]) -> None:
         """The machine has applied these entries."""
+        ...
+
+    def written(self) -> None:
+        """More of the log may be durable."""
+        ...
+
+    def ticked(self) -> None:
+        """A tick has passed. The only member of a cluster has no ticks."""
         ...
 
     def installed(self, mark: SnapshotMark) -> None:
@@ -78,7 +91,11 @@ class Driver:
         settings: MemberSettings,
         log_io: IoThread,
         events: DriverEvents,
+        watch: Callable[[asyncio.Task[None]], None],
     ) -> None:
+        """Creates the driver. `watch` is given its further tasks, to notice if one fails."""
+        self._watch = watch
+        self._interim: asyncio.Task[None] | None = None
         self.core = core
         self._directory = directory
         self._applier = applier
@@ -95,7 +112,7 @@ class Driver:
         )
         self._forwarding = Forwarding(core, self._proposals, links.send, lambda: applier.term)
         self._incoming = IncomingSnapshot(directory, log_io)
-        self._placement = LeaderPlacement(core.node)
+        self.leadership = Leadership(core, links, self.writer)
         self._trimming = Trimming(applier.machine.applied_index, settings)
         self._ticking = Ticking(settings.tick_ms / 1000, self._wakeup.wake)
         self._inbox: list[PeerMessage] = []
@@ -119,14 +136,11 @@ class Driver:
         while not self._stopping:
             while (ready := core.ready()) is not None:
                 links.send(ready.send_now)
-                if ready.chunks:
-                    ready = await self._take_snapshot(ready)
-                if await self._persist(ready):
-                    links.send(ready.send_after_sync)
-                    self._requests.batching.seen(len(self._proposals))
-                    await self._apply(ready)
-                    core.advance(ready)
-                    self._follow_up(ready)
+                if not (ready.entries or ready.hard_state or ready.chunks):
+                    await self._finish(ready)
+                elif await self._persist(ready):
+                    await self._finish(core.current)
+                    self._events.written()
                 if self._stopping:
                     break
                 self._take_in()
@@ -161,9 +175,9 @@ class Driver:
         for message in messages:
             # Probes measure the network. In the inbox they would wait for the disk.
             if type(message) is Probe:
-                self._probed(message)
+                self.leadership.probed(message)
             elif type(message) is Echo:
-                self._placement.echoed(message, self._loop.time())
+                self.leadership.echoed(message)
             elif len(self._inbox) < INBOX_MAX:
                 self._inbox.append(message)
         self._wakeup.wake()
@@ -226,29 +240,14 @@ class Driver:
         if self._reads.to_ask:
             self._reads.ask(core)
 
-    def _probed(self, probe: Probe) -> None:
-        voters = self.core.configuration.voters
-        self._links.send((self._placement.probed(probe, self._loop.time(), voters),))
-
     def _tick(self) -> None:
+        self.core.set_stalled(self.writer.is_stalled)
         self.core.tick()
         self._links.tick()
         self._reads.ask_again(self.core)
         self._forwarding.resend(self._loop.time() - self._resend_seconds)
-        self._place_leader()
-
-    def _place_leader(self) -> None:
-        core, placement, now = self.core, self._placement, self._loop.time()
-        leads, voters = core.role is Role.LEADER, core.configuration.voters
-        self._links.send(placement.probes(now, voters, leads=leads))
-        successor = placement.successor(now, voters) if leads else 0
-        if successor:
-            placement.transferred(now)
-            log.info("transferring leadership to a member with lower latency", member=f"{successor:x}")
-            try:
-                core.transfer_leadership(successor)
-            except NotCaughtUp as error:
-                log.info("could not transfer leadership", member=f"{successor:x}", why=error)
+        self.leadership.tick()
+        self._events.ticked()
 
     def _send_proposals(self) -> None:
         proposals, batching = self._proposals, self._requests.batching
@@ -262,10 +261,43 @@ class Driver:
     # The steps.
 
     async def _persist(self, ready: Ready) -> bool:
-        """Makes a Ready durable. False: its entries were refused instead, because the disk is full."""
-        if ready.entries or (ready.install is None and ready.hard_state is not None):
-            return await self.writer.write(ready)
-        return True
+        """Makes a Ready durable. False: its entries were refused because the disk is full, or this stops."""
+        timer = self._loop.call_later(INTERIM_SECONDS, self._begin_interim)
+        try:
+            if ready.chunks:
+                ready = await self._take_snapshot(ready)
+            if ready.entries or (ready.install is None and ready.hard_state is not None):
+                return await self.writer.write(ready)
+            return True
+        finally:
+            timer.cancel()
+            interim, self._interim = self._interim, None
+            if interim is not None:
+                self._wakeup.wake()
+                await interim
+
+    def _begin_interim(self) -> None:
+        if self.core.has_interim:
+            self._interim = self._loop.create_task(self._run_interim())
+            self._watch(self._interim)
+
+    async def _run_interim(self) -> None:
+        """Does what needs no disk, until the write has ended."""
+        while self._interim is not None and not self._stopping:
+            self._take_in()
+            if (ready := self.core.interim()) is None:
+                await self._wakeup.wait()
+            else:
+                self._links.send(ready.send_now)
+                await self._finish(ready)
+
+    async def _finish(self, ready: Ready) -> None:
+        """Does the rest of a Ready that is durable."""
+        self._links.send(ready.send_after_sync)
+        self._requests.batching.seen(len(self._proposals))
+        await self._apply(ready)
+        self.core.advance(ready)
+        self._follow_up(ready)
 
     async def _take_snapshot(self, ready: Ready) -> Ready:
         """Writes chunks of the leader's snapshot, and installs it once complete. Returns the Ready to go on

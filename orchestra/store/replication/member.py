@@ -7,7 +7,7 @@ A write is answered when a majority has stored it and this member has applied it
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
@@ -19,29 +19,27 @@ from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.local import LocalStore
-from orchestra.store.mvcc.machine import CommandResult, Machine
+from orchestra.store.mvcc.machine import CommandResult
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.disk import Disk, SystemDisk
 from orchestra.store.persistence.errors import StorageError
-from orchestra.store.raft.membership import CAUGHT_UP_ENTRIES
 from orchestra.store.raft.model import Entry, SnapshotMark
 from orchestra.store.replication.applier import Applier
 from orchestra.store.replication.backup import backup_parts
 from orchestra.store.replication.bootstrap import Bootstrap
-from orchestra.store.replication.conditions import DISK_FULL, Condition, catching_up
+from orchestra.store.replication.contact import Contact
 from orchestra.store.replication.driver import Driver, MemberRemoved
 from orchestra.store.replication.election import MemberElection
 from orchestra.store.replication.files import MemberFiles
 from orchestra.store.replication.io import IoThread, SystemIoThread
 from orchestra.store.replication.leader_service import LeaderService
 from orchestra.store.replication.links import Links
+from orchestra.store.replication.member_view import MemberView
 from orchestra.store.replication.membership import (
     ChangeUnderWay,
     MemberInfo,
     MemberNotFound,
-    Membership,
     UnhealthyCluster,
-    decode,
     encode_member,
 )
 from orchestra.store.replication.messages import Ask
@@ -51,7 +49,6 @@ from orchestra.store.replication.restart import restored_core
 from orchestra.store.replication.role import RoleTracker
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.snapshots import SnapshotTaker
-from orchestra.store.replication.status import MemberStatus
 from orchestra.store.replication.tasks import MemberTasks
 from orchestra.store.replication.transport import NoTransport, Transport
 
@@ -61,7 +58,7 @@ CLOSE_SECONDS = 1.0
 log = get_logger("cluster.member")
 
 
-class Member:
+class Member(MemberView):
     """A running member. `async with await Member.open(data_dir) as member: member.store`."""
 
     def __init__(
@@ -81,6 +78,8 @@ class Member:
         self.api_address = ""
         self._serving = asyncio.Event()
         self._closed = False
+        self._time = asyncio.get_running_loop().time
+        self.contact = Contact()
         self._tasks = MemberTasks(self._fail)
 
         tick_seconds = settings.tick_ms / 1000
@@ -102,7 +101,15 @@ class Member:
             self.core, self._applier, self._requests, self._tasks, clock, settings.retention, rng
         )
         self._driver = Driver(
-            directory, self.core, self._applier, self._requests, links, settings, files.log_io, self
+            directory,
+            self.core,
+            self._applier,
+            self._requests,
+            links,
+            settings,
+            files.log_io,
+            self,
+            self._tasks.watch,
         )
         self._reconfiguration = Reconfiguration(self._driver, settings)
         self._leader_service = LeaderService(
@@ -114,7 +121,12 @@ class Member:
             settings.propose_timeout_ms / 1000,
         )
         self.snapshots = SnapshotTaker(
-            directory, settings, files.log_io, files.snapshot_io, self._driver.state
+            directory,
+            settings,
+            files.log_io,
+            files.snapshot_io,
+            self._driver.state,
+            lambda: self.core.durable,
         )
         self.election = MemberElection(self, self._tasks.watch, rng)
         self._tasks.start(self._driver.run())
@@ -179,115 +191,6 @@ class Member:
             raise
         finally:
             serving.cancel()
-
-    # State.
-
-    @property
-    def machine(self) -> Machine:
-        """The store's state machine. Read only."""
-        return self._applier.machine
-
-    @property
-    def name(self) -> str:
-        """The name in the data directory."""
-        return self._files.directory.identity.name
-
-    @property
-    def member_id(self) -> str:
-        """16 hexadecimal digits. Never changes."""
-        return self._files.directory.identity.member_id
-
-    @property
-    def cluster_id(self) -> str:
-        """32 hexadecimal digits, the same for all members. Never changes."""
-        return self._files.directory.identity.cluster_id
-
-    @property
-    def disk_bytes_written(self) -> int:
-        """Since `open`."""
-        return self._files.disk.bytes_written
-
-    @property
-    def term(self) -> int:
-        """Raft's term."""
-        return self.core.term
-
-    @property
-    def is_alone(self) -> bool:
-        """Whether this is the only voting member."""
-        return self.core.configuration.all_voters == {self._id}
-
-    @property
-    def leader(self) -> int:
-        """The id of the leader, 0 if this member knows of none."""
-        leader = self.core.leader
-        return 0 if leader == self._id and self._is_cut_off else leader
-
-    @property
-    def leader_name(self) -> str:
-        """The name of the leader, "" if this member knows of none."""
-        leader = self.core.leader
-        if leader == self._id:
-            return "" if self._is_cut_off else self.name
-        return next((member.name for member in self.membership() if member.id == leader), "")
-
-    @property
-    def leading_term(self) -> int:
-        """The term that this member leads, once it has applied all earlier entries; else 0."""
-        housekeeping = self._role.housekeeping
-        return housekeeping.term if housekeeping is not None and not self._is_cut_off else 0
-
-    @property
-    def _is_cut_off(self) -> bool:
-        """Whether this member waits for disk space and sends nothing, so that another one can be elected.
-
-        It must not call itself the leader then: agents would stay with it.
-        """
-        return self._driver.writer.is_blocked and not self.is_alone
-
-    def membership(self) -> Membership:
-        """The members of the cluster, as far as this member knows."""
-        return decode(self.core.configuration, committed=self.core.configuration_at(self.core.commit))
-
-    def active(self) -> Sequence[int] | None:
-        """The members that the leader has heard from lately, itself included; None on any other member."""
-        if self._role.housekeeping is None:
-            return None
-        return (self._id, *(each.node for each in self.core.progress() if each.active))
-
-    def condition(self) -> Condition | None:
-        """The problem that keeps this member from working, None if there is none."""
-        disk_full = self._driver.writer.disk_full
-        return Condition(DISK_FULL, disk_full) if disk_full else None
-
-    def lagging(self) -> Mapping[int, Condition]:
-        """The active members that are far behind this leader; empty on any other member."""
-        last = self.core.last_index
-        return {
-            each.node: catching_up(last - each.match)
-            for each in self.core.progress()
-            if each.active and last - each.match > CAUGHT_UP_ENTRIES
-        }
-
-    def status(self) -> MemberStatus:
-        """The status that etcd's API reports."""
-        core = self.core
-        errors = [] if core.leader else ["etcdserver: no leader"]
-        if self._driver.writer.is_blocked:
-            errors.append("no space left on the disk of the log")
-        return MemberStatus(
-            id=self._id,
-            cluster=int(self.cluster_id[:16], 16),
-            name=self.name,
-            term=core.term,
-            leader=core.leader,
-            role=core.role,
-            raft_index=core.commit,
-            applied_index=self.machine.applied_index,
-            is_learner=self._id in core.configuration.learners,
-            errors=tuple(errors),
-            state_bytes=self._files.directory.snapshot_bytes + self.snapshots.log_bytes,
-        )
 
     async def failed(self) -> None:
         """Waits until the member fails. Raises: StorageError, MemberRemoved."""
@@ -367,11 +270,10 @@ class Member:
 
     def updated(self) -> None:
         """Reacts when the role, term, leader, configuration or state of the disk may have changed."""
-        is_blocked = self._driver.writer.is_blocked
-        if is_blocked:
+        if self._driver.writer.is_blocked:
             # It can still serve reads.
             self._serving.set()
-        if self._role.update(is_blocked):
+        if self._role.update():
             self._reconfiguration.notify()
             self.election.update()
 
@@ -380,11 +282,24 @@ class Member:
         if self._role.applied():
             self._serving.set()
             self.election.notify()
+        if self.contact.problem:
+            self.ticked()
         self._reconfiguration.notify()
         self.election.update()
         if self._role.housekeeping is not None:
             self._role.housekeeping.compact()
         self.snapshots.consider(self.machine.applied_index)
+
+    def written(self) -> None:
+        """Reacts when more of the log may be durable."""
+        self.snapshots.written()
+
+    def ticked(self) -> None:
+        """Looks whether this member is in touch with its group."""
+        has_leader = bool(self.core.leader) and self._applier.term == self.core.term
+        self.contact.update(
+            self._time(), has_leader=has_leader, behind_since=self._requests.reads.behind_since
+        )
 
     def installed(self, mark: SnapshotMark) -> None:
         """Reacts when a snapshot from the leader has replaced the machine."""

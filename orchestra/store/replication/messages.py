@@ -76,13 +76,14 @@ class Probe:
 @dataclass(frozen=True, slots=True)
 class Echo:
     """The answer to a Probe. sent_us: of the probe. latency_us: the quorum latency of the member that
-    answers.
+    answers. slow_write_ms: its longest recent write of the log, if its disk is slow; else 0.
     """
 
     frm: int
     to: int
     sent_us: int
     latency_us: int
+    slow_write_ms: int = 0
 
 
 PeerMessage = Message | Propose | ProposeRefused | Ask | Answer | Probe | Echo

@@ -55,7 +55,13 @@ def _to_wire(message: PeerMessage) -> pb.PeerMessage:
         case Probe():
             return pb.PeerMessage(probe=pb.Probe(sent_us=message.sent_us, distance_us=message.latency_us))
         case Echo():
-            return pb.PeerMessage(echo=pb.Probe(sent_us=message.sent_us, distance_us=message.latency_us))
+            return pb.PeerMessage(
+                echo=pb.Probe(
+                    sent_us=message.sent_us,
+                    distance_us=message.latency_us,
+                    slow_write_ms=message.slow_write_ms,
+                )
+            )
         case _:
             return message_to_wire(message)
 
@@ -85,7 +91,7 @@ def _from_wire(message: pb.PeerMessage, frm: int, to: int) -> PeerMessage | None
         case "probe":
             return Probe(frm, to, message.probe.sent_us, message.probe.distance_us)
         case "echo":
-            return Echo(frm, to, message.echo.sent_us, message.echo.distance_us)
+            return Echo(frm, to, message.echo.sent_us, message.echo.distance_us, message.echo.slow_write_ms)
         case None:
             return None
         case _:

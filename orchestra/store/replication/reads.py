@@ -57,6 +57,10 @@ class Reads:
         self._requests: dict[int, int] = {}
         self._asked_at = 0.0
         self._dropped = False
+        # An index that a read had to wait for, and since when. It stays until it is applied.
+        self._awaited = (0, 0.0)
+        # Since when the leader is asked in vain. It is asked until it answers, even if no read waits.
+        self._unanswered_since: float | None = None
 
     def __len__(self) -> int:
         return len(self._new) + len(self._asked) + sum(len(readers) for _, readers in self._indexed)
@@ -91,17 +95,22 @@ class Reads:
         self._requests[self._next_id] = self._left + len(self._asked)
         self._asked_at = self._loop.time()
         self._dropped = False
+        if self._unanswered_since is None:
+            self._unanswered_since = self._asked_at
         core.read(self._next_id)
 
     def ask_again(self, core: _Core) -> None:
         """Called at every tick: repeats a request that was dropped, or is without an answer for too long."""
-        if self._asked and (self._dropped or self._loop.time() - self._asked_at >= self._ask_again_seconds):
+        is_due = self._dropped or self._loop.time() - self._asked_at >= self._ask_again_seconds
+        if is_due and (self._asked or self._unanswered_since is not None):
             self.ask(core)
 
     def answered(self, states: Sequence[ReadState], applied: int) -> None:
         """Takes the core's answers. applied: the last applied index."""
         for state in states:
             asked = self._requests.pop(state.id, 0)
+            if state.index is not None:
+                self._unanswered_since = None
             if asked <= self._left:
                 continue
             if state.index is None:
@@ -113,6 +122,14 @@ class Reads:
                     reader.done()
             else:
                 self._indexed.append((state.index, readers))
+                if self._awaited[0] <= applied:
+                    self._awaited = state.index, self._loop.time()
+
+    @property
+    def behind_since(self) -> float | None:
+        """Since when reads wait for the leader's answer or for a committed entry; None if they do not."""
+        index, since = self._awaited
+        return since if index > self.applied_index else self._unanswered_since
 
     def _leave(self, count: int) -> list[_Reader]:
         """Takes the oldest reads out of `_asked`, and drops requests that no other read waits for."""

@@ -34,16 +34,16 @@ class RoleTracker:
         self._clock = clock
         self._retention = retention
         self._rng = rng
-        # Term, role, leader, and whether the log is blocked.
-        self._seen: tuple[int, Role, int, bool] | None = None
+        # Term, role and leader.
+        self._seen: tuple[int, Role, int] | None = None
 
-    def update(self, is_blocked: bool) -> bool:
-        """Returns whether the role, term, leader or `is_blocked` (the disk is full) has changed.
+    def update(self) -> bool:
+        """Returns whether the role, term or leader has changed.
 
         It is called whenever one of them may have changed.
         """
         core = self._core
-        seen = core.term, core.role, core.leader, is_blocked
+        seen = core.term, core.role, core.leader
         if seen == self._seen:
             return False
         before, self._seen = self._seen, seen

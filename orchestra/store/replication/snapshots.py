@@ -24,7 +24,7 @@ log = get_logger("cluster.snapshots")
 class SnapshotTaker:
     """Takes a snapshot when the log has grown enough since the last one.
 
-    state: returns the machine, and the mark of what it has applied.
+    state: returns the machine, and the mark of what it has applied. durable: returns the last entry on disk.
     """
 
     def __init__(
@@ -34,7 +34,10 @@ class SnapshotTaker:
         log_io: IoThread,
         io: IoThread,
         state: Callable[[], tuple[SnapshotMark, Machine]],
+        durable: Callable[[], int],
     ) -> None:
+        self._durable = durable
+        self._written = asyncio.Event()
         self._directory = directory
         self._settings = settings
         self._log_io = log_io
@@ -60,6 +63,10 @@ class SnapshotTaker:
             or self.log_bytes >= max(settings.snapshot_log_bytes, 2 * directory.snapshot_bytes)
         ):
             self._due.set()
+
+    def written(self) -> None:
+        """Called when more of the log may be durable."""
+        self._written.set()
 
     def installed(self, index: int) -> None:
         """Called when a snapshot from the leader has replaced the state."""
@@ -94,6 +101,7 @@ class SnapshotTaker:
     def stop(self) -> None:
         """Ends `run` soon, and discards an unfinished snapshot."""
         self._stopping = True
+        self._written.set()
         self._due.set()
 
     async def _take(self) -> None:
@@ -105,6 +113,12 @@ class SnapshotTaker:
         self._index = mark.index
         self._appended_bytes = directory.journal.appended_bytes
         chunks = snapshot(machine)
+        # Entries may be applied before they are on this disk, and no snapshot is to be ahead of the log.
+        while self._durable() < mark.index:
+            if self._stopping:
+                return
+            self._written.clear()
+            await self._written.wait()
         writer = await self._io.run(lambda: directory.begin_snapshot(mark))
         try:
             for chunk in chunks:

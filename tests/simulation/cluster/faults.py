@@ -32,10 +32,12 @@ MASTER_FAULTS = (
     "cut one way",
     "weather",
     "fill disk",
+    "slow disks",
+    "hang disk",
     "fail sync",
     "move leader",
 )
-LONELY_FAULTS = ("kill", "lose power midway", "pause", "fill disk", "fail sync")
+LONELY_FAULTS = ("kill", "lose power midway", "pause", "fill disk", "slow disks", "fail sync")
 
 
 class Faults:

@@ -258,13 +258,13 @@ class Masters(group.World):
         master = self.leader()
         if master is None or master.stopped or self.network.drop or self.network.late:
             return False
-        if master.disk.full or master.disk.sync_fails:
+        if not master.disk.is_well:
             return False
         with_it = 1 + sum(
             other is not master
             and other.member is not None
             and not other.stopped
-            and not other.disk.full
+            and other.disk.is_well
             and not {(master.id, other.id), (other.id, master.id)} & self.network.cuts
             for other in self.nodes.values()
         )
@@ -275,8 +275,7 @@ class Masters(group.World):
         self.network.calm()
         self.network.mend()
         for master in self.nodes.values():
-            master.disk.full = master.disk.sync_fails = False
-            master.disk.fuse = None
+            master.disk.mend()
             if master.process is not None:
                 master.process.stopped = False
         self.boot_all()

@@ -41,7 +41,7 @@ class _Inode:
 class Disk:
     """Survives its processes.
 
-    Faults: `full`; `sync_fails`; `fuse`: so many changes from now the power goes; `crash`.
+    Faults: `full`; `sync_fails`; `slow_share`; `hangs`; `fuse`: so many changes from now the power goes; `crash`.
     """
 
     def __init__(self, rng: random.Random) -> None:
@@ -49,6 +49,10 @@ class Disk:
         # Bytes that are left for snapshots; None: as many as they need.
         self.room_for_snapshots: int | None = None
         self.sync_fails = False
+        # The share of operations that take 1 to 3 s, as on an SD card.
+        self.slow_share = 0.0
+        # No operation ends while this is set.
+        self.hangs = False
         self.fuse: int | None = None
         self.bytes_written = 0
         self._rng = rng
@@ -57,6 +61,17 @@ class Disk:
         self._unsafe: list[list[tuple[Path, _Inode | None]]] = []
 
     # Faults.
+
+    @property
+    def is_well(self) -> bool:
+        """Whether it takes writes at its usual pace."""
+        return not (self.full or self.sync_fails or self.hangs or self.slow_share)
+
+    def mend(self) -> None:
+        """Ends all faults."""
+        self.full = self.sync_fails = self.hangs = False
+        self.slow_share = 0.0
+        self.room_for_snapshots = self.fuse = None
 
     def crash(self, *, power: bool) -> None:
         """Its processes are dead. power: what was not synced may be lost; else the system still has it."""

@@ -72,7 +72,7 @@ class Node:
             self.name,
             clock=process.clock,
             disk=self.disk,
-            start_io=lambda _: Io(process, rng, lambda: self.kill(power=True), self.disk_slowness),
+            start_io=lambda _: Io(process, self.disk, rng, lambda: self.kill(power=True), self.disk_slowness),
             settings=settings or self._world.settings,
             bootstrap=self.bootstrap,
             transport=SimTransport(self._world.network, self.id, process),

@@ -181,3 +181,28 @@ def reads_before_it_is_applied(patches: Patches) -> None:
         answered(self, states, 1 << 62)
 
     patches.attribute(reads.Reads, "answered", hasty)
+
+
+# Slow disks.
+
+
+@mutant(
+    "thesis §10.2.1: an entry is acknowledged after its sync, however long that takes",
+    ("slow disks", "hang disk"),
+)
+def promises_during_the_sync(patches: Patches) -> None:
+    patches.function(output._waits_for_disk, lambda state, message: False)
+
+
+@mutant(
+    "thesis §10.2.1: what a follower has only in memory counts for no majority", ("slow disks", "hang disk")
+)
+def commits_what_is_only_received(patches: Patches) -> None:
+    handle = replication.handle_heartbeat_response
+
+    def trusting(state: State, message: Any) -> None:
+        handle(state, message)
+        if message.frm in state.followers and state.followers[message.frm].matched(message.received):
+            replication.advance_commit(state)
+
+    patches.function(handle, trusting)

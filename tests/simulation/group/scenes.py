@@ -236,6 +236,31 @@ async def _fill_disk(t: Turbulence) -> None:
     node.disk.full = False
 
 
+async def _slow_disks(t: Turbulence) -> None:
+    share = t.rng.choice((0.1, 0.1, 0.5, 1.0))
+    nodes = [node for node in t.world.nodes.values() if t.rng.random() < 0.7]
+    t.world.say(f"{' '.join(node.name for node in nodes) or 'nobody'}: {share} of the syncs are slow")
+    for node in nodes:
+        node.disk.slow_share = share
+    await t.wait(10.0)
+    for node in nodes:
+        node.disk.slow_share = 0.0
+
+
+async def _hang_disk(t: Turbulence) -> None:
+    """Often the power goes at the end: then all that the member has applied meanwhile was never on its disk."""
+    node = t.any_node()
+    if node is None:
+        return
+    t.world.say(f"{node.name}: the disk hangs")
+    node.disk.hangs = True
+    await t.wait(9.0)
+    node.disk.hangs = False
+    if t.rng.random() < 0.5:
+        node.kill(power=True)
+        await _comes_back(t, node)
+
+
 async def _no_room_for_a_snapshot(t: Turbulence) -> None:
     """A member was away until what it lacks is forgotten, and has no room for the snapshot that it is sent."""
     node = t.any_node()
@@ -398,6 +423,8 @@ _FAULTS: dict[str, tuple[Fault, float]] = {
     "weather": (_weather, 2.0),
     "far": (_far, 0.5),
     "fill disk": (_fill_disk, 0.7),
+    "slow disks": (_slow_disks, 1.0),
+    "hang disk": (_hang_disk, 1.0),
     "no room for a snapshot": (_no_room_for_a_snapshot, 1.0),
     "fail sync": (_fail_sync, 0.7),
     "jump clock": (_jump_clock, 0.5),

@@ -200,9 +200,7 @@ class World:
         self.network.mend()
         self.quiet = True
         for node in self.nodes.values():
-            node.disk.full = node.disk.sync_fails = False
-            node.disk.room_for_snapshots = None
-            node.disk.fuse = None
+            node.disk.mend()
             if node.process is not None:
                 node.process.stopped = False
         await self._converge()

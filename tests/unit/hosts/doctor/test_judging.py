@@ -15,7 +15,6 @@ from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import TUNNEL, Purpose
 from orchestra.hosts.fleet.checks import obstacles
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 
 BOTH, NODE = Purpose(), Purpose(frozenset([AGENT]))
@@ -118,15 +117,6 @@ def test_a_blocked_tunnel_is_fatal_where_it_is_used(network: str, flag: str, is_
     assert [(at, each.is_fatal) for at, each in blocked_findings(peers, [Path(0, 1, TUNNEL)])] == [
         (1, is_fatal)
     ]
-
-
-def test_masters() -> None:
-    members = [api.ClusterMember(name=f"m{at}", started=True, active=True, leader=not at) for at in range(3)]
-    assert not list(cluster.master_findings(members))
-    members[2].active = False
-    leaderless, away, even = cluster.master_findings(members[1:])
-    assert (leaderless.is_fatal, away.is_fatal, even.is_fatal) == (True, False, False)
-    assert "member remove m2" in away.remedy
 
 
 def test_nodes_with_one_fault_share_a_finding() -> None:

@@ -298,8 +298,7 @@ async def test_a_leader_with_a_full_disk_is_replaced(tmp_path: Path) -> None:
         disks[old.name].write_error = OSError(errno.ENOSPC, "No space left on device")
         writing = asyncio.ensure_future(put(old.store, b"k", b"2"))
         await until(lambda: old.status().errors)
-        with pytest.raises(NoSpace, match="no space left"):
-            await put(old.store, b"k", b"no")
+        await put(old.store, b"passed on", b"yes")
         rest = [each for each in group.members.values() if each is not old]
         await until(lambda: any(each.leading_term for each in rest))
         await put(rest[0].store, b"other", b"3")
@@ -311,28 +310,23 @@ async def test_a_leader_with_a_full_disk_is_replaced(tmp_path: Path) -> None:
         assert (kv.version, kv.value) == (3, b"4")
 
 
-async def test_a_leader_with_a_full_disk_can_be_elected_again_later(tmp_path: Path) -> None:
+async def test_a_leader_that_cannot_do_without_its_full_disk_refuses_writes_until_there_is_space(
+    tmp_path: Path,
+) -> None:
     group = Group(tmp_path, 2)
     disks = {name: FaultyDisk() for name in group.names}
     group.disks.update(disks)
     async with group, asyncio.timeout(WAIT_SECONDS):
-        old = await group.leader()
-        term = await old.election.won()
-        assert (old.leading_term, old.leader_name) == (old.core.term, old.name)
-        for disk in disks.values():
-            disk.write_error = OSError(errno.ENOSPC, "No space left on device")
-        writing = asyncio.ensure_future(put(old.store, b"k", b"1"))
-        await term.over()
-        assert (old.leading_term, old.leader_name, old.leader) == (0, "", 0)
-        assert old.election.leader is None
-        for disk in disks.values():
-            disk.write_error = None
+        leader = await group.leader()
+        disks[leader.name].write_error = OSError(errno.ENOSPC, "No space left on device")
+        writing = asyncio.ensure_future(put(leader.store, b"k", b"1"))
+        await until(lambda: leader.status().errors)
+        with pytest.raises(NoSpace, match="no space left"):
+            await put(leader.store, b"k", b"no")
+        assert not writing.done()
+        disks[leader.name].write_error = None
         await writing
-        wins = [asyncio.ensure_future(each.election.won()) for each in group.members.values()]
-        done, rest = await asyncio.wait(wins, return_when=asyncio.FIRST_COMPLETED)
-        assert done.pop().result() is not term
-        for each in rest:
-            each.cancel()
+        await put(leader.store, b"k", b"2")
 
 
 async def test_the_group_survives_a_failed_disk(tmp_path: Path) -> None:

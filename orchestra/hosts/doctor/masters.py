@@ -1,0 +1,85 @@
+"""The faults of the masters as a group, of their disks, and of the links to them, as pure functions."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+from orchestra.hosts.doctor.findings import Finding, some
+from orchestra.pb import api_v1_pb2 as api
+
+# The members as each master sees them that has answered for itself, by its id.
+Views = Mapping[str, Sequence[api.ClusterMember]]
+
+# By ClusterMember.reason.
+_DISK_REMEDIES: Final = {
+    "DiskFull": "make room on the disk of its data directory; it recovers by itself",
+    "DiskHangs": "check the disk of its data directory, and `dmesg` there",
+    "SlowDisk": "give its data directory a faster disk, or keep other writers off that one",
+}
+_LINK_REMEDY: Final = "check the firewalls, routes and cables between them"
+
+
+def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Iterator[Finding]:
+    """Yields the faults of the masters. `members` is empty if they keep their data in etcd."""
+    if members and not any(member.leader for member in members):
+        remedy = "start more than half of the masters; if they are lost, see docs/masters.md"
+        yield Finding("no master leads, so nothing can change", remedy, True)
+    for member in members:
+        name = member.name or member.id
+        remedy = f"start it, or run `orchestra member remove {name}` if it is gone for good"
+        is_silent = member.HasField("active") and not member.active
+        # A master knows its own disk best.
+        own = next(
+            (each for each in views.get(member.id, ()) if each.id == member.id and each.reason), member
+        )
+        if not member.started:
+            yield Finding(f"master {name} has never started", remedy, False)
+        elif own.reason in _DISK_REMEDIES:
+            yield Finding(f"master {name}: {own.problem}", _DISK_REMEDIES[own.reason], False)
+        elif is_silent:
+            why = f" ({member.problem})" if member.problem else ""
+            if member.id in views:
+                yield Finding(f"master {name} runs, but does not follow the leader{why}", _LINK_REMEDY, False)
+            else:
+                yield Finding(f"master {name} at {member.api_address} does not answer{why}", remedy, False)
+        elif member.problem:
+            remedy = "run `orchestra doctor` as root there"
+            yield Finding(f"master {name} has a problem: {member.problem}", remedy, False)
+    voters = sum(not member.learner for member in members)
+    if voters and voters % 2 == 0:
+        problem = f"{voters} masters bear the loss of no more machines than {voters - 1} would"
+        yield Finding(problem, "add a master, or remove one", False)
+
+
+def link_findings(views: Views) -> Iterator[Finding]:
+    """Yields a finding for each master that does not reach others which run."""
+    for id_, members in views.items():
+        name = next((each.name for each in members if each.id == id_), id_)
+        missed = [
+            f"master {each.name} at {','.join(each.peer_addresses)}"
+            for each in members
+            if each.unreached and each.id in views
+        ]
+        if missed:
+            yield Finding(f"master {name} does not reach {some(missed)}", _LINK_REMEDY, False)
+
+
+def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.ClusterMember]) -> Iterator[Finding]:
+    """Yields a finding for each master that runs, and that some nodes do not reach."""
+    nodes: defaultdict[str, list[str]] = defaultdict(list)
+    relays: defaultdict[str, set[str]] = defaultdict(set)
+    for detour in detours:
+        for address in detour.unreached:
+            nodes[address].append(detour.node)
+            relays[address].update(filter(None, (detour.relay,)))
+    by_address = {member.api_address: member for member in members}
+    for address, names in nodes.items():
+        member = by_address.get(address, api.ClusterMember())
+        if members and not member.active:
+            continue
+        who = f"nodes {some(sorted(names))} do" if len(names) > 1 else f"node {names[0]} does"
+        master = f"master {member.name}" if member.name else "the master"
+        problem = f"{who} not reach {master} at {address}"
+        if member.leader and relays[address]:
+            problem += f", which leads; relayed by {some(sorted(relays[address]))}"
+        yield Finding(problem, _LINK_REMEDY, False)

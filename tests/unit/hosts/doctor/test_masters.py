@@ -1,0 +1,68 @@
+"""What the doctor says of masters, their disks, and the links to them."""
+
+import pytest
+
+from orchestra.hosts.doctor.masters import detour_findings, link_findings, master_findings
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.store.replication.conditions import DISK_FULL, Condition, disk_hangs, slow_disk
+
+
+def three() -> list[api.ClusterMember]:
+    return [
+        api.ClusterMember(
+            id=str(at),
+            name=f"m{at}",
+            api_address=f"h{at}:7070",
+            peer_addresses=[f"h{at}:7071"],
+            started=True,
+            active=True,
+            leader=not at,
+        )
+        for at in range(3)
+    ]
+
+
+def test_a_group_without_a_leader_and_a_master_that_is_away() -> None:
+    members = three()
+    assert not list(master_findings(members, {}))
+    members[2].active = False
+    leaderless, away, even = master_findings(members[1:], {})
+    assert (leaderless.is_fatal, away.is_fatal, even.is_fatal) == (True, False, False)
+    assert "member remove m2" in away.remedy
+
+
+@pytest.mark.parametrize("condition", [Condition(DISK_FULL, "no space left"), disk_hangs(7), slow_disk(2)])
+def test_a_master_is_believed_about_its_own_disk(condition: Condition) -> None:
+    members, own = three(), three()
+    members[2].active = False
+    own[2].reason, own[2].problem = condition.reason, condition.problem
+    (finding,) = master_findings(members, {"2": own})
+    assert finding.problem == f"master m2: {condition.problem}"
+    assert "disk" in finding.remedy
+
+
+def test_a_master_that_runs_behind_a_broken_link_is_not_to_be_started() -> None:
+    members, own = three(), three()
+    members[2].active, members[2].unreached, own[0].unreached = False, True, True
+    views = {"0": members, "2": own}
+    (finding,) = master_findings(members, views)
+    assert finding.problem == "master m2 runs, but does not follow the leader"
+    assert [each.problem for each in link_findings(views)] == [
+        "master m0 does not reach master m2 at h2:7071",
+        "master m2 does not reach master m0 at h0:7071",
+    ]
+    assert not list(link_findings({"0": members}))
+
+
+def test_nodes_that_do_not_reach_a_master_which_runs() -> None:
+    members = three()
+    members[2].active = False
+    detours = [
+        api.Detour(node="b", unreached=["h0:7070", "h2:7070"], relay="m1"),
+        api.Detour(node="a", unreached=["h0:7070"], relay="m1"),
+        api.Detour(node="c", unreached=["h1:7070"]),
+    ]
+    assert [each.problem for each in detour_findings(detours, members)] == [
+        "nodes a, b do not reach master m0 at h0:7070, which leads; relayed by m1",
+        "node c does not reach master m1 at h1:7070",
+    ]
