@@ -47,12 +47,12 @@ def tell_contents(session: Session, file: Path) -> Contents:
         session.warn(f"Warning: the backup lacks {problem}")
     if getattr(session.options, "output", "") or getattr(session.options, "no_headers", False):
         return contents
-    for noun, count, flag in (
-        ("pushed images", contents.images, "without --no-images"),
-        ("volumes", contents.volumes, "with --volumes"),
+    for noun, count, how in (
+        ("pushed images", contents.images, "`snapshot save` and --backup-images take them"),
+        ("volumes", contents.volumes, "--volumes and --backup-volumes take them from a running cluster"),
     ):
         if count.held:
             session.say(f"It holds {count.held} of {count.known} {noun} ({size_text(count.bytes)})")
         elif count.known and not contents.problems:
-            session.hint(f"It holds none of the {count.known} {noun}: `snapshot save` takes them {flag}")
+            session.hint(f"It holds no {noun}: {how}")
     return contents

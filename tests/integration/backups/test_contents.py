@@ -53,7 +53,7 @@ async def test_each_sort_of_backup_brings_pushed_images_back(tmp_path):
         code, out, err = await typed(line)
         assert code == 0, err
         assert pieces(new) == ({} if name == "bare" else pieces(old))
-    assert "none of the 1 pushed images" in out + err
+    assert "holds no pushed images" in out + err
     assert len(pieces(old)) >= 3
 
     damaged = max(old.glob("registry/pieces/*"), key=os.path.getsize)

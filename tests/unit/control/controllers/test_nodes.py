@@ -4,7 +4,6 @@ import asyncio
 
 from orchestra.control.controllers.plans import nodes as plans
 from orchestra.control.controllers.plans.nodes import Disruption
-from orchestra.control.controllers.plans.pod_garbage import waits_for_node_until_ns
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.kinds import NODE, POD, REPLICA_SET
 from orchestra.objects.pods.readiness import is_ready
@@ -218,11 +217,13 @@ async def test_pods_of_a_deleted_node_are_collected(world: World) -> None:
 
 
 async def test_a_pod_that_names_an_unknown_node_waits_for_it_and_says_so(world: World) -> None:
+    world.dead.add("typo")
     spec = {"nodeName": "typo", "containers": [{"name": "c", "command": ["true"]}]}
     made = await world.objects.create(core.Pod(metadata={"name": "p", "namespace": "default"}, spec=spec))
-    await world.until_all(lambda: "NodeNotFound" in world.notes.reasons(), "an event")
-    await world.objects.get(POD, "default", "p")
-    assert waits_for_node_until_ns(made) == ns_of(made.metadata.creationTimestamp) + 40 * 10**9
+    await world.until_all(lambda: "DeletionByPodGC" in world.notes.reasons(), "the deletion")
+    assert "NodeNotFound" in world.notes.reasons()
+    assert world.clock.wall_ns() >= ns_of(made.metadata.creationTimestamp) + 40 * 10**9
+    await world.gone(POD, "default", "p")
 
 
 async def test_a_node_under_memory_pressure_is_tainted(world: World) -> None:
