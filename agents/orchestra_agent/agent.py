@@ -258,7 +258,11 @@ class Agent:
             base_environment(),
         )
         listener = NetworkListener(
-            self._node_changed, self._store.save_network, self.record, self._ranges_changed
+            self._node_changed,
+            self._store.save_network,
+            self.record,
+            self._ranges_changed,
+            lambda: self.connected,
         )
         self._network = NodeNetwork(settings, runtime, self._address, self._proxy, self._fallback, listener)
         lease = NodeLease(self._session, runtime, self._registry, lease_ns)

@@ -7,11 +7,15 @@ Source: netlink(7).
 
 import asyncio
 import contextlib
+import errno
 import os
 import socket
 import struct
-from collections.abc import Callable, Iterator
+import sys
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Self
+
+from orchestra_agent.kernel.socket_filter import Step, attach_filter
 
 ROUTE: Final = 0
 SOCK_DIAG: Final = 4
@@ -28,6 +32,7 @@ _TYPE_MASK: Final = 0x3FFF
 _HEADER: Final = struct.Struct("=IHHII")
 _ATTRIBUTE: Final = struct.Struct("=HH")
 _READ_BYTES: Final = 1 << 16
+_NOTIFICATION_BYTES: Final = 8192
 _ANSWER_S: Final = 5.0
 
 
@@ -89,21 +94,37 @@ class Netlink:
 
 
 @contextlib.contextmanager
-def notifications(protocol: int, groups: int, changed: Callable[[], None]) -> Iterator[None]:
-    """Calls `changed` on the running loop whenever the kernel sends to one of the groups. Raises: OSError."""
+def notifications(
+    protocol: int, groups: int, notified: Callable[[bytes], None], steps: Sequence[Step] = ()
+) -> Iterator[Callable[[], None]]:
+    """Calls `notified` on the running loop with each datagram that the kernel sends to one of the groups.
+
+    It gets b"" if some were lost. `steps` is a filter for them. The `with` statement gets a function that
+    handles the waiting ones at once. Raises: OSError.
+    """
     loop = asyncio.get_running_loop()
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol) as link:
+        if steps:
+            attach_filter(link, steps)
         link.bind((0, groups))
 
         def read() -> None:
-            # ENOBUFS means lost messages, so something has changed as well.
-            with contextlib.suppress(OSError):
-                while link.recv(1):
-                    pass
-            changed()
+            while True:
+                try:
+                    datagram = link.recv(_NOTIFICATION_BYTES)
+                except OSError as error:
+                    if error.errno != errno.ENOBUFS:
+                        return
+                    datagram = b""
+                notified(datagram)
 
         loop.add_reader(link.fileno(), read)
         try:
-            yield
+            yield read
         finally:
             loop.remove_reader(link.fileno())
+
+
+def kind_of(datagram: bytes) -> int:
+    """Returns the type of a datagram's first message, or 0 for b""."""
+    return int.from_bytes(datagram[4:6], sys.byteorder)

@@ -12,11 +12,23 @@ from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
 from orchestra_agent.kernel.ip import Ip, Range
-from orchestra_agent.kernel.netlink import CREATE, CREATE_OR_REPLACE, DUMP, Netlink, attribute, attributes
+from orchestra_agent.kernel.netlink import (
+    CREATE,
+    CREATE_OR_REPLACE,
+    DUMP,
+    Netlink,
+    attribute,
+    attributes,
+    kind_of,
+)
+from orchestra_agent.kernel.socket_filter import JUMP_IF_EQUAL, LOAD_HALF, RETURN
 
 # Groups of notifications, each for both IP families.
 ADDRESS_CHANGES: Final = 0x10 | 0x100
 ROUTE_CHANGES: Final = 0x40 | 0x400
+LINK_CHANGES: Final = 1
+# These three, and the changes of neighbours and of forwarding.
+ALL_CHANGES: Final = LINK_CHANGES | ADDRESS_CHANGES | ROUTE_CHANGES | 4 | 0x800000 | 0x1000000
 # Kinds of routes, and tables.
 UNICAST, LOCAL, BLACKHOLE = 1, 2, 6
 MAIN_TABLE, LOCAL_TABLE = 254, 255
@@ -25,6 +37,8 @@ OUR_PROTOCOL: Final = 79
 
 _NEWLINK, _DELLINK, _GETLINK, _SETLINK, _NEWADDR = 16, 17, 18, 19, 20
 _NEWROUTE, _DELROUTE, _GETROUTE, _NEWNEIGH, _DELNEIGH = 24, 25, 26, 28, 29
+_GETNEIGH, _GETNETCONF, _NETCONF_IFINDEX, _NETCONF_FORWARDING = 30, 82, 1, 2
+_RTA_METRICS, _RTAX_LOCK, _RTAX_MTU = 8, 1, 2
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD = 1, 3, 4, 18, 20, 28
 _INFO_KIND, _INFO_DATA, _VETH_PEER = 1, 2, 1
 _VXLAN_ID, _VXLAN_LOCAL, _VXLAN_LEARNING, _VXLAN_PORT, _VXLAN_LOCAL6 = 1, 4, 7, 15, 17
@@ -40,6 +54,16 @@ _ADDRESS: Final = struct.Struct("=BBBxI")
 _ROUTE: Final = struct.Struct("=BBxxBBBBI")
 _NEIGHBOUR: Final = struct.Struct("=BxxxiHBx")
 
+# A filter for notifications that leaves out what ARP and NDP learn all the time.
+WITHOUT_ARP: Final = (
+    (LOAD_HALF, 0, 0, 4),
+    (JUMP_IF_EQUAL, 0, 2, socket.htons(_NEWNEIGH)),
+    (LOAD_HALF, 0, 0, 24),
+    (JUMP_IF_EQUAL, 0, 1, socket.htons(_NUD_PERMANENT)),
+    (RETURN, 0, 0, 64),
+    (RETURN, 0, 0, 0),
+)
+
 
 class Link(NamedTuple):
     """A network device."""
@@ -51,6 +75,17 @@ class Link(NamedTuple):
     # Whether the device has neighbours with MAC addresses, unlike loopback or WireGuard.
     is_ethernet: bool
     alias: str
+    is_up: bool = True
+
+
+class Neighbour(NamedTuple):
+    """A permanent entry that gives an address a MAC address, or that leads a tunnel's frames to a machine."""
+
+    link: int
+    ip: Ip
+    mac: bytes
+    # The machine's VXLAN network identifier, or None if this is no entry of a tunnel.
+    vni: int | None = None
 
 
 class Route(NamedTuple):
@@ -66,11 +101,19 @@ class Route(NamedTuple):
     kind: int = UNICAST
     table: int = MAIN_TABLE
     protocol: int = OUR_PROTOCOL
+    # The size of the largest packet; 0 for the device's MTU.
+    mtu: int = 0
 
 
 def family_of(ip: Ip | Range) -> int:
     """Returns the socket family of an address or a range: AF_INET or AF_INET6."""
     return socket.AF_INET if ip.version == 4 else socket.AF_INET6
+
+
+def link_of_neighbour(notification: bytes) -> int | None:
+    """Returns the number of the device whose neighbour has changed, or None for any other notification."""
+    is_neighbour = kind_of(notification) in (_NEWNEIGH, _DELNEIGH)
+    return int.from_bytes(notification[20:24], sys.byteorder) if is_neighbour else None
 
 
 class Rtnetlink(Netlink):
@@ -105,7 +148,7 @@ class Rtnetlink(Netlink):
         self._add_link(here, "veth", attribute(_VETH_PEER, there + attribute(_IFLA_NET_NS_FD, namespace)))
 
     def add_vxlan(self, name: str, mac: bytes, vni: int, local: Ip, port: int) -> None:
-        """Makes a VXLAN device that sends only to peers of `set_tunnel_peer`."""
+        """Makes a VXLAN device that sends only to the machines that `set_neighbour` names."""
         data = attribute(_VXLAN_ID, vni) + attribute(_VXLAN_LEARNING, b"\0")
         data += attribute(_VXLAN_LOCAL if local.version == 4 else _VXLAN_LOCAL6, local.packed)
         data += attribute(_VXLAN_PORT, port.to_bytes(2, "big"))
@@ -115,10 +158,14 @@ class Rtnetlink(Netlink):
         info = attribute(_INFO_KIND, kind) + (attribute(_INFO_DATA, data) if data else b"")
         self.ask(_NEWLINK, head + attribute(_IFLA_LINKINFO, info), CREATE)
 
-    def set_up(self, link: int, *, mtu: int = 0, alias: str = "") -> None:
+    def set_up(self, link: int, *, mtu: int = 0, mac: bytes = b"") -> None:
         """Switches a device on."""
         body = _LINK.pack(0, link, _IFF_UP, _IFF_UP) + (attribute(_IFLA_MTU, mtu) if mtu else b"")
-        self.ask(_SETLINK, body + (attribute(_IFLA_IFALIAS, alias) if alias else b""))
+        self.ask(_SETLINK, body + (attribute(_IFLA_ADDRESS, mac) if mac else b""))
+
+    def set_alias(self, link: int, alias: str) -> None:
+        """Gives a device a description."""
+        self.ask(_SETLINK, _LINK.pack(0, link, 0, 0) + attribute(_IFLA_IFALIAS, alias))
 
     def delete_link(self, name: str) -> None:
         """Deletes a device with its addresses and routes. The kernel takes tens of milliseconds."""
@@ -128,6 +175,13 @@ class Rtnetlink(Netlink):
         """Gives a device a single address, which works at once."""
         head = _ADDRESS.pack(family_of(ip), ip.max_prefixlen, _IFA_F_NODAD * (ip.version == 6), link)
         self.ask(_NEWADDR, head + attribute(_IFA_LOCAL, ip.packed), CREATE_OR_REPLACE)
+
+    def not_forwarding(self) -> set[int]:
+        """The numbers of the devices whose IPv4 packets the kernel does not forward."""
+        found = (
+            attributes(body, 4) for body in self.answers(_GETNETCONF, bytes((socket.AF_INET, 0, 0, 0)), DUMP)
+        )
+        return {_number(each, _NETCONF_IFINDEX) for each in found if not _number(each, _NETCONF_FORWARDING)}
 
     # -- routes ----------------------------------------------------------------------------------
 
@@ -157,22 +211,27 @@ class Rtnetlink(Netlink):
 
     # -- neighbours ------------------------------------------------------------------------------
 
-    def set_neighbour(self, link: int, ip: Ip, mac: bytes) -> None:
-        """Tells the kernel a neighbour's MAC address, so that it never asks."""
-        self.ask(_NEWNEIGH, _neighbour(family_of(ip), link, ip, mac), CREATE_OR_REPLACE)
+    def neighbours(self) -> set[Neighbour]:
+        """The permanent entries of all devices."""
+        found = set()
+        for wanted in (socket.AF_UNSPEC, socket.AF_BRIDGE):
+            for body in self.answers(_GETNEIGH, _NEIGHBOUR.pack(wanted, 0, 0, 0), DUMP):
+                family, link, state, _ = _NEIGHBOUR.unpack_from(body)
+                values = attributes(body, _NEIGHBOUR.size) if state & _NUD_PERMANENT else {}
+                if len(values.get(_NDA_DST, b"")) in (4, 16):
+                    vni = _number(values, _NDA_VNI) if family == socket.AF_BRIDGE else None
+                    found.add(
+                        Neighbour(link, ip_address(values[_NDA_DST]), values.get(_NDA_LLADDR, b""), vni)
+                    )
+        return found
 
-    def delete_neighbour(self, link: int, ip: Ip, mac: bytes) -> None:
+    def set_neighbour(self, neighbour: Neighbour) -> None:
+        """Adds or replaces an entry, so that the kernel never asks."""
+        self.ask(_NEWNEIGH, _neighbour_body(neighbour), CREATE_OR_REPLACE)
+
+    def delete_neighbour(self, neighbour: Neighbour) -> None:
         """Undoes `set_neighbour`."""
-        self._delete(_DELNEIGH, _neighbour(family_of(ip), link, ip, mac))
-
-    def set_tunnel_peer(self, link: int, mac: bytes, remote: Ip, vni: int) -> None:
-        """Makes a VXLAN device send the frames for a MAC address to another machine."""
-        body = _neighbour(socket.AF_BRIDGE, link, remote, mac) + attribute(_NDA_VNI, vni)
-        self.ask(_NEWNEIGH, body, CREATE_OR_REPLACE)
-
-    def delete_tunnel_peer(self, link: int, mac: bytes, remote: Ip, vni: int) -> None:
-        """Undoes `set_tunnel_peer`."""
-        self._delete(_DELNEIGH, _neighbour(socket.AF_BRIDGE, link, remote, mac) + attribute(_NDA_VNI, vni))
+        self._delete(_DELNEIGH, _neighbour_body(neighbour))
 
     def _delete(self, kind: int, body: bytes) -> None:
         try:
@@ -195,7 +254,15 @@ def _link(body: bytes) -> Link:
     found = attributes(body, _LINK.size)
     name, alias = (os.fsdecode(found.get(kind, b"").rstrip(b"\0")) for kind in (_IFLA_IFNAME, _IFLA_IFALIAS))
     is_ethernet = hardware == _ARPHRD_ETHER and not flags & _IFF_NOARP
-    return Link(number, name, _number(found, _IFLA_MTU), found.get(_IFLA_ADDRESS, b""), is_ethernet, alias)
+    return Link(
+        number,
+        name,
+        _number(found, _IFLA_MTU),
+        found.get(_IFLA_ADDRESS, b""),
+        is_ethernet,
+        alias,
+        bool(flags & _IFF_UP),
+    )
 
 
 def _route(body: bytes) -> Route:
@@ -203,8 +270,9 @@ def _route(body: bytes) -> Route:
     found = attributes(body, _ROUTE.size)
     to = ip_network((found.get(_RTA_DST, bytes(4 if family == socket.AF_INET else 16)), prefix), strict=False)
     via, source = (ip_address(found[at]) if at in found else None for at in (_RTA_GATEWAY, _RTA_PREFSRC))
+    mtu = _number(attributes(found[_RTA_METRICS]), _RTAX_MTU) if _RTA_METRICS in found else 0
     return Route(
-        to, _number(found, _RTA_OIF), via, source, _number(found, _RTA_PRIORITY), kind, table, protocol
+        to, _number(found, _RTA_OIF), via, source, _number(found, _RTA_PRIORITY), kind, table, protocol, mtu
     )
 
 
@@ -219,9 +287,19 @@ def _route_body(route: Route) -> bytes:
     for kind, ip in ((_RTA_GATEWAY, route.via), (_RTA_PREFSRC, route.source)):
         if ip is not None:
             body += attribute(kind, ip.packed)
+    if route.mtu:
+        # Only a locked MTU holds for forwarded packets.
+        body += attribute(
+            _RTA_METRICS, attribute(_RTAX_LOCK, 1 << _RTAX_MTU) + attribute(_RTAX_MTU, route.mtu)
+        )
     return body
 
 
-def _neighbour(family: int, link: int, ip: Ip, mac: bytes) -> bytes:
-    head = _NEIGHBOUR.pack(family, link, _NUD_PERMANENT, _NTF_SELF * (family == socket.AF_BRIDGE))
-    return head + attribute(_NDA_DST, ip.packed) + attribute(_NDA_LLADDR, mac)
+def _neighbour_body(neighbour: Neighbour) -> bytes:
+    link, ip, mac, vni = neighbour
+    body = attribute(_NDA_DST, ip.packed) + attribute(_NDA_LLADDR, mac)
+    if vni is None:
+        return _NEIGHBOUR.pack(family_of(ip), link, _NUD_PERMANENT, 0) + body
+    # The kernel lists no identifier where it is the device's own.
+    body += attribute(_NDA_VNI, vni) if vni else b""
+    return _NEIGHBOUR.pack(socket.AF_BRIDGE, link, _NUD_PERMANENT, _NTF_SELF) + body

@@ -12,7 +12,7 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra.pb import core
 from orchestra_agent.kernel import netlink
-from orchestra_agent.kernel.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES, Link
+from orchestra_agent.kernel.rtnetlink import ADDRESS_CHANGES, LINK_CHANGES, ROUTE_CHANGES, Link
 from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.load_balancer.blocks import addresses_in, without
 from orchestra_agent.load_balancer.candidates import announced_addresses, is_candidate
@@ -23,14 +23,13 @@ from orchestra_agent.services.catalog import Key, ServiceCatalog
 
 log = get_logger("agent.announcer")
 
-_LINK_CHANGES: Final = 1
 # Every pod that starts changes links and routes. They are read once for all changes in this time.
 _BATCH_WAIT_S: Final = 0.5
 # How often a link that has failed is tried again, and how often health checks look at the node's address.
 _AGAIN_S: Final = 2.0
 _NO_ENDPOINT: Final = (
-    "externalTrafficPolicy is Local, and no ready endpoint is on a node that has a pod network and is in "
-    "the network of this address"
+    "no node in the network of this address has a working pod network and, if externalTrafficPolicy is "
+    "Local, a ready endpoint"
 )
 
 
@@ -38,6 +37,7 @@ class Announcer:
     """Follows the LoadBalancer Services and the machine's interfaces, and runs a speaker on each link in use.
 
     Without LoadBalancer Services it has no socket, thread or timer. `address` returns the node's address.
+    `alarm` is called when the holder of an address seems to be out of reach.
     """
 
     def __init__(
@@ -46,11 +46,14 @@ class Announcer:
         node: str,
         address: Callable[[], str],
         record: Callable[[core.Service, RecordEvent], None],
+        alarm: Callable[[], None] = lambda: None,
     ) -> None:
         self._catalog = catalog
         self._node = node
         self._address = address
         self._record = record
+        self._alarm = alarm
+        self._can_serve = True
         self._wake = asyncio.Event()
         self._changed: set[Key] = set()
         self._addresses: dict[Key, set[bytes]] = {}
@@ -86,6 +89,13 @@ class Announcer:
             self._places.clear()
             await asyncio.gather(*map(self._close, list(self._speakers)), health.close())
 
+    def set_can_serve(self, can_serve: bool) -> None:
+        """Says whether clients' packets would reach pods through this node. If not, it holds no address."""
+        if can_serve != self._can_serve:
+            self._can_serve = can_serve
+            self._changed.update(self._addresses)
+            self._wake.set()
+
     # -- Services and interfaces -----------------------------------------------------------------
 
     def _service_changed(self, key: Key) -> None:
@@ -107,7 +117,7 @@ class Announcer:
             if service is not None and (addresses := set(announced_addresses(service))):
                 self._addresses[key] = addresses
                 touched |= addresses
-                candidate = is_candidate(service, self._catalog.slices(key), self._node)
+                candidate = self._can_serve and is_candidate(service, self._catalog.slices(key), self._node)
                 for address in addresses:
                     self._owners.setdefault(address, {})[key] = candidate
         return touched
@@ -119,8 +129,10 @@ class Announcer:
             return set()
         if self._watch is None:
             self._watch, self._read_due = contextlib.ExitStack(), True
-            groups = _LINK_CHANGES | ADDRESS_CHANGES | ROUTE_CHANGES
-            self._watch.enter_context(netlink.notifications(netlink.ROUTE, groups, self._read_later))
+            groups = LINK_CHANGES | ADDRESS_CHANGES | ROUTE_CHANGES
+            self._watch.enter_context(
+                netlink.notifications(netlink.ROUTE, groups, lambda _: self._read_later())
+            )
         if not self._read_due:
             return set()
         self._read_due = False
@@ -165,7 +177,7 @@ class Announcer:
         """Starts a speaker on the link unless it has one. Returns why it can have none, or ""."""
         if link not in self._speakers and link not in self._failed:
             try:
-                self._speakers[link] = Speaker(link, self._wake.set)
+                self._speakers[link] = Speaker(link, self._wake.set, self._alarm)
             except OSError as error:
                 self._fail(link, error)
         return self._failed.get(link, "")

@@ -3,6 +3,9 @@
 As in VRRP without preemption (RFC 9568), a holder advertises what it holds and the others listen. A candidate
 takes an address that nobody advertises. Nobody needs a majority, or a list of the others: each side of a
 partition gets a holder.
+
+A holder that sends but receives nothing cannot tell that from a quiet link. So it advertises its silence, and
+a candidate that hears of one sends a frame. If the silence grows all the same, the holder's claims are void.
 """
 
 from dataclasses import dataclass, field
@@ -24,6 +27,8 @@ _REFRESH_MS: Final = 10_000
 # How long a silence is still advertised after it has ended. By then two holders have heard each other.
 _SILENCE_KEPT_MS: Final = 1000
 _SILENCE_MAX: Final = 0xFFFF
+# A holder is deaf when its silence has this many intervals, and it has missed this many frames in that time.
+_DEAF_SILENCE, _DEAF_MISSES = 3, 2
 # At most this many blocks of other agents are remembered.
 CLAIMS_MAX: Final = 16_384
 
@@ -49,6 +54,21 @@ class Output:
     advertisement: Advertisement | None = None
     # The addresses to announce to the neighbours with ARP or NDP.
     announce: Blocks = field(default_factory=dict)
+    # Whether a holder seems to be dead or deaf, so that its node's pods may be out of reach too.
+    alarm: bool = False
+
+
+@dataclass(slots=True)
+class _Silent:
+    """Another holder that advertises a silence."""
+
+    silence: int = 0
+    # When it is forgotten.
+    expires: int = 0
+    # The election's count of frames at its last advertisement.
+    frames: int = 0
+    # How often its silence has grown although a frame was sent.
+    misses: int = 0
 
 
 class Election:
@@ -75,6 +95,12 @@ class Election:
         self._received_at = 0
         self._silence = 0
         self._silence_until = 0
+        self._silent: dict[int, _Silent] = {}
+        # How many advertisements this agent has sent or heard from the link.
+        self._frames = 0
+        # When this agent will send a frame for a silent holder to hear, unless another one is faster.
+        self._call_at: int | None = None
+        self._alarm = False
 
     def elapse(self, ms: int) -> None:
         """Advances the election's clock.
@@ -97,22 +123,43 @@ class Election:
         """Records that the interface has received a packet of any kind, and so is not cut off."""
         self._received_at = self._now
 
-    def hear(self, heard: Advertisement) -> None:
-        """Takes another agent's advertisement."""
+    def hear(self, heard: Advertisement, *, is_sibling: bool = False) -> None:
+        """Takes another agent's advertisement. A sibling is on this machine, and shares the interface."""
         if heard.sender == self._identity:
             return
+        is_deaf = not is_sibling and self._is_deaf(heard)
         if (heard.silence, heard.sender) < (self._silence, self._identity):
             self.held = without(self.held, heard.blocks)
         for prefix, bits in heard.blocks.items():
             before, _ = self._claims.pop((heard.sender, prefix), (0, 0))
-            if bits and len(self._claims) < CLAIMS_MAX:
+            if bits and not is_deaf and len(self._claims) < CLAIMS_MAX:
                 self._claims[heard.sender, prefix] = (bits, self._now + DEAD_MS)
             # Neighbours may have learned the other holder's hardware address.
             self._announce(prefix, (before | bits) & self.held.get(prefix, 0))
-            if bits != before or bits & self._advertised.get(prefix, 0):
+            if bits != before or is_deaf or bits & self._advertised.get(prefix, 0):
                 self._due = self._now
             if bits & ~before & self.held.get(prefix, 0):
                 self._advertise_at = self._now
+
+    def _is_deaf(self, heard: Advertisement) -> bool:
+        """Counts a frame from the link, and returns whether its sender misses the frames of others."""
+        # Some drivers update the interface's counter only once a second.
+        self.received()
+        frames, self._frames, self._call_at = self._frames, self._frames + 1, None
+        known = self._silent.pop(heard.sender, None)
+        if not heard.silence or not any(heard.blocks.values()) or len(self._silent) >= CLAIMS_MAX:
+            return False
+        if known is None or heard.silence < known.silence:
+            known = _Silent()
+        elif heard.silence > known.silence and frames > known.frames and known.misses < _DEAF_MISSES:
+            known.misses += 1
+            self._alarm, self._due = True, self._now
+        known.silence, known.frames, known.expires = heard.silence, self._frames, self._now + DEAD_MS
+        self._silent[heard.sender] = known
+        if common(self._wanted, heard.blocks):
+            self._call_at = self._now + self._identity % SKEW_MS
+            self._due = min(self._due, self._call_at)
+        return known.silence >= _DEAF_SILENCE and known.misses >= _DEAF_MISSES
 
     def unheld(self, addresses: Blocks) -> Blocks:
         """Returns the given addresses without the ones that some agent holds."""
@@ -123,22 +170,27 @@ class Election:
 
     def step(self) -> Output:
         """Expires claims, takes free addresses, and returns what is due to be sent."""
-        now = self._now
+        now, claims = self._now, len(self._claims)
         self._claims = {key: claim for key, claim in self._claims.items() if claim[1] > now}
+        self._silent = {sender: known for sender, known in self._silent.items() if known.expires > now}
         # A newcomer first listens for as long as a living holder may be unheard.
         if now >= DEAD_MS:
             self._take()
-        output = Output()
+        output, self._alarm = Output(alarm=self._alarm or len(self._claims) < claims), False
         if now >= self._refresh_at:
             output.announce, self._refresh_at = dict(self.held), now + _REFRESH_MS
         for at in [at for at in self._announce_at if at <= now]:
             for prefix, bits in common(self._announce_at.pop(at), self.held).items():
                 add(output.announce, prefix, bits)
-        if self.held != self._advertised or (self.held and now >= self._advertise_at):
+        is_calling = self._call_at is not None and now >= self._call_at
+        # An announcement comes with an advertisement, so that a better holder corrects it at once.
+        is_due = is_calling or output.announce or (self.held and now >= self._advertise_at)
+        if is_due or self.held != self._advertised:
             output.advertisement = self._advertise()
         self._due = min(
             self._advertise_at if self.held else now + INTERVAL_MS,
             DEAD_MS if now < DEAD_MS else now + INTERVAL_MS,
+            now + INTERVAL_MS if self._call_at is None else self._call_at,
             *self._take_at.values(),
             *self._announce_at,
             *(expires for _, expires in self._claims.values()),
@@ -177,6 +229,8 @@ class Election:
         silence = min((self._now - self._received_at) // INTERVAL_MS, _SILENCE_MAX)
         if silence >= self._silence or self._now >= self._silence_until:
             self._silence, self._silence_until = silence, self._now + _SILENCE_KEPT_MS
-        blocks = dict.fromkeys(self._advertised, 0) | self.held
+        # A frame has at least one block.
+        blocks = dict.fromkeys(self._advertised, 0) | self.held or {bytes(3): 0}
+        self._frames, self._call_at = self._frames + 1, None
         self._advertised, self._advertise_at = dict(self.held), self._now + INTERVAL_MS
         return Advertisement(self._identity, self._silence, blocks)

@@ -6,13 +6,13 @@ It uses packet sockets, so no IP firewall is in the way. Source: packet(7).
 import errno
 import socket
 import struct
-from array import array
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Final
 
 from orchestra_agent.kernel.netlink import Netlink, attributes
 from orchestra_agent.kernel.rtnetlink import Link
+from orchestra_agent.kernel.socket_filter import JUMP_IF_EQUAL, LOAD_BYTE, RETURN, attach_filter
 from orchestra_agent.load_balancer import packets
 from orchestra_agent.load_balancer.blocks import Blocks, addresses_in, without
 from orchestra_agent.load_balancer.election import Advertisement
@@ -24,17 +24,14 @@ _FRAME_BYTES: Final = 1500
 # These errors mean that the interface is busy, down or gone. They can be ignored, because every frame is sent
 # again later, and the announcer follows changes of interfaces.
 _PASSING: Final = (errno.EAGAIN, errno.ENOBUFS, errno.ENETDOWN, errno.ENXIO, errno.ENODEV)
-_SO_ATTACH_FILTER: Final = 26
 _RTM_GETSTATS, _IFLA_STATS_LINK_64 = 94, 1
-# Classic BPF: (operation, jump if true, jump if false, value).
-_LOAD_BYTE, _JUMP_IF_EQUAL, _RETURN = 0x30, 0x15, 0x06
 _ONLY_SOLICITATIONS: Final = (
-    (_LOAD_BYTE, 0, 0, 6),
-    (_JUMP_IF_EQUAL, 0, 3, packets.ICMPV6),
-    (_LOAD_BYTE, 0, 0, 40),
-    (_JUMP_IF_EQUAL, 0, 1, packets.SOLICITATION),
-    (_RETURN, 0, 0, _FRAME_BYTES),
-    (_RETURN, 0, 0, 0),
+    (LOAD_BYTE, 0, 0, 6),
+    (JUMP_IF_EQUAL, 0, 3, packets.ICMPV6),
+    (LOAD_BYTE, 0, 0, 40),
+    (JUMP_IF_EQUAL, 0, 1, packets.SOLICITATION),
+    (RETURN, 0, 0, _FRAME_BYTES),
+    (RETURN, 0, 0, 0),
 )
 
 
@@ -71,15 +68,15 @@ class LinkSockets:
             if error.errno not in _PASSING:
                 raise
 
-    def advertisements(self) -> Iterator[Advertisement]:
-        """Yields a bounded number of the advertisements that have arrived."""
+    def advertisements(self) -> Iterator[tuple[Advertisement, bool]]:
+        """Yields a bounded number of the waiting advertisements, each with whether a sibling sent it."""
         for reader, device, tag in (
             (self._peers, self._link.name, b""),
             (self._siblings, "lo", self._link_tag),
         ):
             for payload, _ in _read(reader, device):
                 if payload.startswith(tag) and (found := packets.decode_advertisement(payload[len(tag) :])):
-                    yield found
+                    yield found, reader is self._siblings
 
     def questions(self) -> Iterator[packets.Question]:
         """Yields a bounded number of the ARP requests and neighbour solicitations that have arrived."""
@@ -124,9 +121,7 @@ def _open(stack: ExitStack, device: str, ether_type: int) -> socket.socket:
     made = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0))
     made.setblocking(False)
     if ether_type == packets.IPV6:
-        program = array("B", b"".join(struct.pack("HBBI", *step) for step in _ONLY_SOLICITATIONS))
-        pointer = struct.pack("HP", len(_ONLY_SOLICITATIONS), program.buffer_info()[0])
-        made.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, pointer)
+        attach_filter(made, _ONLY_SOLICITATIONS)
     made.bind((device, ether_type))
     return made
 

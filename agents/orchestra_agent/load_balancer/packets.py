@@ -7,6 +7,7 @@ import struct
 from dataclasses import dataclass
 from typing import Final
 
+from orchestra_agent.kernel.ip import checksum
 from orchestra_agent.load_balancer.blocks import Blocks
 from orchestra_agent.load_balancer.election import Advertisement
 
@@ -138,5 +139,4 @@ def _neighbour_advertisement(target: bytes, mac: bytes, to: bytes, flags: int) -
 
 def _checksum(addresses: bytes, message: bytes) -> int:
     """Returns the checksum of an ICMPv6 message of even length, or 0 if it already holds the right one."""
-    # 2**16 is 1 modulo 0xFFFF, so the remainder of the whole is the one's complement sum of its words.
-    return -(int.from_bytes(addresses + message) + len(message) + ICMPV6) % 0xFFFF
+    return checksum(addresses + struct.pack("!II", len(message), ICMPV6) + message)

@@ -47,15 +47,17 @@ class Standing(NamedTuple):
 class Speaker:
     """The thread that speaks for this node on one link. It starts as soon as the object is made.
 
-    `changed` is called on the event loop when `standing` or `error` has changed. Raises: OSError.
+    `changed` is called on the event loop when `standing` or `error` has changed, and `alarm` when another
+    holder seems to be out of reach. Raises: OSError.
     """
 
-    def __init__(self, link: Link, changed: Callable[[], None]) -> None:
+    def __init__(self, link: Link, changed: Callable[[], None], alarm: Callable[[], None]) -> None:
         self.standing = Standing({}, {})
         # The exception that has ended the thread, if one has.
         self.error: Exception | None = None
         self._mac = link.mac
         self._changed = changed
+        self._alarm = alarm
         self._loop = asyncio.get_running_loop()
         self._ended = asyncio.Event()
         self._known: Blocks = {}
@@ -134,15 +136,15 @@ class Speaker:
                 self._receive()
             if not election.wait_ms():
                 self._step()
-            if self._unannounced:
+            elif self._unannounced:
                 self._announce_some()
             if now - reported_at >= _REPORT_MS:
                 reported_at = now
                 self._report(known)
 
     def _receive(self) -> None:
-        for advertisement in self._sockets.advertisements():
-            self._election.hear(advertisement)
+        for advertisement, is_sibling in self._sockets.advertisements():
+            self._election.hear(advertisement, is_sibling=is_sibling)
         for question in self._sockets.questions():
             if contains(self._election.held, question.target):
                 self._sockets.send(packets.answer(question, self._mac))
@@ -152,10 +154,15 @@ class Speaker:
         if self._packets != before:
             self._election.received()
         output = self._election.step()
-        if output.advertisement is not None:
-            self._sockets.advertise(output.advertisement)
         for prefix, bits in output.announce.items():
             add(self._unannounced, prefix, bits)
+        # The announcements go first: a rival that answers the advertisement then has the last word.
+        if self._unannounced:
+            self._announce_some()
+        if output.advertisement is not None:
+            self._sockets.advertise(output.advertisement)
+        if output.alarm:
+            self._loop.call_soon_threadsafe(self._alarm)
 
     def _announce_some(self) -> None:
         waiting = common(self._unannounced, self._election.held)

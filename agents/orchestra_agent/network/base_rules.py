@@ -143,6 +143,7 @@ def _destinations(layout: Layout, family: Family) -> str:
         {_if(family.version == 6, "ip6 daddr ::1 return")}
         # The machine's resolver may be restarting, or not have started yet.
         {_if(family.version == 4, f"ip daddr 127.0.0.0/8 {WITH_PORTS} th dport {DNS_PORT} return")}
+        iifname "{names.pods}*" {ip} daddr {family.trial_address} dnat to {family.gateway}
         fib daddr type local {WITH_PORTS} dnat to meta l4proto . th dport map @host_ports
     }}
     """
@@ -203,8 +204,8 @@ def _guards(layout: Layout, family: Family) -> str:
         type filter hook forward priority 0;
         # The pods of a node on loopback are as private as the node.
         {_if(layout.address.is_loopback, private)}
-        tcp flags & syn == syn oifname "{names.tunnel}" tcp option maxseg size set rt mtu
-        tcp flags & syn == syn iifname "{names.tunnel}" tcp option maxseg size set rt mtu
+        tcp flags & syn == syn {ip} daddr {family.pods} tcp option maxseg size set rt mtu
+        tcp flags & syn == syn {ip} saddr {family.pods} tcp option maxseg size set rt mtu
     }}
     """
 
@@ -251,5 +252,10 @@ def tunnel_guard(layout: Layout) -> str:
     chain tunnelled {{
         type filter hook input priority 0;
         udp dport {VXLAN_PORT} @th,96,24 {vni} {keyword(version)} saddr != @nodes drop
+    }}
+    # A pod's packet would leave with its node's address.
+    chain not_tunnelled {{
+        type filter hook forward priority 0;
+        iifname "{PODS}*" {keyword(version)} daddr @nodes udp dport {VXLAN_PORT} drop
     }}
     }}"""

@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from orchestra.objects.pods.network import POD_NETWORK
+from orchestra.objects.pods.network import FIREWALL, POD_NETWORK
+from orchestra.objects.pods.path_faults import Fault, describe
 from orchestra.pb import core
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.network.peers import Paths
@@ -16,21 +17,33 @@ def host_network(why: str) -> core.NodeCondition:
     return core.NodeCondition(type=POD_NETWORK, status="False", reason="HostNetwork", message=message)
 
 
-def pod_network(layout: Layout, paths: Paths, error: str) -> core.NodeCondition:
+def pod_network(
+    layout: Layout, paths: Paths, error: str, firewall: str, faults: Sequence[Fault]
+) -> core.NodeCondition:
     """Returns the condition of a node that has a pod network.
 
-    `error` says why the node's rules cannot be changed, and is "" if they can. The message does not count the
-    other nodes, because each node that joins would then change every Node object.
+    `error` says why the node's rules cannot be changed, and `firewall` what that drops; each may be "". The
+    message does not count the other nodes, because each node that joins would then change every Node object.
     """
     if error:
         message = f"Services do not follow changes on this node: {error}"
         return core.NodeCondition(type=POD_NETWORK, status="False", reason="RulesFailed", message=message)
+    if firewall:
+        return core.NodeCondition(type=POD_NETWORK, status="False", reason=FIREWALL, message=firewall)
+    if faults:
+        reason, message = describe(faults)
+        message = "; ".join(filter(None, [message, paths.error]))
+        return core.NodeCondition(type=POD_NETWORK, status="False", reason=reason, message=message)
     reason, way = "Routes", "plain routes"
     if paths.tunnelled:
         reason, way = ("Mixed", "plain routes and VXLAN") if paths.direct else ("VXLAN", "VXLAN")
     ranges = " and ".join(str(family.own) for family in layout.families)
     parts = [f"pods get addresses of {ranges} with MTU {paths.mtu}, and reach other nodes by {way}"]
     parts.append("nftables serves Services")
+    if any(way.tunnel for way in paths.ways.values()):
+        parts.append("the network drops packets with pods' addresses, so they take the tunnel")
+    if any(way.mtu for way in paths.ways.values()):
+        parts.append("the network carries only smaller packets than the node's device")
     if paths.unreachable:
         parts.append(f"no route leads to {_some(paths.unreachable)}")
     message = "; ".join(filter(None, [*parts, paths.error]))

@@ -5,16 +5,21 @@ answers from a Service pass connection tracking without the module br_netfilter.
 """
 
 import contextlib
+import errno
 import os
+from collections.abc import Iterator
 from ipaddress import ip_network
 from pathlib import Path
 
+from orchestra.base.log import get_logger
 from orchestra_agent.kernel import netns
-from orchestra_agent.kernel.rtnetlink import LOCAL, LOCAL_TABLE, OUR_PROTOCOL, Route, Rtnetlink
-from orchestra_agent.network import nftables
+from orchestra_agent.kernel.rtnetlink import LOCAL, LOCAL_TABLE, OUR_PROTOCOL, Neighbour, Route, Rtnetlink
+from orchestra_agent.network import iptables, nftables
 from orchestra_agent.network.layout import GATEWAYS, Layout, Names, mac_of
 from orchestra_agent.network.ruleset import removal
 from orchestra_agent.runtime.spawner import process_tags
+
+log = get_logger("agent.network")
 
 _SETTINGS = Path("/proc/sys/net")
 _IN_POD = "eth0"
@@ -30,17 +35,37 @@ def make_gateway(layout: Layout) -> None:
             kernel.add_bridge(name)
         link = kernel.link(name).number
         prepare_link(name, layout)
-        kernel.set_up(link, alias=f"orchestra {layout.node[:63]} {layout.names.tag}")
+        kernel.set_alias(link, f"orchestra {layout.node[:63]} {layout.names.tag}")
+        kernel.set_up(link)
         for family in layout.families:
             kernel.add_address(link, family.gateway)
-    if layout.family(4):
-        set_setting("ipv4/ip_forward", 1)
-    if layout.family(6) and _setting("ipv6/conf/all/forwarding") == 0:
+    start_forwarding(layout)
+
+
+def start_forwarding(layout: Layout) -> list[str]:
+    """Lets the machine forward packets, and returns the settings that it had to change."""
+    names = [
+        "ipv4/ip_forward" if each.version == 4 else "ipv6/conf/all/forwarding" for each in layout.families
+    ]
+    changed = [name for name in names if not _setting(name)]
+    for name in changed:
         # A router ignores advertisements unless accept_ra is 2: the machine would lose its default route.
-        for device in os.listdir(_SETTINGS / "ipv6/conf"):
-            if _setting(f"ipv6/conf/{device}/accept_ra") == 1:
-                set_setting(f"ipv6/conf/{device}/accept_ra", 2)
-        set_setting("ipv6/conf/all/forwarding", 1)
+        for device in os.listdir(_SETTINGS / "ipv6/conf") if name.startswith("ipv6") else ():
+            with unless_gone():
+                if _setting(f"ipv6/conf/{device}/accept_ra") == 1:
+                    set_setting(f"ipv6/conf/{device}/accept_ra", 2)
+        set_setting(name, 1)
+    return changed
+
+
+@contextlib.contextmanager
+def unless_gone() -> Iterator[None]:
+    """Ends a `with` block quietly if the device that it works on has gone."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in (errno.ENODEV, errno.ENOENT):
+            raise
 
 
 def prepare_link(name: str, layout: Layout) -> None:
@@ -59,18 +84,14 @@ def prepare_link(name: str, layout: Layout) -> None:
 
 def connect_pod(layout: Layout, number: int, namespace: int, mtu: int) -> None:
     """Connects a pod's network namespace to the node, and gives it the addresses of its pod number."""
-    name, primary = f"{layout.names.pods}{number:03x}", layout.families[0]
+    name, primary = layout.names.pod(number), layout.families[0]
     node_mac, pod_mac = mac_of(primary.gateway), mac_of(primary.own[number])
     with Rtnetlink() as node:
         # A device of this name may be left from an interrupted attempt, or from a pod that has ended: the
         # kernel deletes a namespace and its devices with a delay.
         node.delete_link(name)
         node.add_veth(((name, node_mac), (_IN_POD, pod_mac)), mtu, namespace)
-        outer = node.link(name).number
-        prepare_link(name, layout)
-        if layout.family(4):
-            set_setting(f"ipv4/conf/{name}/route_localnet", 1)
-        node.set_up(outer)
+        outer = raise_pod_link(node, layout, name)
         with netns.entered(namespace), Rtnetlink() as pod:
             inner = pod.link(_IN_POD).number
             prepare_link(_IN_POD, layout)
@@ -81,17 +102,32 @@ def connect_pod(layout: Layout, number: int, namespace: int, mtu: int) -> None:
                 if family.version == 6:
                     # The kernel adds this route in the background, and drops the pod's packets until then.
                     pod.set_route(Route(ip_network(family.own[number]), inner, kind=LOCAL, table=LOCAL_TABLE))
-                pod.set_neighbour(inner, family.gateway, node_mac)
+                pod.set_neighbour(Neighbour(inner, family.gateway, node_mac))
                 pod.set_route(Route(family.own.supernet(new_prefix=0), inner, family.gateway))
                 if family.version == 4 and layout.loopback_nodes is not None:
                     set_setting(f"ipv4/conf/{_IN_POD}/route_localnet", 1)
                     pod.set_route(Route(layout.loopback_nodes, inner, family.gateway, table=LOCAL_TABLE))
-        # The device drops packets until the kernel has noticed its carrier. Querying the device makes the
-        # kernel notice at once.
-        node.link(outer)
-        for family in layout.families:
-            node.set_neighbour(outer, family.own[number], pod_mac)
-            node.set_route(Route(ip_network(family.own[number]), outer, source=family.gateway))
+        route_to_pod(node, layout, number, outer)
+
+
+def raise_pod_link(node: Rtnetlink, layout: Layout, name: str) -> int:
+    """Switches on the node's end of a pod's link, and returns its number."""
+    link, mac = node.link(name), mac_of(layout.families[0].gateway)
+    prepare_link(name, layout)
+    if layout.family(4):
+        set_setting(f"ipv4/conf/{name}/route_localnet", 1)
+    node.set_up(link.number, mac=mac if link.mac != mac else b"")
+    return link.number
+
+
+def route_to_pod(node: Rtnetlink, layout: Layout, number: int, link: int) -> None:
+    """Leads the addresses of a pod number to the pod's link."""
+    # The device drops packets until the kernel has noticed its carrier. Querying the device makes the kernel
+    # notice at once.
+    node.link(link)
+    for family in layout.families:
+        node.set_neighbour(Neighbour(link, family.own[number], mac_of(layout.families[0].own[number])))
+        node.set_route(Route(ip_network(family.own[number]), link, source=family.gateway))
 
 
 def exists(names: Names) -> bool:
@@ -113,6 +149,10 @@ def remove(names: Names) -> None:
                 kernel.delete_route(route)
         if versions := [version for version in (4, 6) if nftables.has_table(version, names.table)]:
             nftables.commit(removal(names, versions))
+        try:
+            iptables.close(names)
+        except OSError as error:
+            log.warning("cannot remove the node's rules from iptables", why=error)
         # The gateway goes last, because `exists` takes it as the sign that something is left to remove.
         kernel.delete_link(names.gateway)
 

@@ -73,10 +73,12 @@ def frontends_of(
     layout: Layout,
     *,
     offline: bool = False,
+    avoided: Collection[str] = (),
 ) -> dict[Frontend, Target]:
     """Returns the frontends of one Service on one node, each with its target.
 
-    `offline` is passed on to `endpoints_of`, which explains it.
+    `offline` is passed on to `endpoints_of`, which explains it. Endpoints on the `avoided` nodes are left out
+    where that leaves some, and takes no client away from its endpoint.
     """
     spec, found = service.spec, {}
     is_masters = (service.metadata.namespace, service.metadata.name) == MASTERS
@@ -87,6 +89,15 @@ def frontends_of(
             service, port, usable, layout.node, zone=layout.zone, local_only=local_only, offline=offline
         )
         endpoints = _reachable(listed, ip.version, on_loopback=is_masters or layout.address.is_loopback)
+        if avoided and PROTOCOLS[port.protocol] != PROTOCOLS["UDP"] and not affinity_seconds(service):
+            far = {
+                parsed(host)
+                for part in usable
+                for each in part.endpoints
+                if each.nodeName in avoided
+                for host in each.addresses
+            }
+            endpoints = tuple(each for each in endpoints if parsed(each.host) not in far) or endpoints
         sources = _sources(spec, ip.version) if rank is Rank.LOAD_BALANCER else None
         return Target(rank, endpoints, affinity_seconds(service), sources)
 

@@ -35,17 +35,40 @@ class KernelServices:
         self._catalog = catalog
         # Called whenever `error` changes.
         self.on_error: Callable[[], None] = lambda: None
+        # Called when another program has changed its own rules.
+        self.on_foreign_change: Callable[[], None] = lambda: None
         self._layout: Layout | None = None
         # None while the tables are not known to be as wanted.
         self._rules: Ruleset | None = None
         self._ports: dict[Owner, Ports] = {}
         self._changed: set[Owner] = set()
         self._nodes: Collection[Ip] = ()
+        self._avoided: Collection[str] = frozenset()
         self._working = asyncio.Lock()
+        self._is_committing = False
+        # Whether another program has changed the node's tables.
+        self._is_touched = False
+        self._read_notifications: Callable[[], None] = lambda: None
         self._wake = asyncio.Event()
         # Why the last transaction failed; "" if it succeeded.
         self.error = ""
         catalog.subscribe(self._mark)
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the kernel has the tables that this agent has written."""
+        return self._rules is not None and not self._is_touched
+
+    def avoid(self, nodes: set[str]) -> None:
+        """Sets the nodes that are out of reach, whose endpoints get no new connections if others can."""
+        if changed := nodes.symmetric_difference(self._avoided):
+            self._avoided = nodes
+            for key in self._catalog.service_keys():
+                if any(
+                    each.nodeName in changed for part in self._catalog.slices(key) for each in part.endpoints
+                ):
+                    self._mark(key)
+            self._wake.set()
 
     def _mark(self, owner: Owner) -> None:
         if self._rules is not None:
@@ -92,6 +115,7 @@ class KernelServices:
             log.warning("cannot change the node's nftables rules: writing all of them again", why=why)
         for with_timeouts in (True, False):
             self._rules = Ruleset(layout, f"epoch_{os.urandom(6).hex()}", with_timeouts=with_timeouts)
+            self._is_touched = False
             self._changed = {*self._catalog.service_keys(), *self._ports}
             if not (why := await self._commit(self._rules)):
                 return ""
@@ -110,7 +134,7 @@ class KernelServices:
         transaction = rules.take()
         try:
             if transaction.commands:
-                await in_thread(nftables.commit, transaction.commands)
+                await self._run_nft(transaction.commands)
         except OSError as error:
             return str(error)
         try:
@@ -122,28 +146,52 @@ class KernelServices:
             )
         return ""
 
+    async def _run_nft(self, commands: list[str]) -> None:
+        """Commits. The notifications that come meanwhile count as those of this transaction."""
+        self._read_notifications()
+        self._is_committing = True
+        try:
+            await in_thread(nftables.commit, commands)
+        finally:
+            self._read_notifications()
+            self._is_committing = False
+
+    def _notified(self, notification: bytes) -> None:
+        table = self._layout.names.table.encode() if self._layout is not None else None
+        is_touch = table is not None and table in notification and not self._is_committing
+        self._is_touched |= is_touch
+        # One datagram may be about several tables, and a large commit of our own loses notifications.
+        if is_touch or (
+            nftables.is_foreign_change(notification) and (notification or not self._is_committing)
+        ):
+            self.on_foreign_change()
+        self._wake.set()
+
     def _frontends(self, owner: Owner, layout: Layout) -> Mapping[Frontend, Target]:
         if owner in self._ports:
             return self._ports[owner](layout)
         service = self._catalog.service(owner)
         if service is None:
             return {}
-        return frontends_of(service, self._catalog.slices(owner), layout, offline=self._catalog.offline)
+        slices, offline = self._catalog.slices(owner), self._catalog.offline
+        return frontends_of(service, slices, layout, offline=offline, avoided=self._avoided)
 
     async def run(self) -> None:
-        """Writes the tables again after a failure, and when a firewall's reload has flushed them.
+        """Writes the tables again after a failure, and when another program has flushed or changed them.
 
         It runs until it is cancelled.
         """
         backoff = Backoff(*_RETRY_MS)
-        with netlink.notifications(netlink.NETFILTER, nftables.CHANGES, self._wake.set):
+        with netlink.notifications(
+            netlink.NETFILTER, nftables.CHANGES, self._notified
+        ) as self._read_notifications:
             while True:
                 await self._wake.wait()
                 self._wake.clear()
                 async with self._working:
                     is_flushed = self._is_flushed()
                     if is_flushed:
-                        log.warning("the node's nftables rules are gone: writing them again")
+                        log.warning("the node's nftables rules are gone or changed: writing them again")
                         self._rules = None
                 if is_flushed or self.error or self._changed:
                     await self.sync()
@@ -151,6 +199,8 @@ class KernelServices:
                     await asyncio.sleep(backoff.next_ms() / 1000)
                 else:
                     backoff.reset()
+                    # A program that undoes each write must not keep the agent busy.
+                    await asyncio.sleep(_RETRY_MS[0] / 1000 * is_flushed)
 
     def _is_flushed(self) -> bool:
         layout, rules = self._layout, self._rules
@@ -158,7 +208,9 @@ class KernelServices:
             return False
         if rules is None:
             return not has_tables(layout)
-        return not all(nftables.has_rules(each, layout.names.table, rules.epoch) for each in rules.versions)
+        return self._is_touched or not all(
+            nftables.has_rules(each, layout.names.table, rules.epoch) for each in rules.versions
+        )
 
 
 def has_tables(layout: Layout) -> bool:

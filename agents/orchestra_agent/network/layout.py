@@ -48,6 +48,14 @@ class Names:
         """The prefix of the names of the devices that lead to the node's pods."""
         return PODS + self._id
 
+    def pod(self, number: int) -> str:
+        """Returns the name of the device that leads to the pod with this number."""
+        return f"{self.pods}{number:03x}"
+
+    def chain(self, hook: str) -> str:
+        """Returns the name of the node's chain in iptables, for a chain such as FORWARD."""
+        return f"ORCHESTRA-{self._id}-{hook}"
+
     @property
     def metric(self) -> int:
         """The metric of the node's routes, which tells them from those of other nodes."""
@@ -74,6 +82,11 @@ class Family:
     def gateway(self) -> Ip:
         """The node's address in its range: its pods' router and DNS server."""
         return gateway_of(self.own)
+
+    @property
+    def trial_address(self) -> Ip:
+        """An address that the rules translate to the gateway's, so that a firewall takes it for DNS."""
+        return self.own[0]
 
 
 @dataclass(frozen=True)

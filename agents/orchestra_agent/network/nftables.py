@@ -8,20 +8,23 @@ import subprocess
 from collections.abc import Iterable
 from typing import Final
 
-from orchestra_agent.kernel.netlink import DUMP, NETFILTER, Netlink, attribute
+from orchestra_agent.kernel.netlink import DUMP, NETFILTER, Netlink, attribute, attributes, kind_of
 from orchestra_agent.runtime.spawner import syscalls
 
 # Source: linux/netfilter/nfnetlink.h and nf_tables.h.
 CHANGES: Final = 1 << 6
 _GETTABLE, _GETRULE = 10 << 8 | 1, 10 << 8 | 7
 _TABLE, _CHAIN = 1, 2
+# The notifications of new and deleted elements, and of a transaction's end.
+_NO_RULES: Final = (10 << 8 | 12, 10 << 8 | 14, 10 << 8 | 15)
+_OURS: Final = b"orchestra-"
 _TRANSACTION_S: Final = 120.0
 _ERROR_CHARS: Final = 300
 
 
-def program() -> str:
-    """Returns the path of nft, or "" if it is not installed."""
-    return shutil.which("nft", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin") or ""
+def program(name: str = "nft") -> str:
+    """Returns the path of nft or of another such tool, or "" if it is not installed."""
+    return shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin") or ""
 
 
 def commit(commands: Iterable[str]) -> None:
@@ -54,6 +57,22 @@ def has_rules(version: int, table: str, chain: str) -> bool:
 def has_table(version: int, table: str) -> bool:
     """Whether a table exists. Raises: OSError."""
     return _exists(_GETTABLE, version, attribute(_TABLE, table), 0)
+
+
+def has_foreign_tables() -> bool:
+    """Whether a program other than an agent has a table. Raises: OSError."""
+    with Netlink(NETFILTER) as kernel:
+        tables = kernel.ask(_GETTABLE, bytes(4), DUMP)
+    return any(not attributes(each, 4)[_TABLE].startswith(_OURS) for each in tables)
+
+
+def is_foreign_change(notification: bytes) -> bool:
+    """Whether a notification is about the tables, chains or rules of a program other than an agent.
+
+    Elements do not count, because programs such as fail2ban change theirs all the time.
+    """
+    # The table's name is the first attribute.
+    return kind_of(notification) not in _NO_RULES and not notification[24:].startswith(_OURS)
 
 
 def _exists(kind: int, version: int, which: bytes, flags: int) -> bool:

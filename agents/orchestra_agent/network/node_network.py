@@ -7,7 +7,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import in_thread
@@ -15,17 +14,16 @@ from orchestra.base.log import get_logger
 from orchestra.objects.pods.network import HOST, NO_RANGE, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.kernel import netlink
 from orchestra_agent.kernel.ip import Range
-from orchestra_agent.kernel.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES
 from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.network import condition, devices, obstacles
 from orchestra_agent.network.covered_ports import CoveredPorts
+from orchestra_agent.network.firewall import Firewall
 from orchestra_agent.network.frontends import parsed, serves_node_ports
-from orchestra_agent.network.host_claim import claim_host
 from orchestra_agent.network.kernel_services import has_tables
 from orchestra_agent.network.layout import Family, Layout, Names
-from orchestra_agent.network.peers import Paths, PeerRoutes
+from orchestra_agent.network.node_routes import NodeRoutes
+from orchestra_agent.network.peers import PeerRoutes
 from orchestra_agent.network.pod_links import PodLinks
 from orchestra_agent.network.servers import NetworkServers
 from orchestra_agent.network.topology import Topology
@@ -38,10 +36,6 @@ from orchestra_agent.settings import AgentSettings
 
 log = get_logger("agent.network")
 
-# Notifications are handled in batches: one change of the machine's network causes many, and each new pod
-# causes one.
-_BATCH_WAIT_S: Final = 0.25
-
 
 @dataclass(frozen=True, slots=True)
 class NetworkListener:
@@ -51,10 +45,12 @@ class NetworkListener:
     changed: Callable[[], None]
     # Saves the topology for the next agent. Its argument is the method `Topology.dump`.
     save: Callable[[Callable[[], bytes]], None]
-    # Sends an event about a Service.
-    record: Callable[[core.Service, RecordEvent], None]
+    # Sends an event about a Service, or with None about the node.
+    record: Callable[[core.Service | None, RecordEvent], None]
     # Called when the node's ranges may have changed, so that pods may have addresses that lead nowhere.
     ranges_changed: Callable[[], Awaitable[None]]
+    # Says whether a master is connected.
+    is_connected: Callable[[], bool]
 
 
 class NodeNetwork:
@@ -83,25 +79,28 @@ class NodeNetwork:
         self.topology = Topology()
         self.pods = PodLinks(self.catalog)
         self._rules = self.pods.rules
-        self._rules.on_error = listener.changed
-        self._servers = NetworkServers(
-            self._node, runtime, address, self.catalog, self._rules, listener.record
-        )
-        self._covered = CoveredPorts(self.catalog, lambda: self.pods.layout, listener.record)
+        self._rules.on_error = self._report
+        self._firewall = Firewall(self.pods, self._report)
         self._unable = obstacles.missing_privilege(settings.network, runtime.isolation)
         # The value of the Node's network label.
         self.label = HOST if self._unable else VXLAN if settings.network == VXLAN else PODS
+        self._changing = asyncio.Lock()
+        peers = PeerRoutes(always_vxlan=self.label == VXLAN)
+        self._routes = NodeRoutes(
+            peers, self.topology, self.pods, self._changing, listener.is_connected, self._report
+        )
+        self._servers = NetworkServers(
+            self._node, runtime, address, self.catalog, self._rules, listener.record, self._routes.alarm
+        )
+        self._covered = CoveredPorts(self.catalog, lambda: self.pods.layout, listener.record)
         self._why_not = self._unable or NO_RANGE
         # The ranges with which the setup has failed on this machine. They are not tried again.
         self._refused: tuple[Family, ...] = ()
-        self._peers = PeerRoutes(always_vxlan=self.label == VXLAN)
-        self._paths = Paths()
-        self._serves_host = False
+        # The condition that was last reported.
+        self._said = self.condition()
         # Whether pods of the previous agent still run, and so may be using its network.
         self._takes_over = False
-        self._changing = asyncio.Lock()
         self._has_layout = asyncio.Event()
-        self._routes_changed = asyncio.Event()
         self._syncs: set[asyncio.Task[None]] = set()
 
     @property
@@ -113,7 +112,10 @@ class NodeNetwork:
         """Returns the Node condition PodNetwork, without its timestamps."""
         if self.pods.layout is None:
             return condition.host_network(self._why_not)
-        return condition.pod_network(self.pods.layout, self._paths, self._rules.error)
+        layout, routes = self.pods.layout, self._routes
+        return condition.pod_network(
+            layout, routes.paths, self._rules.error, self._firewall.problem, routes.faults
+        )
 
     async def open(self, stored: bytes, *, has_pods: bool) -> None:
         """Sets up the network from what the previous agent knew.
@@ -130,8 +132,11 @@ class NodeNetwork:
         supervisor.start("network-fallback", self._fallback.run)
         for name, run in (
             ("rules", self._rules.run),
-            ("peers", self._follow_routes),
-            ("host", self._serve_host),
+            ("peers", self._routes.follow_kernel),
+            ("host", self._routes.serve_host),
+            ("probes", self._routes.check_paths),
+            ("paths", self._routes.follow_checks),
+            ("firewall", partial(self._firewall.run, self._changing)),
             ("covered-ports", self._covered.run),
             ("loopback", self.pods.loopback.run),
         ):
@@ -187,25 +192,24 @@ class NodeNetwork:
         if not self.is_decided:
             return
         async with self._changing:
-            said, before = self.condition(), self.pods.layout
+            before = self.pods.layout
             self.pods.domain = self.topology.cluster.domain or self.pods.domain
             layout = await self._choose_layout(before)
             if layout is None:
                 await self._rules.use(None)
                 await self._servers.use(None, self.topology.cluster)
+                await self._routes.sync(None)
                 await self._remove()
                 self._fallback.turn_on(self._runtime, self.topology.nodes.values(), self.pods.domain)
             else:
                 self._fallback.turn_off()
-                await self._sync_routes(layout)
+                await self._routes.sync(layout)
                 self._has_layout.set()
             self.pods.layout, self._takes_over = layout, False
             if layout != before:
                 self._proxy.serve_only(self._needs_proxy)
         await self._listener.ranges_changed()
-        if self.condition() != said:
-            (log.warning if self._refused else log.info)(self.condition().message)
-            self._listener.changed()
+        self._report()
 
     async def _choose_layout(self, before: Layout | None) -> Layout | None:
         """Sets up the layout that the topology asks for, and returns it.
@@ -246,10 +250,12 @@ class NodeNetwork:
         if why := await in_thread(obstacles.overlap, layout):
             return why
         await in_thread(devices.make_gateway, layout)
-        if why := await in_thread(obstacles.firewall, layout, layout.pod_numbers[-2:]):
-            return why
         await self._use(layout, sync=True)
-        return self._rules.error
+        if self._rules.error:
+            return self._rules.error
+        # A firewall for the second IP family is no reason to do without the first.
+        why = await self._firewall.check(replace(layout, families=layout.families[:1]))
+        return f"{why}, and restart the agent" if why else ""
 
     async def _use(self, layout: Layout, *, sync: bool) -> None:
         nodes = [ip for node in self.topology.nodes.values() if (ip := parsed(node.address)) is not None]
@@ -268,39 +274,22 @@ class NodeNetwork:
         layout, key = self.pods.layout, (service.metadata.namespace, service.metadata.name)
         return layout is None or not serves_node_ports(service, self.catalog.slices(key), layout)
 
-    # -- routes ------------------------------------------------------------------------------------
+    # -- the condition -----------------------------------------------------------------------------
 
-    async def _sync_routes(self, layout: Layout) -> None:
-        nodes = list(self.topology.nodes.values())
-        try:
-            self._paths = await in_thread(self._peers.sync, layout, nodes, serves_host=self._serves_host)
-        except OSError as error:
-            # For example, a device has just gone. The kernel's notification of that causes another attempt.
-            self._paths = replace(self._paths, error=f"routes cannot be set ({error.strerror or error})")
-        self.pods.mtu = self._paths.mtu
-
-    async def _follow_routes(self) -> None:
-        """Syncs the routes whenever the machine's addresses or routes change, until it is cancelled.
-
-        A device that goes down loses its routes, and a new route may change the way to a node.
-        """
-        with netlink.notifications(netlink.ROUTE, ADDRESS_CHANGES | ROUTE_CHANGES, self._routes_changed.set):
-            while True:
-                await self._routes_changed.wait()
-                self._routes_changed.clear()
-                async with self._changing:
-                    said = self.condition()
-                    if self.pods.layout is not None:
-                        await self._sync_routes(self.pods.layout)
-                if self.condition() != said:
-                    self._listener.changed()
-                await asyncio.sleep(_BATCH_WAIT_S)
-
-    async def _serve_host(self) -> None:
-        with await claim_host(self.topology.cluster.pod_cidrs[0]):
-            self._serves_host = True
-            self._routes_changed.set()
-            await asyncio.Event().wait()
+    def _report(self) -> None:
+        """Tells the agent of a changed condition, and records an event when a fault begins or ends."""
+        before, now = self._said, self.condition()
+        if now == before:
+            return
+        self._said, has_network = now, self.pods.layout is not None
+        is_faulty = has_network and now.status != "True"
+        (log.warning if self._refused or is_faulty else log.info)(now.message)
+        if is_faulty:
+            self._listener.record(None, RecordEvent("Warning", now.reason, now.message, ""))
+        elif has_network and before.status != "True" and before.reason != "HostNetwork":
+            self._listener.record(None, RecordEvent("Normal", "PodNetworkWorks", now.message, ""))
+        self._servers.set_can_serve(not self._firewall.problem)
+        self._listener.changed()
 
 
 def _own_ranges(layout: Layout) -> list[Range]:

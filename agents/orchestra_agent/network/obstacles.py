@@ -3,25 +3,18 @@
 Each check returns a sentence that tells users what is in the way, or "" if nothing is.
 """
 
-import contextlib
-import os
-import select
-import socket
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.objects.pods.network import HOST
-from orchestra_agent.kernel import netns
-from orchestra_agent.kernel.rtnetlink import OUR_PROTOCOL, Route, Rtnetlink, family_of
-from orchestra_agent.network import devices, nftables
+from orchestra_agent.kernel.rtnetlink import OUR_PROTOCOL, Route, Rtnetlink
+from orchestra_agent.network import nftables
 from orchestra_agent.network.layout import GATEWAYS, Layout
 from orchestra_agent.runtime.spawner.syscalls import is_host_root
 
 # Routes with shorter prefixes count as default routes, which VPNs split in halves.
 _NETWORK_BITS_MIN: Final = 8
-# The kernel delivers within a machine at once; only a new device may take a moment.
-_TRIES, _TRY_S = 10, 0.1
 
 
 def missing_privilege(wanted: str, isolation: str) -> str:
@@ -68,37 +61,3 @@ def overlap_with(layout: Layout, routes: Iterable[Route], links: Mapping[int, st
                     "change one of them, and restart the agent"
                 )
     return ""
-
-
-def firewall(layout: Layout, numbers: Sequence[int]) -> str:
-    """Checks that the machine's firewall lets pods' packets pass, by sending datagrams as two pods would.
-
-    No rule of ours can accept what another table drops, and Docker, ufw and firewalld all drop by default.
-    `numbers` are two pod numbers that are not in use. The call blocks. Raises: OSError.
-    """
-    family = layout.families[0]
-    with contextlib.ExitStack() as stack:
-        node = stack.enter_context(socket.socket(family_of(family.own), socket.SOCK_DGRAM))
-        node.bind((str(family.gateway), 0))
-        pods = []
-        for number in numbers:
-            with netns.entered(None):
-                pods.append(stack.enter_context(socket.socket(node.family, socket.SOCK_DGRAM)))
-                namespace = netns.current()
-            stack.callback(os.close, namespace)
-            devices.connect_pod(layout, number, namespace, 1500)
-            pods[-1].bind((str(family.own[number]), 0))
-        for receiver, where in ((pods[1], "between pods"), (node, "from pods to the node")):
-            if not any(_arrives(pods[0], receiver) for _ in range(_TRIES)):
-                return (
-                    f"this machine's firewall drops packets {where}: let it accept those of the devices "
-                    'orch* ("Firewalls" in docs/network.md), and restart the agent'
-                )
-    return ""
-
-
-def _arrives(sender: socket.socket, receiver: socket.socket) -> bool:
-    sender.sendto(b"?", receiver.getsockname())
-    waiting = select.poll()
-    waiting.register(receiver, select.POLLIN)
-    return bool(waiting.poll(_TRY_S * 1000))

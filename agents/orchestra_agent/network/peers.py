@@ -1,20 +1,21 @@
 """Maintains the routes from this node to the pods of other nodes.
 
-A node on the same network is reached directly, and any other through a VXLAN tunnel.
+A node on the same network is reached directly, and any other through a VXLAN tunnel. The checks in
+`paths` correct that choice where packets do not get through.
 """
 
-import errno
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 from ipaddress import ip_network
 from typing import Final, NamedTuple
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.kernel.ip import Ip, Range
-from orchestra_agent.kernel.rtnetlink import BLACKHOLE, LOCAL, OUR_PROTOCOL, Link, Route, Rtnetlink
+from orchestra_agent.kernel.rtnetlink import BLACKHOLE, LOCAL, OUR_PROTOCOL, Link, Neighbour, Route, Rtnetlink
 from orchestra_agent.network import devices
 from orchestra_agent.network.frontends import parsed
 from orchestra_agent.network.layout import VXLAN_PORT, Layout, gateway_of, mac_of, tunnel_id
+from orchestra_agent.network.mending import Snapshot
 
 _ETHERNET_MTU: Final = 1500
 # The outer IP, UDP and VXLAN headers and the inner Ethernet header, by the IP version between nodes.
@@ -23,130 +24,205 @@ _VXLAN_BYTES: Final = {4: 50, 6: 70}
 _IPV6_MTU_MIN: Final = 1280
 
 
+class Way(NamedTuple):
+    """What trying a path has shown to be necessary."""
+
+    # Whether it takes the tunnel although plain routes could lead there.
+    tunnel: bool = False
+    # The size of the largest packet that passes; 0 if that is the devices' MTU.
+    mtu: int = 0
+
+
+# The ways that are not the usual one, by the range that they lead to.
+Ways = Mapping[Range, Way]
+
+
+class Path(NamedTuple):
+    """The way to one range of a node on another machine."""
+
+    node: str
+    address: Ip
+    # The node's first range, from which its VNI and MAC address are derived.
+    primary: Range
+    to: Range
+    # Whether plain routes could lead there.
+    is_near: bool
+    # The MTU of the device that its packets take.
+    mtu: int
+
+
 @dataclass(frozen=True, slots=True)
 class Paths:
-    """The names of the other nodes, grouped by how their pods are reached."""
+    """How the pods of other nodes are reached."""
 
-    direct: tuple[str, ...] = ()
-    tunnelled: tuple[str, ...] = ()
+    # Whether plain routes lead to some nodes, and whether the tunnel does.
+    direct: bool = False
+    tunnelled: bool = False
+    # The names of the nodes to which no route leads.
     unreachable: tuple[str, ...] = ()
     # The MTU that new pods get.
     mtu: int = _ETHERNET_MTU
     # Why routes or the tunnel could not be set up; "" if they could.
     error: str = ""
+    each: Mapping[Range, Path] = field(default_factory=dict)
+    ways: Ways = field(default_factory=dict)
 
 
-class _Remote(NamedTuple):
-    """A node that is reached through the tunnel."""
+class _Survey(NamedTuple):
+    """What the machine's routing table says about the other nodes."""
 
-    address: Ip
-    # The node's first range, from which its VNI and MAC address are derived.
-    primary: Range
-    # The ranges of the node that are routed through the tunnel.
-    ranges: tuple[Range, ...]
+    # The paths, each with the device that leads to its node, or None if none does.
+    paths: list[tuple[Path, Link | None]]
+    unreachable: list[str]
+    # Whether one of the nodes is on this machine.
+    has_siblings: bool
 
 
 class PeerRoutes:
-    """Makes the kernel's routes equal to the wanted ones, and so also restores routes that others deleted.
+    """Makes the kernel's routes and tunnel equal to the wanted ones, which also undoes others' changes.
 
-    `always_vxlan` tunnels even to nodes on the same network. It is for networks that drop packets with pods'
-    addresses, as those of many clouds do.
+    `always_vxlan` tunnels even to nodes on the same network, without trying plain routes first.
     """
 
     def __init__(self, *, always_vxlan: bool = False) -> None:
         self._always_vxlan = always_vxlan
-        self._remotes: set[_Remote] = set()
 
-    def sync(self, layout: Layout, nodes: Iterable[wire.NodeNetwork], *, serves_host: bool) -> Paths:
+    def sync(
+        self,
+        kernel: Rtnetlink,
+        found: Snapshot,
+        layout: Layout,
+        nodes: Iterable[wire.NodeNetwork],
+        ways: Ways | None = None,
+        *,
+        serves_host: bool,
+    ) -> Paths:
         """Sets the routes and the tunnel for these nodes, and returns how each node is reached.
 
-        `serves_host` says that this node serves the machine's own connections to cluster IPs (see
-        host_claim.py). The call blocks. Raises: OSError.
+        Without `ways` it keeps those of the previous agent. `serves_host` says that this node serves the
+        machine's own connections to cluster IPs (see host_claim.py). The call blocks. Raises: OSError.
         """
-        with Rtnetlink() as kernel:
-            links, present = {link.number: link for link in kernel.links()}, kernel.routes()
-            gateway, metric = kernel.link(layout.names.gateway).number, layout.names.metric
-            wanted = _cluster_routes(layout, gateway, serves_host)
-            direct, unreachable, remotes, mtus = [], [], {}, [_uplink_mtu(layout, links, present)]
-            for node in nodes:
-                address, ranges = parsed(node.address), _ranges_of(node, layout)
-                if node.name == layout.node or not ranges:
-                    continue
-                way = kernel.route_to(address) if address is not None else None
-                if way is not None and way.kind == LOCAL:
-                    direct.append(node.name)
-                    continue
-                if address is None or way is None or way.link not in links or not _can_reach(layout, address):
-                    unreachable.append(node.name)
-                    continue
-                link = links[way.link]
-                is_near = way.via is None and link.is_ethernet and not (node.vxlan or self._always_vxlan)
-                near = [each for each in ranges if is_near and each.version == address.version]
-                wanted.update(Route(each, link.number, address, metric=metric) for each in near)
-                if far := tuple(each for each in ranges if each not in near):
-                    remotes[node.name] = _Remote(address, ranges[0], far)
-                if near:
-                    direct.append(node.name)
-                mtus.append(link.mtu - (_VXLAN_BYTES[address.version] if far else 0))
-            mtu, why = max(min(mtus), _IPV6_MTU_MIN if layout.family(6) else 0), ""
-            try:
-                wanted |= self._sync_tunnel(kernel, layout, set(remotes.values()), mtu)
-            except OSError as error:
-                why = f"VXLAN does not work here ({error.strerror or error})"
-                unreachable, remotes = [*unreachable, *remotes], {}
-            _replace_routes(kernel, present, wanted, gateway, metric)
-        return Paths(tuple(direct), tuple(remotes), tuple(sorted(unreachable)), mtu, why)
-
-    def _sync_tunnel(self, kernel: Rtnetlink, layout: Layout, remotes: set[_Remote], mtu: int) -> set[Route]:
-        """Makes the tunnel lead to exactly these nodes, and returns the routes that should go into it."""
-        if not remotes:
-            kernel.delete_link(layout.names.tunnel)
-            return set()
-        link = self._open_tunnel(kernel, layout, mtu)
-        for remote in self._remotes - remotes:
-            mac = mac_of(gateway_of(remote.primary))
-            kernel.delete_tunnel_peer(link, mac, remote.address, tunnel_id(remote.primary))
-            for each in remote.ranges:
-                kernel.delete_neighbour(link, gateway_of(each), mac)
-        for remote in remotes - self._remotes:
-            mac = mac_of(gateway_of(remote.primary))
-            kernel.set_tunnel_peer(link, mac, remote.address, tunnel_id(remote.primary))
-            for each in remote.ranges:
-                kernel.set_neighbour(link, gateway_of(each), mac)
-        self._remotes = remotes
-        # With the gateway as their source, the answers to the host's packets take the tunnel too.
-        sources = {family.version: family.gateway for family in layout.families}
-        return {
-            Route(each, link, gateway_of(each), sources[each.version], layout.names.metric)
-            for remote in remotes
-            for each in remote.ranges
-        }
-
-    def _open_tunnel(self, kernel: Rtnetlink, layout: Layout, mtu: int) -> int:
-        name, primary = layout.names.tunnel, layout.families[0]
-        # The alias is set last: a device that has it is complete, and sends from that address.
-        alias = f"orchestra {layout.address} {primary.own}"
+        links, metric = {link.number: link for link in found.links.values()}, layout.names.metric
+        paths, unreachable, has_siblings = self._survey(kernel, layout, links, nodes)
+        ways = _ways_in(found, layout, paths) if ways is None else ways
+        gateway = kernel.link(layout.names.gateway).number
+        wanted, far, mtus = _cluster_routes(layout, gateway, serves_host), [], []
+        for path, link in paths:
+            way = ways.get(path.to, Way())
+            if link is not None and path.is_near and not way.tunnel:
+                wanted.add(Route(path.to, link.number, path.address, metric=metric, mtu=way.mtu))
+                mtus.append(link.mtu)
+            elif link is not None:
+                far.append(path)
+                mtus.append(link.mtu - _VXLAN_BYTES[path.address.version])
+        least = _IPV6_MTU_MIN if layout.family(6) else 0
+        mtu, why = max(min([_uplink_mtu(layout, links, found.routes), *mtus]), least), ""
+        direct = has_siblings or len(far) < len(mtus)
         try:
-            link: Link | None = kernel.link(name)
+            # The tunnel is open even if no route takes it, so that other nodes can try it.
+            wanted |= _sync_tunnel(kernel, found, layout, far if mtus else None, ways, mtu)
         except OSError as error:
-            if error.errno != errno.ENODEV:
-                raise
-            link = None
-        if link is None or link.alias != alias:
-            kernel.delete_link(name)
-            self._remotes = set()
-            kernel.add_vxlan(
-                name, mac_of(primary.gateway), tunnel_id(primary.own), layout.address, VXLAN_PORT
-            )
-            link = kernel.link(name)
-            devices.prepare_link(name, layout)
-            # With several nodes on this machine, the way back may be another one's tunnel.
-            devices.set_setting(f"ipv4/conf/{name}/rp_filter", 2)
-            for family in layout.families:
-                kernel.add_address(link.number, family.gateway)
-        if (link.mtu, link.alias) != (mtu, alias):
-            kernel.set_up(link.number, mtu=mtu, alias=alias)
-        return link.number
+            why = f"VXLAN does not work here ({error.strerror or error})" if far else ""
+            unreachable, far = [*unreachable, *(path.node for path in far)], []
+        _replace_routes(kernel, found.routes, wanted, gateway, metric)
+        each = {path.to: path for path, _ in paths} | {path.to: path._replace(mtu=mtu) for path in far}
+        mtu = max(min([mtu, *(way.mtu for way in ways.values() if way.mtu)]), least)
+        return Paths(direct, bool(far), tuple(sorted(set(unreachable))), mtu, why, each, ways)
+
+    def _survey(
+        self, kernel: Rtnetlink, layout: Layout, links: Mapping[int, Link], nodes: Iterable[wire.NodeNetwork]
+    ) -> _Survey:
+        paths, unreachable, has_siblings = [], [], False
+        for node in nodes:
+            address, ranges = parsed(node.address), _ranges_of(node, layout)
+            if node.name == layout.node or not ranges:
+                continue
+            route = kernel.route_to(address) if address is not None else None
+            if route is not None and route.kind == LOCAL:
+                has_siblings = True
+                continue
+            link, is_near = None, False
+            if route and address and route.link in links and _can_reach(layout, address):
+                link = links[route.link]
+                is_near = route.via is None and link.is_ethernet and not (node.vxlan or self._always_vxlan)
+            else:
+                unreachable.append(node.name)
+            mtu = link.mtu if link is not None else _IPV6_MTU_MIN
+            if address is not None:
+                paths += [
+                    (
+                        Path(
+                            node.name, address, ranges[0], to, is_near and to.version == address.version, mtu
+                        ),
+                        link,
+                    )
+                    for to in ranges
+                ]
+        return _Survey(paths, unreachable, has_siblings)
+
+
+def _ways_in(found: Snapshot, layout: Layout, paths: Iterable[tuple[Path, Link | None]]) -> Ways:
+    """Returns the ways that the kernel's routes take."""
+    routes = {route.to: route for route in found.routes if route.metric == layout.names.metric}
+    tunnel = found.links.get(layout.names.tunnel)
+    ways = {
+        path.to: Way(path.is_near and tunnel is not None and route.link == tunnel.number, route.mtu)
+        for path, _ in paths
+        if (route := routes.get(path.to)) is not None
+    }
+    return {to: way for to, way in ways.items() if way != Way()}
+
+
+def _sync_tunnel(
+    kernel: Rtnetlink, found: Snapshot, layout: Layout, paths: list[Path] | None, ways: Ways, mtu: int
+) -> set[Route]:
+    """Makes the tunnel serve exactly these paths, and returns their routes. None removes the tunnel."""
+    if paths is None:
+        kernel.delete_link(layout.names.tunnel)
+        return set()
+    link, is_untouched = _open_tunnel(kernel, found, layout, mtu)
+    wanted = set()
+    for path in paths:
+        mac = mac_of(gateway_of(path.primary))
+        wanted.add(Neighbour(link, path.address, mac, tunnel_id(path.primary)))
+        wanted.add(Neighbour(link, gateway_of(path.to), mac))
+    present = {
+        each for each in (found.neighbours if is_untouched else kernel.neighbours()) if each.link == link
+    }
+    for neighbour in present - wanted:
+        kernel.delete_neighbour(neighbour)
+    for neighbour in wanted - present:
+        kernel.set_neighbour(neighbour)
+    # With the gateway as their source, the answers to the host's packets take the tunnel too.
+    sources, metric = {family.version: family.gateway for family in layout.families}, layout.names.metric
+    return {
+        Route(to, link, gateway_of(to), sources[to.version], metric, mtu=ways.get(to, Way()).mtu)
+        for to in (path.to for path in paths)
+    }
+
+
+def _open_tunnel(kernel: Rtnetlink, found: Snapshot, layout: Layout, mtu: int) -> tuple[int, bool]:
+    """Returns the number of the tunnel's device, and whether it was as it should be."""
+    name, primary = layout.names.tunnel, layout.families[0]
+    # The alias says from which address the device sends, which cannot be changed.
+    alias, mac = f"orchestra {layout.address} {primary.own}", mac_of(primary.gateway)
+    link = found.links.get(name)
+    if link is None or link.alias != alias:
+        kernel.delete_link(name)
+        kernel.add_vxlan(name, mac, tunnel_id(primary.own), layout.address, VXLAN_PORT)
+        link = kernel.link(name)
+        kernel.set_alias(link.number, alias)
+    elif found.is_whole(link, layout) and (link.mtu, link.mac) == (mtu, mac):
+        return link.number, True
+    # This comes first because it may fail: another program may have the port. What follows causes
+    # notifications, and so the next attempt.
+    kernel.set_up(link.number, mtu=mtu, mac=mac if link.mac != mac else b"")
+    devices.prepare_link(name, layout)
+    # With several nodes on this machine, the way back may be another one's tunnel.
+    devices.set_setting(f"ipv4/conf/{name}/rp_filter", 2)
+    for family in layout.families:
+        kernel.add_address(link.number, family.gateway)
+    return link.number, False
 
 
 def _can_reach(layout: Layout, address: Ip) -> bool:

@@ -1,11 +1,13 @@
 """Gives each pod its share of the node's network: its addresses, its link to the node and its hostPorts."""
 
 import asyncio
-from collections.abc import Sequence
+import os
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from ipaddress import ip_address
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.addresses import host_port
+from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 from orchestra.pb import core
 from orchestra_agent.network import devices
@@ -15,8 +17,14 @@ from orchestra_agent.network.kernel_services import KernelServices
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.network.loopback_programs import LoopbackPrograms
 from orchestra_agent.node.address import is_assigned
+from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.services.catalog import ServiceCatalog
 from orchestra_agent.services.routes import Address
+
+log = get_logger("agent.network")
+
+# Returns a descriptor of a pod's network namespace, which the caller closes. Raises: RuntimeFailure.
+OpenNamespace = Callable[[], Awaitable[int]]
 
 
 class PodLinks:
@@ -32,8 +40,10 @@ class PodLinks:
         self.mtu = 1500
         self.domain = DEFAULT_DOMAIN
         # Pods are connected one at a time: the kernel serializes the work anyway, and each thread costs
-        # memory.
-        self._connecting = asyncio.Lock()
+        # memory. Whoever else changes their devices holds the lock too.
+        self.changing = asyncio.Lock()
+        # The primary address of each pod that has a link, and what opens its network namespace, by its uid.
+        self._linked: dict[str, tuple[str, OpenNamespace]] = {}
 
     @property
     def nameserver(self) -> str:
@@ -45,12 +55,41 @@ class PodLinks:
         """The Service `kubernetes`, which leads to the masters."""
         return self._catalog.service(MASTERS)
 
-    async def connect(self, addresses: Sequence[str], namespace: int) -> None:
-        """Gives a pod's network namespace its addresses. Raises: OSError."""
-        async with self._connecting:
-            if self.layout is None or not (number := number_of(self.layout, addresses[0])):
-                raise OSError(f"the node has no range with the pod's address {addresses[0]}")
-            await in_thread(devices.connect_pod, self.layout, number, namespace, self.mtu)
+    async def connect(self, uid: str, address: str, open_namespace: OpenNamespace) -> None:
+        """Gives a pod's network namespace its addresses. Raises: RuntimeFailure, OSError."""
+        async with self.changing:
+            await self._connect(self.layout, address, open_namespace)
+            self.adopt(uid, address, open_namespace)
+
+    async def _connect(self, layout: Layout | None, address: str, open_namespace: OpenNamespace) -> None:
+        if layout is None or not (number := number_of(layout, address)):
+            raise OSError(f"the node has no range with the pod's address {address}")
+        namespace = await open_namespace()
+        try:
+            await in_thread(devices.connect_pod, layout, number, namespace, self.mtu)
+        finally:
+            os.close(namespace)
+
+    def adopt(self, uid: str, address: str, open_namespace: OpenNamespace) -> None:
+        """Takes note of a pod that has its link, so that the link is mended from now on."""
+        self._linked[uid] = address, open_namespace
+
+    def numbers(self, layout: Layout) -> list[int]:
+        """Returns the numbers of the pods that have links."""
+        return [number for address, _ in self._linked.values() if (number := number_of(layout, address))]
+
+    async def reconnect(self, layout: Layout, present: Collection[str]) -> None:
+        """Gives a new link to each pod whose device is not among these. The caller holds `changing`."""
+        for uid, (address, open_namespace) in list(self._linked.items()):
+            if layout.names.pod(number_of(layout, address)) in present:
+                continue
+            try:
+                await self._connect(layout, address, open_namespace)
+                log.warning("a pod's device was deleted: it has a new one", address=address)
+            except (RuntimeFailure, OSError) as error:
+                # As a rule the pod has ended, and its device has gone with its namespace.
+                log.debug("cannot give a pod a new device", address=address, why=error)
+                self._linked.pop(uid, None)
 
     def publish(self, uid: str, addresses: Sequence[str], ports: Sequence[core.ContainerPort]) -> None:
         """Forwards hostPorts to a pod, from the next `rules.sync` on.
@@ -63,6 +102,7 @@ class PodLinks:
     def release(self, uid: str) -> None:
         """Frees the addresses and hostPorts of a pod that has ended. Its link goes with its namespace."""
         self.pool.release(uid)
+        self._linked.pop(uid, None)
         self.rules.set_ports(uid, None)
         self.loopback.set_host_ports(uid, ())
 

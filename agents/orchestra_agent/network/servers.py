@@ -6,7 +6,7 @@ They answer DNS, and ARP and NDP for LoadBalancer addresses. Their code is loade
 import asyncio
 import contextlib
 import socket
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.supervisor import Supervisor
@@ -25,6 +25,7 @@ from orchestra_agent.services.catalog import Key, ServiceCatalog
 
 if TYPE_CHECKING:
     from orchestra_agent.dns.server import DnsServer
+    from orchestra_agent.load_balancer.announcer import Announcer
 
 # After a start, queries wait up to this long for a master to send the Services. The stored Services lack the
 # last changes, and a client would believe a wrong "no such name". glibc waits for 5 s.
@@ -34,7 +35,7 @@ _MASTERS_WAIT_S: Final = 3.0
 class NetworkServers:
     """Runs the DNS server and the LoadBalancer announcer while the node has a pod network.
 
-    `record` sends an event about a Service.
+    `record` sends an event about a Service. `alarm` is called when a node seems to be out of reach.
     """
 
     def __init__(
@@ -45,6 +46,7 @@ class NetworkServers:
         catalog: ServiceCatalog,
         rules: KernelServices,
         record: Callable[[core.Service, RecordEvent], None],
+        alarm: Callable[[], None],
     ) -> None:
         self._node = node
         self._runtime = runtime
@@ -52,6 +54,8 @@ class NetworkServers:
         self._catalog = catalog
         self._rules = rules
         self._record = record
+        self._alarm = alarm
+        self._can_serve = True
         self._gateway: Ip | None = None
         # This event is set, and replaced by a new one, whenever the gateway changes.
         self._moved = asyncio.Event()
@@ -59,7 +63,7 @@ class NetworkServers:
         self._dns: DnsServer | None = None
         # The DNS server's port for each protocol.
         self._dns_ports: dict[int, int] = {}
-        self._announce: Callable[[], Awaitable[None]] | None = None
+        self._announcer: Announcer | None = None
         self._has_load_balancer = asyncio.Event()
         catalog.subscribe(self._service_changed)
 
@@ -103,6 +107,12 @@ class NetworkServers:
     def _dns_frontends(self, layout: Layout) -> dict[Frontend, Target]:
         return dns_frontends(layout, self._dns_ports, self._catalog.service(DNS_SERVICE))
 
+    def set_can_serve(self, can_serve: bool) -> None:
+        """Says whether the node forwards packets to pods. If not, it leaves LoadBalancers to others."""
+        self._can_serve = can_serve
+        if self._announcer is not None:
+            self._announcer.set_can_serve(can_serve)
+
     def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
         """Starts a task for each server. `synced` is set once a master has sent all Services."""
         supervisor.start("dns", lambda: self._run_dns(synced))
@@ -128,8 +138,9 @@ class NetworkServers:
         await self._has_load_balancer.wait()
         from orchestra_agent.load_balancer.announcer import Announcer
 
-        if self._announce is None:
-            self._announce = Announcer(
-                self._catalog, self._node, lambda: self._address.value, self._record
-            ).run
-        await self._announce()
+        if self._announcer is None:
+            self._announcer = Announcer(
+                self._catalog, self._node, lambda: self._address.value, self._record, self._alarm
+            )
+            self._announcer.set_can_serve(self._can_serve)
+        await self._announcer.run()

@@ -14,6 +14,8 @@ class Topology:
         self.cluster = wire.ClusterNetwork()
         # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
+        # The nodes that are ready and answer probes. This is not stored, because it is soon out of date.
+        self.awake: set[str] = set()
         # The orders of an initial list that is not complete yet.
         self._listed: list[wire.Order] | None = None
 
@@ -22,7 +24,7 @@ class Topology:
         self._listed = []
 
     def handle(self, orders: wire.Orders) -> bool:
-        """Applies the orders that are about the network. Returns whether something may have changed."""
+        """Applies the orders that are about the network. Returns whether routes may have to change."""
         kinds = ("cluster_network", "node_network")
         # The orders are copied, because a reference to a part of a message keeps all of it in memory.
         found = [
@@ -37,14 +39,21 @@ class Topology:
             found, self._listed = self._listed, None
             if found:
                 self.nodes.clear()
+                self.awake.clear()
+        has_changed = False
         for order in found:
+            node = order.object.node_network
+            (self.awake.add if node.is_awake else self.awake.discard)(node.name)
+            if node.is_awake:
+                node.is_awake = False
+            has_changed |= order.removed or self.nodes.get(node.name) != node
             if order.object.HasField("cluster_network"):
                 self.cluster = order.object.cluster_network
             elif order.removed:
-                self.nodes.pop(order.object.node_network.name, None)
+                self.nodes.pop(node.name, None)
             else:
-                self.nodes[order.object.node_network.name] = order.object.node_network
-        return bool(found)
+                self.nodes[node.name] = node
+        return has_changed
 
     def dump(self) -> bytes:
         """Encodes the topology as an Orders message, from which `handle` restores it after a restart."""

@@ -78,7 +78,7 @@ async def _address_changes() -> AsyncIterator[asyncio.Event]:
     with contextlib.ExitStack() as stack:
         try:
             stack.enter_context(
-                netlink.notifications(netlink.ROUTE, ADDRESS_CHANGES | ROUTE_CHANGES, changed.set)
+                netlink.notifications(netlink.ROUTE, ADDRESS_CHANGES | ROUTE_CHANGES, lambda _: changed.set())
             )
         except OSError as error:
             log.warning("the kernel does not notify of address changes: polling", why=error, poll_s=_POLL_S)

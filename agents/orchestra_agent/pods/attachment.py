@@ -103,9 +103,13 @@ class Attachment:
             return
         self._held = self.ports
         if self.is_own:
+            self._links.adopt(self._uid, self.addresses[0], self._open_namespace)
             published = self._publish()
             self._held = {"": [HostPort("", 0, p.hostPort, p.protocol, p.hostIP, True) for p in published]}
         reclaim_ports(self._held, self._context.ports)
+
+    async def _open_namespace(self) -> int:
+        return await self._context.runtime.network_namespace(self._uid)
 
     def _publish(self) -> list[core.ContainerPort]:
         if published := published_ports(self._pod):
@@ -114,11 +118,7 @@ class Attachment:
 
     async def connect(self) -> None:
         """Connects the network namespace of the open sandbox. Raises: RuntimeFailure, OSError."""
-        namespace = await self._context.runtime.network_namespace(self._uid)
-        try:
-            await self._links.connect(self.addresses, namespace)
-        finally:
-            os.close(namespace)
+        await self._links.connect(self._uid, self.addresses[0], self._open_namespace)
         if self._publish():
             await self._links.loopback.look()
             await self._links.rules.sync()
@@ -132,7 +132,7 @@ class Attachment:
         """
         with contextlib.ExitStack() as stack:
             if self.is_own:
-                namespace = await self._context.runtime.network_namespace(self._uid)
+                namespace = await self._open_namespace()
                 stack.callback(os.close, namespace)
                 stack.enter_context(netns.entered(namespace))
             return make()

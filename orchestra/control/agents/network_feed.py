@@ -9,7 +9,7 @@ from typing import Final
 from orchestra.control.agents.sessions import Sessions
 from orchestra.objects.kinds import NODE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
-from orchestra.objects.pods.network import NETWORK_LABEL, VXLAN, ZONE_LABEL
+from orchestra.objects.pods.network import NETWORK_LABEL, VXLAN, ZONE_LABEL, gives_addresses
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.informer import Informers
@@ -25,6 +25,14 @@ def _entry(obj: agent.OrderedObject, *, removed: bool = False) -> bytes:
     return agent.Orders(orders=[agent.Order(object=obj, removed=removed)]).SerializeToString()
 
 
+def _is_awake(node: core.Node) -> bool:
+    """Whether other nodes may expect answers to their probes."""
+    conditions = {each.type: each for each in node.status.conditions}
+    is_ready = "Ready" in conditions and conditions["Ready"].status == "True"
+    is_old = node.status.nodeInfo.kubeletVersion.removeprefix("v").startswith(("0.3.", "0.4."))
+    return is_ready and not is_old and gives_addresses(node)
+
+
 def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
     labels = node.metadata.labels
     network = agent.NodeNetwork(
@@ -34,6 +42,7 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         vxlan=labels.get(NETWORK_LABEL) == VXLAN,
         zone=labels.get(ZONE_LABEL, ""),
         why_no_cidrs=why_no_cidrs,
+        is_awake=_is_awake(node),
     )
     return agent.OrderedObject(node_network=network)
 

@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from orchestra.objects.pods.images import images_of
 from orchestra.objects.pods.isolation import needs, why_own_network
-from orchestra.objects.pods.network import POD_NETWORK
+from orchestra.objects.pods.network import gives_addresses
 from orchestra.objects.pods.resources import amounts_of, pod_amounts
 from orchestra.pb import core
 
@@ -195,7 +195,7 @@ class NodeView:
             allocatable,
             pods_allowed,
         )
-        has_pod_network = any(c.type == POD_NETWORK and c.status == "True" for c in node.status.conditions)
+        has_pod_network = gives_addresses(node)
         images = {name: each.sizeBytes for each in node.status.images for name in each.names}
         if (has_pod_network, images) == (self.has_pod_network, self.images) and values == (
             self.labels, self.taints, self.unschedulable, self.ready, self.allocatable, self.pods_allowed,

@@ -6,6 +6,8 @@ from typing import Final
 
 from orchestra.hosts.doctor.findings import Finding, some
 from orchestra.hosts.doctor.group import NEW_MACHINE_ID
+from orchestra.hosts.doctor.paths import path_findings
+from orchestra.objects.pods.path_faults import Trouble
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 
@@ -46,6 +48,7 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, False)
     ready = list(filter(_is_ready, nodes))
     yield from _conditions(ready)
+    yield from path_findings(ready)
     yield from _copies(ready)
 
 
@@ -61,6 +64,8 @@ def _conditions(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     messages: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
     for node in nodes:
         for each in node.status.conditions:
+            if each.reason in Trouble.__members__:
+                continue
             # A condition that results from --network=host is what the owner asked for, and not a fault.
             if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):
                 messages[each.type, each.status][node.metadata.name] = each.message

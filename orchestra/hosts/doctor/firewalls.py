@@ -53,17 +53,11 @@ def _firewall(table: str, tool: str, hook: str, chain: str) -> Firewall:
 
 
 def accepting_pods(firewall: Firewall) -> list[str]:
-    """The commands that let pods' packets through."""
+    """The commands that let pods' packets through a chain of firewalld or of nftables."""
     ways = ("in", "out") if firewall.hook == "forward" else ("in",)
-    if firewall.owner == "ufw":
-        verb = "route allow" if firewall.hook == "forward" else "allow"
-        return [f"ufw {verb} {way} on orch+" for way in ways]
     if firewall.owner == "firewalld":
         return ["firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16", "firewall-cmd --reload"]
-    if firewall.owner == "nftables":
-        return [f"nft 'insert rule {firewall.chain} {way[0]}ifname \"orch*\" accept'" for way in ways]
-    chain = "DOCKER-USER" if firewall.owner == "Docker" else firewall.hook.upper()
-    return [f"iptables -I {chain} -{way[0]} orch+ -j ACCEPT" for way in ways]
+    return [f"nft 'insert rule {firewall.chain} {way[0]}ifname \"orch*\" accept'" for way in ways]
 
 
 def opening(firewalls: Iterable[Firewall], port: Port) -> str:

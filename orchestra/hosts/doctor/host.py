@@ -172,12 +172,15 @@ def _network_tools(facts: Facts) -> Iterator[Finding]:
 
 
 def _forwarding(facts: Facts) -> Iterator[Finding]:
-    closed = [each for each in facts.firewalls if not each.knows_pods]
+    # The agent itself opens the chains of iptables, which are also those of Docker and ufw.
+    closed = [
+        each for each in facts.firewalls if each.owner in ("nftables", "firewalld") and not each.knows_pods
+    ]
     for owner in dict.fromkeys(each.owner for each in closed):
         chains = [each for each in closed if each.owner == owner]
         commands = "; ".join(dict.fromkeys(line for each in chains for line in accepting_pods(each)))
         what = "forwarded" if any(each.hook == "forward" for each in chains) else "incoming"
-        when = "" if owner in ("ufw", "firewalld") else " now and at each boot"
+        when = "" if owner == "firewalld" else " now and at each boot"
         yield Finding(
             f"{owner} drops {what} packets, so pods get no addresses of their own",
             f"run `{commands}`{when}, and restart the agent if it runs",

@@ -2,17 +2,29 @@
 
 from typing import Final
 
+from orchestra.objects.pods.path_faults import Trouble
+from orchestra.pb import core
+
 # This label says which network the node's agent can give to pods. Agents of version 0.3.0 do not set it.
 NETWORK_LABEL: Final = "orchestra.dev/network"
 # These are the label's values. With PODS, pods have addresses of their own. With VXLAN they have too, but
 # other nodes reach them only through VXLAN. With HOST, pods share the node's network.
 PODS, VXLAN, HOST = "pods", "vxlan", "host"
-# This condition of a node is True while new pods get addresses of their own and the kernel serves Services.
+# This condition of a node is True while new pods get addresses of their own, the kernel serves Services, and
+# packets get through.
 POD_NETWORK: Final = "PodNetwork"
+# Its reason on a node whose firewall has begun to drop pods' packets.
+FIREWALL: Final = "Firewall"
 # The cause in that condition until the node has been able to try.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
 # The label that names a node's zone, for Services with a trafficDistribution.
 ZONE_LABEL: Final = "topology.kubernetes.io/zone"
+
+
+def gives_addresses(node: core.Node) -> bool:
+    """Whether new pods get addresses of their own on a node, however well its paths work."""
+    found = (each for each in node.status.conditions if each.type == POD_NETWORK)
+    return any(each.status == "True" or each.reason in (FIREWALL, *Trouble.__members__) for each in found)
 
 
 def is_network_sysctl(name: str) -> bool:

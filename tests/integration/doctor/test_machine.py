@@ -62,7 +62,8 @@ def machine(tmp_path: Path):
 FAULTS = {
     "pi": [
         (PI, "memory controller is off", "cgroup_enable=memory", False),
-        (DOCKER, "Docker drops forwarded", "iptables -I DOCKER-USER -i orch+ -j ACCEPT", False),
+        # The agent opens Docker's chain by itself.
+        (DOCKER + FIREWALL, "drops forwarded", "insert rule inet mine pass", False),
         ("hold STREAM 7071", ") has TCP port 7071", "--peer-listen", True),
         ("hold DGRAM 4789", ") has UDP port 4789", "stop that program", False),
         ("mount -t tmpfs -o size=8m none /var/lib/orchestra-agent", "only 8 MiB", "make room", True),
@@ -77,7 +78,6 @@ FAULTS = {
         ("echo 'name: [' >/etc/orchestra/agent.yaml", "agent.yaml is no YAML", "FLAG: VALUE", True),
     ],
     "crowded": [
-        (DOCKER.replace("DOCKER-USER", "ufw-before-forward"), "ufw drops", "ufw route allow in on orch+", False),
         ("mkdir '/run/my data'; mount -t tmpfs -o nr_inodes=1 none '/run/my data'", "/run/my data has no inode", "'/run/my data'", True),
         ("mkdir /etc/orchestra; echo 'data-dir: /run/my data/a' >/etc/orchestra/agent.yaml", "does not run", "logs", True),
         ("echo cpu memory >controllers; echo cgroup_disable=pids >cmdline", "pids controller", "take `cgroup_disable=pids` off", False),

@@ -161,7 +161,7 @@ async def test_the_address_and_the_health_check_follow_the_local_endpoint(host: 
         assert (await health(has), await health(lacks)) == ((200, 1), (503, 0))
     await host.event("node n1 no longer announces")
     host.endpoint_on("elsewhere")
-    await host.event(f"no node announces {V4}: externalTrafficPolicy is Local")
+    await host.event(f"no node announces {V4}: no node in the network of this address")
 
 
 async def test_it_says_why_it_cannot_announce_and_follows_the_interfaces(host: Host) -> None:

@@ -32,9 +32,10 @@ class Hosts(NetnsCluster):
     def route(self, version):
         """Gives each host one address, and moves c to a network of its own with a smaller MTU."""
         near, far, bits = ("10.77.0.", "10.78.0.", "24") if version == 4 else ("fd77::", "fd78::", "64 nodad")
+        if "c" in self.nodes:
+            self.sh("net", f"ip link set port-c nomaster mtu 1400; ip address add {far}1/{bits} dev port-c")
         self.sh(
             "net",
-            f"ip link set port-c nomaster mtu 1400; ip address add {far}1/{bits} dev port-c;"
             f"ip address replace {near}1/{bits} dev bridge; echo 1 >/proc/sys/net/ipv{version}/conf/all/forwarding",
         )
         for number, name in enumerate(self.addresses, 11):

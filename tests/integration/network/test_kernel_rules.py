@@ -16,19 +16,22 @@ import pytest
 from orchestra.pb import core
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.netlink import SOCK_DIAG, Netlink
-from orchestra_agent.network import devices, nftables, obstacles
+from orchestra_agent.kernel.rtnetlink import Rtnetlink
+from orchestra_agent.network import devices, firewall, iptables, nftables
 from orchestra_agent.network.covered_ports import CoveredPorts
 from orchestra_agent.network.frontends import Frontend, Rank, Target
 from orchestra_agent.network.kernel_services import KernelServices, has_tables
 from orchestra_agent.network.last_answers import wait_for_answers
+from orchestra_agent.network.mending import Snapshot
 from orchestra_agent.network.peers import PeerRoutes
 from orchestra_agent.network.pod_links import PodLinks
 from orchestra_agent.network.ruleset import Ruleset
 from orchestra_agent.services.catalog import ServiceCatalog
 from orchestra_agent.services.routes import Address
 from tests.conformance.networking import becomes
-from tests.needs import needs_pod_network
+from tests.needs import needs, needs_pod_network
 from tests.unit.agents.network.samples import LAYOUT, random_targets
+from tests.waiting import until
 
 pytestmark = needs_pod_network
 
@@ -46,7 +49,8 @@ class Node:
         self.rules = Ruleset(LAYOUT, "first")
         run("ip", "address", "add", str(LAYOUT.address), "dev", "lo")
         devices.make_gateway(LAYOUT)
-        PeerRoutes().sync(LAYOUT, [], serves_host=True)
+        with Rtnetlink() as kernel:
+            PeerRoutes().sync(kernel, Snapshot.read(kernel), LAYOUT, [], serves_host=True)
         nftables.commit(self.rules.take().commands)
 
     def pod(self, number):
@@ -238,13 +242,13 @@ def test_a_pod_reaches_nothing_on_loopback_and_sends_as_no_other(node):
 
 @pytest.mark.parametrize(("hook", "said"), [("forward", "between pods"), ("input", "from pods to the node")])
 def test_a_firewall_is_found(node, hook, said):
-    assert obstacles.firewall(LAYOUT, (2, 3)) == ""
+    assert firewall.trial(LAYOUT, (2, 3)) == ""
     nftables.commit(
         [f"table inet theirs {{ chain wall {{ type filter hook {hook} priority 0; policy drop; }}; }}"]
     )
-    assert f"firewall drops packets {said}" in obstacles.firewall(LAYOUT, (2, 3))
+    assert f"firewall drops IPv4 packets {said}" in firewall.trial(LAYOUT, (2, 3))
     nftables.commit(['add rule inet theirs wall iifname "orch*" accept'])
-    assert obstacles.firewall(LAYOUT, (2, 3)) == ""
+    assert firewall.trial(LAYOUT, (2, 3)) == ""
 
 
 def test_removal_leaves_only_what_others_have_made():
@@ -348,3 +352,48 @@ def test_a_pod_is_refused_where_no_service_is(node, kind, family, address):
 
     with pytest.raises(ConnectionRefusedError):
         ask()
+
+
+@pytest.fixture
+async def wall(node):
+    """The node's watch over the machine's firewall, running."""
+    links = PodLinks()
+    links.layout, watch = LAYOUT, firewall.Firewall(links, lambda: None)
+    await links.rules.use(LAYOUT)
+    await links.rules.sync()
+    tasks = [asyncio.create_task(each) for each in (links.rules.run(), watch.run(asyncio.Lock()))]
+    yield watch
+    for task in tasks:
+        task.cancel()
+    await asyncio.wait(tasks)
+
+
+@needs("iptables-nft", "iptables-legacy")
+@pytest.mark.parametrize("variant", ["nft", "legacy"])
+async def test_iptables_is_opened_when_it_begins_to_drop_and_its_owners_rules_come_first(wall, variant):
+    four, six = f"iptables-{variant}", f"ip6tables-{variant}"
+    own = LAYOUT.names.chain
+    run(four, "-A", "FORWARD", "-s", "192.0.2.1", "-j", "DROP")
+    run(four, "-A", "INPUT", "-j", "REJECT")
+    await until(lambda: own("INPUT") in run(four, "-S"))
+    # A change of a policy leaves the size of the table as it is.
+    for program, chain in ((four, "FORWARD"), (four, "OUTPUT"), (six, "INPUT"), (six, "FORWARD")):
+        run(program, "-P", chain, "DROP")
+    await until(lambda: own("FORWARD") in run(four, "-S") and own("FORWARD") in run(six, "-S"))
+    assert await wall.check(LAYOUT) == ""
+    assert run(four, "-S", "FORWARD").splitlines()[1:] == [
+        "-A FORWARD -s 192.0.2.1/32 -j DROP",
+        f"-A FORWARD -j {own('FORWARD')}",
+    ]
+    assert iptables.open_for_pods(LAYOUT) == []
+    run(four, "-I", "FORWARD", "-s", "10.244.1.0/24", "-j", "DROP")
+    assert "IPv4 packets between pods" in await wall.check(LAYOUT)
+    iptables.close(LAYOUT.names)
+    assert "ORCHESTRA" not in run(four, "-S") + run(six, "-S")
+
+
+async def test_a_firewall_that_cannot_be_opened_is_named_for_as_long_as_it_drops(wall):
+    run("nft", "table ip6 theirs { chain wall { type filter hook input priority 0; policy drop; }; }")
+    await until(lambda: "drops IPv6 packets from pods to the node's DNS" in wall.problem)
+    run("nft", "flush ruleset")
+    await until(lambda: not wall.problem)

@@ -28,6 +28,10 @@ class Link:
         self.now, self.delay_ms = 0, delay_ms
         self.agents: dict[int, Election] = {}
         self.cut: set[int] = set()
+        self.deaf: set[int] = set()
+        self.mute: set[int] = set()
+        # Whether the agents' own frames are all the traffic.
+        self.is_quiet = False
         self.frames: list[bytes] = []
         self.client: dict[bytes, int] = {}
         self.lose = itertools.repeat(False)
@@ -54,15 +58,16 @@ class Link:
         self._flying = [each for each in self._flying if each[0] > self.now]
         for agent, election in self.agents.items():
             election.elapse(ms)
-            if agent not in self.cut:
-                election.received()
+            if agent not in self.cut | self.deaf:
+                if not self.is_quiet:
+                    election.received()
                 for advertisement in arrived:
                     election.hear(advertisement)
             if election.wait_ms():
                 continue
             output = election.step()
             assert election.wait_ms() > 0
-            if agent not in self.cut:
+            if agent not in self.cut | self.mute:
                 self.client |= dict.fromkeys(addresses_in(output.announce), agent)
                 for frame in encode_advertisement(output.advertisement) if output.advertisement else ():
                     self.frames.append(frame)
@@ -117,6 +122,47 @@ def test_the_agent_that_was_cut_off_yields(holder, cut):
     link.cut = set()
     link.run(INTERVAL_MS + 5)
     assert link.holders() == [link.client[A]] == [3 - cut]
+
+
+@pytest.mark.parametrize("is_quiet", [False, True])
+@pytest.mark.parametrize("phase_ms", range(0, 1400, 70))
+def test_a_holder_that_hears_nobody_loses_its_address_before_a_client_repeats_its_syn(phase_ms, is_quiet):
+    link = Link(1, 2, 3)
+    link.is_quiet = is_quiet
+    link.run(2000 + phase_ms)
+    link.deaf = {deaf := link.client[A]}
+    link.run(900)
+    heir = link.client[A]
+    assert heir != deaf
+    assert wrong_ms(link, heir, 12_000) <= 2
+    link.deaf = set()
+    link.run(2000)
+    assert link.holders() == [link.client[A]] == [heir]
+
+
+def wrong_ms(link, holder, ms):
+    """For how long the client believes in another holder."""
+    return sum(link.run(1) or link.client[A] != holder for _ in range(ms))
+
+
+@pytest.mark.parametrize("fault", ["deaf", "mute"])
+def test_a_faulty_candidate_does_not_take_the_clients(fault):
+    link = Link(5)
+    link.start(1)
+    link.run(1000)
+    setattr(link, fault, {1})
+    assert wrong_ms(link, 5, 5000) <= 5
+
+
+def test_on_a_quiet_link_the_address_stays_and_one_candidate_calls_for_all():
+    link = Link(25)
+    link.is_quiet = True
+    for agent in range(0, 50, 4):
+        link.start(agent)
+    link.run(2000)
+    link.frames.clear()
+    assert wrong_ms(link, 25, 3000) == 0
+    assert len(link.frames) <= 3 * 2 * 1000 // INTERVAL_MS + 2
 
 
 def test_a_thousand_addresses_take_five_small_frames_a_second():

@@ -13,6 +13,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.kernel.rtnetlink import Route
 from orchestra_agent.life.own_ports import own_ports, published_ports
+from orchestra_agent.network import iptables
 from orchestra_agent.network.addresses import AddressPool, NoFreeAddress
 from orchestra_agent.network.frontends import (
     Frontend,
@@ -193,6 +194,43 @@ def test_a_list_counts_when_it_is_whole_and_a_master_of_0_3_0_changes_nothing():
     assert list(topology.nodes) == ["a", "b"]
     assert topology.handle(orders("c", synced=True))
     assert list(topology.nodes) == ["b", "c"]
+
+
+def test_a_node_that_wakes_or_sleeps_changes_no_route_and_nothing_on_the_disk():
+    def orders(is_awake):
+        return wire.Orders(orders=[{"object": {"node_network": {"name": "a", "is_awake": is_awake}}}])
+
+    topology = Topology()
+    assert topology.handle(orders(True))
+    stored = topology.dump()
+    assert topology.awake == {"a"}
+    assert not topology.handle(orders(False))
+    assert (topology.awake, topology.dump()) == (set(), stored)
+
+
+@pytest.mark.parametrize(
+    ("spec", "avoided", "count"),
+    [({}, ["n2"], 1), ({}, ["n1", "n2"], 2), ({"sessionAffinity": "ClientIP"}, ["n2"], 2)],
+)
+def test_endpoints_on_a_silent_node_are_avoided_if_no_client_loses_by_it(spec, avoided, count):
+    found = frontends_of(service(**spec), slices("10.244.1.2", "10.244.2.2"), LAYOUT, avoided=avoided)
+    assert [each.host for each in found[WEB].endpoints] == ["10.244.1.2", "10.244.2.2"][:count]
+
+
+@pytest.mark.parametrize(
+    ("listed", "place"),
+    [
+        ("-P FORWARD ACCEPT; -A FORWARD -s 10.0.0.1/32 -j DROP", None),
+        ("-P FORWARD DROP; -A FORWARD -j DOCKER-USER; -A DOCKER-USER -j RETURN; -A DOCKER-USER -j DROP", 2),
+        ('-A FORWARD -j mine; -A FORWARD -m comment --comment "a \\" b" -j REJECT --reject-with x', 2),
+        ("-A FORWARD -j mine; -A FORWARD -j last; -A last -j LOG; -A last -g end; -A end -j DROP", 2),
+        ("-P FORWARD DROP; -A FORWARD -j ufw-before-forward; -A FORWARD -j ufw-after-logging-forward", 2),
+        (f"-A FORWARD -j DROP; -A FORWARD -j {LAYOUT.names.chain('FORWARD')}", 1),
+    ],
+)
+def test_pods_are_accepted_just_before_the_default_of_iptables(listed, place):
+    commands = iptables.opening(LAYOUT.names, LAYOUT.families[0], listed.split("; "))
+    assert commands[-1:] == ([f"-I FORWARD {place} -j {LAYOUT.names.chain('FORWARD')}"] if place else [])
 
 
 def test_where_containers_listen():

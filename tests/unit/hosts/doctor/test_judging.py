@@ -68,8 +68,7 @@ def test_a_strange_answer_is_an_error(output: str) -> None:
         ("time CanNTP=yes\ntime NTP=no\ntime NTPSynchronized=no", BOTH, "set-ntp"),
         ("time NTP=no\ntime NTPSynchronized=yes", BOTH, ""),
         ("disk 4096 999999 999999 0 0 btrfs,rw / /var/lib/orchestra", BOTH, ""),
-        ("iptables -A FORWARD -j REJECT --reject-with icmp-host-prohibited", NODE, "iptables -I FORWARD"),
-        ("iptables :FORWARD DROP\niptables -A FORWARD -i orch+ -j ACCEPT", NODE, ""),
+        ("iptables -A FORWARD -j REJECT --reject-with icmp-host-prohibited", NODE, ""),
     ],
 )
 def test_what_is_a_fault_depends_on_the_purpose(lines: str, purpose: Purpose, words: str) -> None:

@@ -1,0 +1,24 @@
+"""Lets the kernel drop the packets that a socket does not want, so that they wake nobody.
+
+Source: the kernel's Documentation/networking/filter.rst.
+"""
+
+import socket
+import struct
+from array import array
+from collections.abc import Sequence
+from typing import Final
+
+# One instruction of classic BPF: (operation, jump if true, jump if false, value).
+Step = tuple[int, int, int, int]
+LOAD_BYTE, LOAD_HALF, JUMP_IF_EQUAL, RETURN = 0x30, 0x28, 0x15, 0x06
+# The first two set the offset from which the third one counts.
+SET_PAYLOAD, FIND_IPV4_PAYLOAD, LOAD_PAYLOAD_HALF = 0x01, 0xB1, 0x48
+_SO_ATTACH_FILTER: Final = 26
+
+
+def attach_filter(made: socket.socket, steps: Sequence[Step]) -> None:
+    """Replaces a socket's filter."""
+    program = array("B", b"".join(struct.pack("HBBI", *step) for step in steps))
+    pointer = struct.pack("HP", len(steps), program.buffer_info()[0])
+    made.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, pointer)

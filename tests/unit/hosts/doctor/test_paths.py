@@ -1,0 +1,46 @@
+"""The doctor puts together what the nodes say about their paths."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from orchestra.hosts.doctor.cluster import node_findings
+from orchestra.objects.pods.path_faults import Fault, Trouble, describe, faults_in
+from orchestra.pb import core
+
+
+def problems(**faults):
+    nodes = []
+    for name, own in faults.items():
+        reason, message = describe(own) if own else ("Routes", "")
+        network = {"type": "PodNetwork", "status": str(not own), "reason": reason, "message": message}
+        conditions = [{"type": "Ready", "status": "True"}, network]
+        nodes.append(core.Node(metadata={"name": name}, status={"conditions": conditions}))
+    return [finding.problem for finding in node_findings(nodes)]
+
+
+def test_the_end_that_knows_the_direction_speaks_for_both():
+    assert problems(a=[Fault(Trouble.NoAnswer, "b")], b=[Fault(Trouble.PacketsDoNotArrive, "a")], c=[]) == [
+        "packets from node b do not arrive at a, although those in the other direction do"
+    ]
+
+
+def test_the_node_that_all_lossy_paths_share_is_named():
+    def loss(peer):
+        return Fault(Trouble.PacketLoss, peer, 30)
+
+    assert problems(a=[loss("c")], b=[loss("c")], c=[loss("a"), loss("b")]) == [
+        "node c loses packets on its way to and from a, b: about 30 % of probes are lost"
+    ]
+    assert problems(a=[loss("b")], b=[loss("a")]) == [
+        "packets get lost between the nodes a and b: about 30 % of probes are lost"
+    ]
+
+
+def test_a_fault_towards_a_node_that_has_gone_is_left_out():
+    assert problems(a=[Fault(Trouble.NoAnswer, "gone")]) == []
+
+
+@given(st.sets(st.tuples(st.sampled_from(Trouble), st.text("a1.-", min_size=1)), min_size=1, max_size=5))
+def test_a_condition_is_read_as_it_was_written(pairs):
+    faults = {Fault(trouble, peer, 20 * (trouble is Trouble.PacketLoss)) for trouble, peer in pairs}
+    assert set(faults_in(describe(faults)[1] + "; VXLAN does not work here")) == faults
