@@ -249,15 +249,18 @@ async def _listeners(client: "Client", cluster: LocalCluster) -> str:
 
 async def _print_state(client: "Client", cluster: LocalCluster) -> None:
     from orchestra.cli.printing.tables import TableOptions, TablePrinter
+    from orchestra.objects.network.dns_service import is_served_by_nodes
 
+    # The cluster's own DNS is none of the user's applications.
+    services = [each for each in (await client.list(SERVICE)).items if not is_served_by_nodes(each)]
     for kind in (NODE, POD, SERVICE):
-        found = (await client.list(kind)).items
+        found = services if kind is SERVICE else (await client.list(kind)).items
         if found:
             options = TableOptions(wide=kind is not NODE, with_namespace=False)
             print("\n" + TablePrinter(kind, options).text(found, time.time_ns()), end="")
     print()
     has_cluster_ips = not await pod_network_obstacle(client)
-    for service in (await client.list(SERVICE)).items:
+    for service in services:
         nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
         for line in address_lines(service, nodes, has_cluster_ips=has_cluster_ips):
             print(line)

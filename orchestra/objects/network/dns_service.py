@@ -27,5 +27,5 @@ def dns_service(version: int, address: str) -> core.Service:
 
 
 def is_served_by_nodes(service: core.Service) -> bool:
-    """Whether a Service of this name is the masters' own. A user may have pointed it at other servers."""
+    """Whether a Service is the masters' own kube-dns. A user may have pointed it at other servers."""
     return not service.spec.selector and _LABELS.items() <= dict(service.metadata.labels).items()
