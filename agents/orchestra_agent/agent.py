@@ -52,6 +52,7 @@ from orchestra_agent.shutdown import RESTART_SECONDS, AgentShutdown
 from orchestra_agent.streams.server import StreamServer
 from orchestra_agent.volumes.folders import DiskFolders
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
+from orchestra_agent.volumes.held import HeldVolumes
 from orchestra_agent.volumes.keeper import VolumeKeeper
 
 if TYPE_CHECKING:
@@ -120,6 +121,7 @@ class Agent:
             if stored.routes:
                 self._proxy.catalog.load(stored.routes)
             self._assemble(runtime, recovered.lease_ns)
+            await asyncio.to_thread(self._held.load)
             self._fallback.restore(stored.loopback, idle=idle)
             network = self._network
             await network.open(stored.network, has_pods=bool(recovered.sandboxes))
@@ -152,6 +154,8 @@ class Agent:
                     "identity", partial(self._identity.run, self._session, self._tokens.renew)
                 )
                 self._supervisor.start("volumes", self._keeper.run)
+                self._supervisor.start("held-volumes", self._held.run)
+                self._supervisor.start("bridge", self._orders.run)
                 self._supervisor.start("pressure", self._evictions.run)
                 if settings.reboot_command:
                     self._supervisor.start("reboots", self._rebooter.run)
@@ -290,6 +294,9 @@ class Agent:
         folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root))
         self._keeper = VolumeKeeper(
             settings.name, self._context.volumes, folders, self._session.outbox.report_volume
+        )
+        self._held = HeldVolumes(
+            settings.name, settings.data_dir, self._context.volumes, self._session.outbox.report_volume
         )
         self._orders = OrderHandler(self._context, self._registry, self._network, self._session.outbox.report)
         self._static = StaticPods(

@@ -9,6 +9,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import is_static, mirrored
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
+from orchestra_agent.bridging import Bridge
 from orchestra_agent.life import checkpoint, events
 from orchestra_agent.life.unknown_exits import SPAWNER_LOST, UnknownExit
 from orchestra_agent.network.node_network import NodeNetwork
@@ -55,6 +56,7 @@ class OrderHandler:
         # Pods that ran before a reboot, until a master has listed the node's pods.
         self._stored: dict[str, core.Pod] = {}
         self._lost = SPAWNER_LOST
+        self._bridge = Bridge(network.catalog, context.volumes)
         self.closed = False
 
     def restore(self, pods: dict[str, core.Pod], lost: UnknownExit) -> None:
@@ -107,8 +109,30 @@ class OrderHandler:
         machine = checkpoint.from_status(before, self._context.backoff, now_ns, self._lost)
         self._registry.add(PodWorker(pod, self._context, machine=machine))
 
+    async def _start_ordered(self, pod: core.Pod) -> None:
+        """Starts a pod that the master has ordered."""
+        for uid in self._bridge.displaced_by(pod):
+            await self._stop_unlisted(uid)
+        if not self.closed and self._registry.get(pod.metadata.uid) is None:
+            self._start(pod)
+
+    async def _stop_unlisted(self, uid: str) -> None:
+        if (worker := self._registry.get(uid)) is not None:
+            log.info("stopping a pod that the master does not list", pod=worker.title)
+            await self._registry.tell(worker, events.Delete(worker.state.plan.grace_ns, undrained=True))
+
+    async def run(self) -> None:
+        """Does what is due some time after a restore of the masters' store. Endless."""
+        await self._bridge.run(self._start_ordered, self._route, self._stop_unlisted)
+
+    async def _route(self) -> None:
+        # The end of an initial list does it anyway.
+        if self._initial is None:
+            await self._network.sync()
+
     def start_session(self) -> None:
         """Expects the initial list of a new session."""
+        self._bridge.deferred.clear()
         self._initial = _InitialList()
         self._context.configs.start_list()
         self._context.volumes.start_list()
@@ -125,6 +149,8 @@ class OrderHandler:
             self._context.configs.end_list()
         for order in orders.orders:
             match order.object.WhichOneof("object"):
+                case "restored":
+                    self._bridge.begin(order.object.restored.age_ms / 1000)
                 case "service":
                     routes = True
                     self._service(order.object.service, order.removed)
@@ -134,7 +160,7 @@ class OrderHandler:
         initial = self._initial if orders.synced else None
         if initial is not None:
             routes = True
-            self._network.catalog.keep_only(initial.services, initial.slices)
+            self._network.catalog.keep_only(initial.services, initial.slices | self._bridge.kept_slices())
         routes |= await self._network.handle(orders)
         for order in orders.orders:
             if order.object.HasField("pod"):
@@ -164,9 +190,9 @@ class OrderHandler:
     def _slice(self, found: discovery.EndpointSlice, removed: bool) -> None:
         key = (found.metadata.namespace, found.metadata.name)
         if removed:
-            self._network.catalog.remove_slice(*key)
+            self._bridge.remove_slice(key)
             return
-        self._network.catalog.set_slice(found)
+        self._bridge.set_slice(found)
         if self._initial is not None:
             self._initial.slices.add(key)
 
@@ -175,15 +201,15 @@ class OrderHandler:
         self._registry.unpack(but=initial.pods)
         for worker in self._registry:
             if worker.uid not in initial.pods and not is_static(worker.pod):
-                log.info("stopping a pod that the master does not list", pod=worker.title)
                 self._context.volumes.unlist(worker.uid)
-                await self._registry.tell(worker, events.Delete(worker.state.plan.grace_ns, undrained=True))
+                if not self._bridge.lingers(worker.pod):
+                    await self._stop_unlisted(worker.uid)
         for uid, pod in initial.new.items():
             if (running := self._registry.get(uid)) is not None:
                 # Started meanwhile, without a master.
                 await self._registry.tell(running, PodChanged(pod))
-            elif not self.closed:
-                self._start(pod)
+            elif not self._bridge.defers(pod):
+                await self._start_ordered(pod)
         self._stored.clear()
         self._network.pods.pool.keep_only(self._registry.uids())
         await asyncio.to_thread(remove_others, self._context.settings.data_dir, self._registry.uids)
@@ -211,7 +237,7 @@ class OrderHandler:
             if self._initial is not None:
                 self._initial.pods.add(uid)
             return
-        worker = self._registry.get(uid)
+        worker, was_deferred = self._registry.get(uid), self._bridge.deferred.pop(uid, None) is not None
         if self._initial is not None:
             self._initial.new.pop(uid, None)
         if removed:
@@ -234,5 +260,5 @@ class OrderHandler:
             )
         elif self._initial is not None:
             self._initial.new[uid] = pod
-        elif not self.closed:
-            self._start(pod)
+        elif not (was_deferred and self._bridge.defers(pod)):
+            await self._start_ordered(pod)

@@ -18,7 +18,7 @@ from orchestra_agent.runtime.spawner import process_tags, syscalls
 from orchestra_agent.volumes.removal import mounts_below, remove_tree
 
 # What agents create in their data directory. Other files are kept.
-_FOLDERS: Final = ("pods", "images", "kept", "manifests", "spawner", "identity", "identity.damaged")
+_FOLDERS: Final = ("pods", "images", "held", "kept", "manifests", "spawner", "identity", "identity.damaged")
 _FILES: Final = (
     "spawner.sock", "spawner.tag", "spawner.tag.copy", "spawner.log", "spawner.partial", "pause.lock",
     "agent.lock",

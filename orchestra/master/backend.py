@@ -41,6 +41,10 @@ class StoreBackend(Protocol):
     @property
     def disk_bytes_written(self) -> int: ...
 
+    def cluster_id(self) -> str:
+        """Identifies the store's cluster. A restore from a backup gives it another id."""
+        ...
+
     def addresses(self) -> tuple[str, ...]:
         """The known API addresses of all masters."""
         ...

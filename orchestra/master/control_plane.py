@@ -4,13 +4,15 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import ActorStatus, Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.copy_streams import run_commands
 from orchestra.base.clock import Clock
-from orchestra.base.errors import Unavailable
+from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
+from orchestra.control.agents.restores import last_restore_ns
 from orchestra.control.controllers.api_service import ApiEndpoints
 from orchestra.control.controllers.certificates import Authority
 from orchestra.control.controllers.group import ControllerGroup
@@ -61,6 +63,7 @@ class ControlPlane:
         authority: Authority | None = None,
     ) -> None:
         self.objects = objects.guarded(term.guards)
+        self._guards = term.guards
         self._needs_ranges = settings.default_objects
         self.informers = Informers(self.objects, self._report_unreadable)
         # No agent has connected yet: every node gets the full grace period to do so.
@@ -92,8 +95,11 @@ class ControlPlane:
             eviction_grace_ms=settings.node_eviction_grace_ms,
         )
 
-    async def run(self, supervisor: Supervisor, agents: AgentsEndpoint) -> None:
-        """Starts everything, and runs until cancelled. The caller stops the supervisor."""
+    async def run(self, supervisor: Supervisor, agents: AgentsEndpoint, cluster: str = "") -> None:
+        """Starts everything, and runs until cancelled. The caller stops the supervisor.
+
+        `cluster` is the id of the store's cluster, if it has one.
+        """
         supervisor.start("namespaces", self._ensure_namespaces)
         supervisor.forget("namespaces")
         supervisor.start("image-tags", self.hub.tags.run)
@@ -103,6 +109,8 @@ class ControlPlane:
         self.scheduler.start(supervisor)
         await self.informers.wait_synced()
         await self._wait_for_ranges()
+        if cluster:
+            self.hub.restored_ns = await self._last_restore_ns(cluster)
         try:
             agents.serve_agents(self.hub)
             await supervisor.failed()
@@ -112,6 +120,15 @@ class ControlPlane:
     def _report_unreadable(self, error: UnreadableObject) -> None:
         log.warning("an object cannot be read", why=error)
         self.recorder.record(error.stand_in, "Warning", "Unreadable", error.message)
+
+    async def _last_restore_ns(self, cluster: str) -> int | None:
+        backoff = Backoff(50, 2000, rng=self.objects.rng)
+        while True:
+            try:
+                return await last_restore_ns(self.objects, self.informers, self._guards, cluster)
+            except (ApiError, StoreUnavailable) as error:
+                log.info("cannot tell yet whether the store was restored", why=error)
+                await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def _ensure_namespaces(self) -> None:
         # In this order, the first Service of a new cluster gets its address with its create.
@@ -132,7 +149,7 @@ class LeaderRunner:
 
     masters: the API addresses of all masters, for agents. leader_tasks: starts more tasks that only the
     leader runs. api_endpoints: the masters behind the Service `kubernetes`. maintenance: starts reboots and
-    rebalancing.
+    rebalancing. cluster: the id of the store's cluster, which a restore changes.
     """
 
     def __init__(
@@ -149,6 +166,7 @@ class LeaderRunner:
         authority: Authority | None = None,
         leader_tasks: Callable[[Supervisor, Recorder], None] = lambda supervisor, recorder: None,
         maintenance: Callable[[ControlPlane, Supervisor], None] = lambda plane, supervisor: None,
+        cluster: Callable[[], str] = lambda: "",
     ) -> None:
         self._election = election
         self._objects = objects
@@ -161,6 +179,7 @@ class LeaderRunner:
         self._authority = authority
         self._leader_tasks = leader_tasks
         self._maintenance = maintenance
+        self._cluster = cluster
         self._supervisor: Supervisor | None = None
         # None while another master leads.
         self.control_plane: ControlPlane | None = None
@@ -201,6 +220,6 @@ class LeaderRunner:
             try:
                 self._leader_tasks(supervisor, plane.recorder)
                 self._maintenance(plane, supervisor)
-                await first_of(term.over(), plane.run(supervisor, self._agents))
+                await first_of(term.over(), plane.run(supervisor, self._agents, self._cluster()))
             finally:
                 self.control_plane = self._supervisor = None

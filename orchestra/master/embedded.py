@@ -103,6 +103,10 @@ class EmbeddedBackend:
         """How many bytes this member has written to its disk."""
         return self._member.disk_bytes_written
 
+    def cluster_id(self) -> str:
+        """Returns the id of the Raft group."""
+        return self._member.cluster_id
+
     def addresses(self) -> tuple[str, ...]:
         """Returns the API addresses of all members that have one."""
         return tuple(info.api_address for info in self._member.membership() if info.api_address)

@@ -58,6 +58,10 @@ class EtcdBackend:
         """The election of the leading master, which is held through a key in etcd."""
         return self._election
 
+    def cluster_id(self) -> str:
+        """The id of etcd's cluster."""
+        return f"{self._store.cluster_id:x}"
+
     def addresses(self) -> tuple[str, ...]:
         """The leader's address only."""
         leader = self._election.leader

@@ -147,6 +147,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             api_endpoints=MasterEndpoints(backend, network, lambda: settings.api_address(port) or f":{port}"),
             authority=MasterAuthority(gate.records),
             leader_tasks=lead,
+            cluster=backend.cluster_id,
             maintenance=partial(start_maintenance, backend, lambda: live.value.maintenance),
         )
         await _wait_writable(objects, gate.keys, network)

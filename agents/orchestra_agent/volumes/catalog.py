@@ -5,8 +5,15 @@ import contextlib
 from collections.abc import Callable, Iterator
 
 from orchestra.objects.volumes import are_bound
+from orchestra.objects.volumes.versions import version_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import storage
+
+OUTDATED = "the masters' store is older than this node's disk, as after restoring a backup"
+_ERASED = (
+    "the data was erased because its claim was deleted, and the store is from a backup before that: "
+    "restore the volume from a backup, or delete the claim to start over"
+)
 
 
 class VolumeCatalog:
@@ -21,6 +28,10 @@ class VolumeCatalog:
         self.is_current = False
         # Why the node cannot provide a volume, by the volume's name.
         self.failures: dict[str, str] = {}
+        # The newest account that the node has heard of each volume that it holds or has held.
+        self.held: dict[str, storage.PersistentVolume] = {}
+        # The listed volumes that the node has erased, as a newer store had ordered.
+        self.erased: set[str] = set()
         self._listed: VolumeCatalog | None = None
         self._used: dict[str, set[str]] = {}
         # The pods of each pause that is under way, and the loop's time at the end of each pod's last one.
@@ -59,6 +70,24 @@ class VolumeCatalog:
         claim = self.claims.get((namespace, name))
         volume = self.volumes.get(claim.spec.volumeName) if claim is not None else None
         return volume if claim is not None and volume is not None and are_bound(claim, volume) else None
+
+    def is_outdated(self, name: str) -> bool:
+        """Whether the master lists an older version of a volume than this node knows.
+
+        Nothing is done with such a volume until the master has caught up.
+        """
+        listed, held = self.volumes.get(name), self.held.get(name)
+        if not self.is_current or listed is None or held is None or name in self.erased:
+            return False
+        return version_of(held) > version_of(listed)
+
+    def why_erased(self, name: str) -> str:
+        """Explains a volume that is listed although the node has erased it; "" for any other."""
+        return _ERASED if name in self.erased else ""
+
+    def used_by(self, uid: str) -> set[str]:
+        """The volumes that a pod may have open."""
+        return self._used.get(uid, set())
 
     def _notify(self) -> None:
         for changed in tuple(self._listeners):

@@ -83,6 +83,8 @@ class VolumeKeeper:
         volume = self._catalog.volumes.get(name)
         if volume is None or not self._catalog.is_current or self._done.get(name) is volume:
             return None
+        if self._catalog.is_outdated(name):
+            return None
         if volumes.is_to_erase(volume):
             is_due = self._node in volumes.holders(volume) and not self._catalog.users(name)
         else:
@@ -115,6 +117,8 @@ class VolumeKeeper:
         if volumes.is_to_erase(volume):
             await self._folders.erase(volume)
             report.erased = True
+        elif why := self._catalog.why_erased(volume.metadata.name):
+            raise VolumeFailure(why)
         else:
             report.has_quota = await self._folders.provide(volume)
             report.provided = volume.spec.capacity["storage"].string

@@ -13,7 +13,7 @@ from pathlib import Path
 from orchestra.objects import volumes
 from orchestra.pb import core, storage
 from orchestra_agent.life.configs import NotKnownYet
-from orchestra_agent.volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.catalog import OUTDATED, VolumeCatalog
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.folders import existing_data
@@ -44,7 +44,9 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     volume = catalog.volume_of(pod.metadata.namespace, name)
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
-    if why := volumes.why_held(volume):
+    if catalog.is_outdated(volume.metadata.name):
+        raise VolumeFailure(OUTDATED)
+    if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
         raise VolumeFailure(why)
     if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
         raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")

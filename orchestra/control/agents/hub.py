@@ -24,6 +24,7 @@ from orchestra.control.agents.outbox import Outbox
 from orchestra.control.agents.pod_reports import WRITES_AT_ONCE, PodReportWriter
 from orchestra.control.agents.registration import refusal, refused_message, write_node
 from orchestra.control.agents.relays import Relays
+from orchestra.control.agents.restores import restore_orders
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.agents.tag_feed import TagFeed
@@ -74,6 +75,8 @@ class AgentHub:
         self.liveness = liveness
         # Until start(), no agent can connect and none counts as missing.
         liveness.opened_ns = None
+        # When the store was last restored from a backup. It is set before start().
+        self.restored_ns: int | None = None
         self.relays = Relays()
         self.usage_queries = UsageQueries()
         self.image_peers = ImagePeers(objects.rng)
@@ -190,7 +193,7 @@ class AgentHub:
                 self._objects, self._feed.pods, node, self._writes, is_restricted=has_certificate
             ),
             NodeStatusWriter(self._objects, node),
-            VolumeReportWriter(self._objects, self.informers, self._recorder, node),
+            VolumeReportWriter(self._objects, self.informers, self._recorder, node, self.restored_ns),
         )
 
     async def _begin(self, session: AgentSession, register: agent.Register, tasks: Supervisor) -> None:
@@ -208,7 +211,8 @@ class AgentHub:
         session.pod_reports.take(register.pods)
         self.image_peers.take(session.node, register.images)
         self._draining.drains.session_opened(session.node)
-        session.outbox.begin({**self.tags.snapshot, **self._feed.snapshot(session.node)})
+        restored = restore_orders(self.restored_ns, self._objects.clock.wall_ns())
+        session.outbox.begin({**restored, **self.tags.snapshot, **self._feed.snapshot(session.node)})
         self._draining.notify([(session.node, uid) for uid in self._draining.drains.drained_on(session.node)])
         log.info("agent connected", node=session.node, pods=len(register.pods))
 

@@ -19,6 +19,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
 from orchestra.objects.volumes.standing import NO_FAILOVER, STANDING
+from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
@@ -116,6 +117,7 @@ class VolumeCopiesReconciler:
                 live.metadata.annotations.pop(name, None)
                 if value:
                     live.metadata.annotations[name] = value
+            advance(live)
 
         if any(stored.get(name, "") != value for name, value in wanted.items()):
             volume = await self._writes.mutate(key, seen.volume, change)

@@ -7,11 +7,12 @@ from orchestra.hosts.doctor.findings import Finding
 from orchestra.objects import volumes
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.standing import NO_FAILOVER, claim_of
+from orchestra.objects.volumes.versions import FAILURE, FOUND
 from orchestra.pb import storage
 
 
 def volume_findings(found: Sequence[storage.PersistentVolume]) -> Iterator[Finding]:
-    """Yields a finding for each volume that is not as safe as its class promises."""
+    """Yields a finding for each volume that is missing, was found, or is less safe than its class says."""
     for volume in found:
         if volumes.node_of(volume) and not volumes.is_to_erase(volume):
             yield from _findings(volume)
@@ -25,6 +26,11 @@ def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
     except BadRequest as error:
         yield Finding(error.message, "take back the change that was made to it", False)
         return
+    if why := annotations.get(FAILURE):
+        yield Finding(f"node {volumes.node_of(volume)} cannot provide {claim}: {why}", see, False)
+    if found := annotations.get(FOUND):
+        remedy = f"check its data; then run `orchestra annotate pv {volume.metadata.name} {FOUND}-`"
+        yield Finding(f"{claim}: {found[0].lower()}{found[1:]}", remedy, False)
     if copies.problem:
         yield Finding(f"{claim} is not being copied: {copies.problem}", see, False)
     if why := annotations.get(NO_FAILOVER):

@@ -21,6 +21,8 @@ FAILOVER_SECONDS: Final = "failoverSeconds"
 REPLICATED_PARAMETERS: Final = {COPY_SECONDS: "180", FAILOVER_SECONDS: "120"}
 # What commands call the copy of a replicated volume, in the place of a snapshot's name.
 REPLICA: Final = "replica"
+# This begins the name of a snapshot that keeps the data of a node that a restored store was wrong about.
+SET_ASIDE: Final = "set-aside-"
 SNAPSHOTS_MAX: Final = 64
 # A node that lacks the room for a copy says this.
 NO_ROOM: Final = "the copy does not fit"

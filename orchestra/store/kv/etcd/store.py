@@ -46,7 +46,7 @@ class EtcdStore:
         """Use open()."""
         self._connection = connection
         self._revision = revision
-        self._cluster = cluster
+        self.cluster_id = cluster
         self._page_keys = PAGE_KEYS
         self._compacted_at = 0
         self._watches = EtcdWatches(revision, lambda: self._revision, self._open_stream)
@@ -125,10 +125,10 @@ class EtcdStore:
         return self._connection.rng
 
     def _seen(self, header: rpc.ResponseHeader) -> None:
-        if header.cluster_id != self._cluster:
+        if header.cluster_id != self.cluster_id:
             raise StoreUnavailable(
-                f"another etcd cluster answers: {header.cluster_id:x}, it was {self._cluster:x}. If that is "
-                "intended, restart the master"
+                f"another etcd cluster answers: {header.cluster_id:x}, it was {self.cluster_id:x}. If that "
+                "is intended, restart the master"
             )
         if header.revision > self._revision:
             self._revision = header.revision

@@ -3,9 +3,10 @@
 import pytest
 
 from orchestra.objects import volumes
+from orchestra.objects.volumes.versions import advance
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra_agent.streams.copies import objection
-from orchestra_agent.volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.catalog import OUTDATED, VolumeCatalog
 from tests.unit.control.controllers.plans.test_copies import World
 
 
@@ -21,6 +22,7 @@ from tests.unit.control.controllers.plans.test_copies import World
         ({"verb": "REMOVE", "folders": ["data"]}, "n1", "", "the volume's data is on this node"),
         ({"verb": "RETIRE"}, "n1", "held", "the volume's data is on this node"),
         ({"verb": "RETIRE"}, "n2", "used", "a pod still uses the volume"),
+        ({"verb": "REMOVE", "folders": ["data"]}, "n2", "outdated", OUTDATED),
         ({"uid": "another"}, "n1", "", "the volume was deleted"),
         ({"revision": 2}, "n1", "", "the node has not heard of the volume's last change"),
     ],
@@ -30,6 +32,8 @@ def test_objections_for_a_volume_on_n1(fields, node, state, why):
     catalog.volumes["v"], catalog.is_current = volume, True
     if "held" in state:
         volume.metadata.annotations[volumes.HOLD] = "it moves"
+    if "outdated" in state:
+        advance(catalog.held.setdefault("v", World().volume))
     if "used" in state:
         catalog.use("pod", {"v"})
     assert objection(CopyCommand(**{"volume": "v", "uid": "u"} | fields), catalog, node) == why

@@ -8,7 +8,7 @@ from functools import partial
 from orchestra.control.controllers.plans.copies.model import Event, Run, Seen, Step, Wait, Write
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.objects.volumes import DATA_FOLDER
-from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Chore
+from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, SET_ASIDE, Chore
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 
@@ -60,6 +60,8 @@ def _done(seen: Seen, chore: Chore, result: CopyResult) -> Write:
         # A repeated command finds nothing, so only the tidying after a move may go without an event.
         is_tidying = chore.node == seen.node and chore.remove == [COPY_FOLDER]
         return Write(copies, [] if is_tidying and not result.removed else [deleted])
+    if not result.kept and chore.keep.name.startswith(SET_ASIDE):
+        return Write(copies)
     if not result.kept:
         return Write(
             copies, [Event("Warning", "DataMissing", f"Node {chore.node} does not have {chore.what}")]

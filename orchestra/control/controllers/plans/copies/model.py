@@ -24,6 +24,7 @@ from orchestra.objects.volumes.copies import (
     write_copies,
 )
 from orchestra.objects.volumes.matching import is_reachable
+from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
@@ -77,12 +78,15 @@ class Write:
     events: Sequence[Event] = ()
     # The volume's new node, or "" if the volume stays where it is.
     node: str = ""
+    # Whether a task has installed other data.
+    new_data: bool = False
 
     def apply(self, volume: storage.PersistentVolume) -> None:
         """Writes the record and the new node into the volume, in place."""
         if self.node:
             volumes.set_node(volume, self.node)
         write_copies(volume, self.copies)
+        advance(volume, new_data=self.new_data)
 
 
 @dataclass(frozen=True, slots=True)

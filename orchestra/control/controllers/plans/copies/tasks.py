@@ -258,7 +258,9 @@ def _installed(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Wr
         copies.snapshots.append(aside := _aside(seen, task))
         task.summary += f"; the data that was there is snapshot {aside.name}"
     if task.verb == record.RESTORE and task.node == seen.node:
-        return _succeed(copies, task, "VolumeRestored", f"is restored from {task.name}")
+        return replace(
+            _succeed(copies, task, "VolumeRestored", f"is restored from {task.name}"), new_data=True
+        )
     chore = Chore(seen.node, f"the data from before the {record.title(task)}")
     if task.verb != record.MOVE:
         chore.keep = seen.snapshot(f"before-{task.verb}-{task.id}", seen.node, task.id)
@@ -269,7 +271,7 @@ def _installed(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Wr
     copies.chores.append(chore)
     copies.chores.append(Chore(task.node, "what was left of earlier copies", [COPY_FOLDER]))
     done = _succeed(copies, task, "VolumeMoved", f"has moved from node {seen.node} to {task.node}")
-    return replace(done, node=task.node)
+    return replace(done, node=task.node, new_data=True)
 
 
 def _succeed(copies: Copies, task: Task, reason: str, message: str) -> Write:
