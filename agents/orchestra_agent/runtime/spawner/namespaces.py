@@ -11,6 +11,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
+# Has the pid of a process that is in its own mount namespace already, also after an exec (see `own_program`).
+_ENTERED = "ORCHESTRA_SPAWNER_WITH_OWN_MOUNTS"
+
 
 def enter_own() -> None:
     """Gives the spawner a mount namespace: memory volumes do not appear on the host, and end with it.
@@ -20,8 +23,10 @@ def enter_own() -> None:
     child is the spawner. Raises: OSError.
     """
     if os.geteuid() == 0:
-        syscalls.unshare(syscalls.CLONE_NEWNS)
-        syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
+        if os.environ.get(_ENTERED) != str(os.getpid()):
+            syscalls.unshare(syscalls.CLONE_NEWNS)
+            syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
+            os.environ[_ENTERED] = str(os.getpid())
         return
     user, group = os.geteuid(), os.getegid()
     syscalls.unshare(syscalls.CLONE_NEWUSER | syscalls.CLONE_NEWNS | syscalls.CLONE_NEWPID)

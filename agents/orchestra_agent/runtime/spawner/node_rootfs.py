@@ -16,7 +16,7 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
-from orchestra_agent.runtime.spawner import pause, syscalls
+from orchestra_agent.runtime.spawner import own_program, pause, syscalls
 from orchestra_agent.runtime.spawner.devices import make_devices
 from orchestra_agent.runtime.spawner.overlay import make_like_host, make_upper, mount_overlay, remove_upper
 from orchestra_agent.runtime.spawner.state import Serializable
@@ -155,7 +155,8 @@ class NodeRootfs(Serializable):
             poll.register(self.mountinfo, select.POLLPRI)
             if not poll.poll(0):
                 return
-        hidden = tuple(f"{path}/" for path in (*(path for path, _ in PRIVATE), *SYSTEM, *self.hidden))
+        own = (*(path for path, _ in PRIVATE), *SYSTEM, *self.hidden, own_program.path())
+        hidden = tuple(f"{path}/" for path in own)
         found = list(self.programs)
         for path in sorted(syscalls.mount_points(self.mountinfo)):
             inside = f"{path}/"

@@ -5,14 +5,15 @@ node's Python. Through that link root in the container could then change the fil
 Source: CVE-2019-5736.
 """
 
-import contextlib
 import os
 import sys
 
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner import namespaces, syscalls
 
-# Tells the next program of this process where the mount is.
-_MOUNTED = "ORCHESTRA_SPAWNER_MOUNTED"
+
+def path() -> str:
+    """The interpreter's file, where the mount is."""
+    return os.path.realpath(sys.executable)
 
 
 def protect(*, has_own_mounts: bool) -> None:
@@ -20,21 +21,18 @@ def protect(*, has_own_mounts: bool) -> None:
 
     has_own_mounts: whether the process has its own mount namespace already.
     """
-    if program := os.environ.pop(_MOUNTED, ""):
-        # The running program keeps the mount alive, and containers need not see it.
-        syscalls.unmount(program)
+    program = path()
+    if os.statvfs(program).f_flag & os.ST_RDONLY or not syscalls.is_host_root():
         return
-    if os.statvfs("/proc/self/exe").f_flag & os.ST_RDONLY or not syscalls.is_host_root():
-        return
-    program = os.path.realpath(sys.executable)
-    # Root in a container may be unable to mount. Then containers get no namespaces either.
-    with contextlib.suppress(PermissionError):
+    try:
         if not has_own_mounts:
-            syscalls.unshare(syscalls.CLONE_NEWNS)
-            syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
+            namespaces.enter_own()
         syscalls.mount(program, program, "", syscalls.MS_BIND)
         syscalls.mount_read_only(program)
-        os.execve(sys.executable, sys.orig_argv, {**os.environ, _MOUNTED: program})
+        os.execv(sys.executable, sys.orig_argv)
+    except OSError as error:
+        # Root in a container may be unable to mount. In an upgrade, an exit would end every container.
+        print(f"cannot run from a read-only mount of {program}: {error}", file=sys.stderr, flush=True)
 
 
 def protect_at_start(arguments: list[str]) -> None:

@@ -78,6 +78,8 @@ async def test_proc_leads_to_nothing_of_the_node_that_can_be_changed(isolated: M
     code = "import os, time; print(os.statvfs('/proc/self/exe').f_flag & os.ST_RDONLY, 'up', flush=True); time.sleep(1000)"
     pid = await isolated.start("p", ["/proc/self/exe", "-S", "-c", code], security=ROOT)
     assert await isolated.until_said("p", "up") == "1 up"
+    # The benchmarks find the spawner by that link.
+    assert os.readlink(f"/proc/{isolated.runtime.spawner_pid}/exe") == os.path.realpath(sys.executable)
     assert not os.path.samefile(f"/proc/{pid}/fd/0", "/dev/null")
     assert await sh(isolated, "[ /proc/self/fd/0 -ef /dev/null ] && echo own") == ["own"]
     masks = [line for line in Path(f"/proc/{pid}/mounts").read_text().splitlines() if " /proc/" in line]
