@@ -149,7 +149,8 @@ class LeaderRunner:
 
     masters: the API addresses of all masters, for agents. leader_tasks: starts more tasks that only the
     leader runs. api_endpoints: the masters behind the Service `kubernetes`. maintenance: starts reboots and
-    rebalancing. cluster: the id of the store's cluster, which a restore changes.
+    rebalancing. cluster: the id of the store's cluster, which a restore changes. ends_planned_stop: see
+    PlannedStop.ends.
     """
 
     def __init__(
@@ -167,6 +168,7 @@ class LeaderRunner:
         leader_tasks: Callable[[Supervisor, Recorder], None] = lambda supervisor, recorder: None,
         maintenance: Callable[[ControlPlane, Supervisor], None] = lambda plane, supervisor: None,
         cluster: Callable[[], str] = lambda: "",
+        ends_planned_stop: Callable[[], bool] = lambda: False,
     ) -> None:
         self._election = election
         self._objects = objects
@@ -180,6 +182,7 @@ class LeaderRunner:
         self._leader_tasks = leader_tasks
         self._maintenance = maintenance
         self._cluster = cluster
+        self._ends_planned_stop = ends_planned_stop
         self._supervisor: Supervisor | None = None
         # None while another master leads.
         self.control_plane: ControlPlane | None = None
@@ -215,6 +218,7 @@ class LeaderRunner:
             self._api_endpoints,
             self._authority,
         )
+        plane.liveness.after_planned_stop = self._ends_planned_stop()
         async with Supervisor("control-plane", rng=self._objects.rng) as supervisor:
             self.control_plane, self._supervisor = plane, supervisor
             try:

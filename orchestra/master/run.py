@@ -31,6 +31,7 @@ from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import LeaderRunner
 from orchestra.master.maintenance import start_maintenance
 from orchestra.master.network import MasterNetwork
+from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import start_access
 from orchestra.master.settings import MasterSettings, host_of
 from orchestra.pb import access_v1_pb2 as access
@@ -136,6 +137,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             backend.lead(tasks, recorder, server.backups)
             tasks.start("encryption", secrets.reseal)
 
+        planned_stop = PlannedStop(settings.data_dir, settings.name, election)
         runner = LeaderRunner(
             election,
             objects,
@@ -148,6 +150,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             authority=MasterAuthority(gate.records),
             leader_tasks=lead,
             cluster=backend.cluster_id,
+            ends_planned_stop=planned_stop.ends,
             maintenance=partial(start_maintenance, backend, lambda: live.value.maintenance),
         )
         await _wait_writable(objects, gate.keys, network)
@@ -155,11 +158,15 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
         port = await server.start(settings.listen)
         try:
             await backend.start(supervisor, settings.api_address(port), objects)
+            supervisor.start("planned-stop", planned_stop.watch, restart=False)
+            supervisor.forget("planned-stop")
             supervisor.start("control-plane", runner.run)
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _metrics(settings.metrics_listen, server):
                 notify.ready("serving")
                 await first_of(stop.wait(), backend.failed(), network.settle_later())
+                if stop.is_set():
+                    planned_stop.note()
                 await backend.transfer_leadership()
         finally:
             await server.stop(STOP_GRACE_SECONDS)

@@ -85,6 +85,7 @@ class VolumeSights:
             return None
         found = self.caches.classes.get("", volume.spec.storageClassName)
         memory, clock = self.memories.get(volume.metadata.name) or Memory(), self._context.clock
+        liveness = self._context.liveness
         return Seen(
             volume,
             self._pods(volume),
@@ -101,6 +102,7 @@ class VolumeSights:
             ended_ns=memory.ended_ns,
             full=memory.full,
             is_leaving=self._is_leaving,
+            is_unaccounted=liveness.after_planned_stop and liveness.state(volumes.node_of(volume)) is None,
             find_company=cache(partial(self._company, volume)),
             why_unplaced=lambda pods, node: self._why_unplaced(
                 pods, node, self.caches.pods.by_index(BY_NODE, node.metadata.name)

@@ -46,10 +46,11 @@ class Site:
         # What fails, by node or by volume, and how long a copy takes.
         self.refusals, self.copy_seconds = {}, 1
 
-    async def lead(self, up=NODES):
+    async def lead(self, up=NODES, after_planned_stop=False):
         if self.leader:
             await self.leader.stop()
         self.leader, self.liveness, informers = Supervisor("leader"), Liveness(), Informers(self.objects)
+        self.liveness.after_planned_stop = after_planned_stop
         context = ControllerContext(
             self.objects, informers, self.liveness, lambda _: self.notes, self.clock, ControllerSettings()
         )
@@ -216,6 +217,14 @@ async def test_no_failover_follows_a_planned_stop_without_a_last_copy(site, stop
     site.liveness.connected("n1", "", site.clock.monotonic_ns())
     await asyncio.sleep(LONG)
     assert (await site.note("a", STANDING), await site.note("a", NO_FAILOVER)) == ("whole", "")
+
+
+@pytest.mark.parametrize("planned", [False, True])
+async def test_a_node_that_is_missing_after_the_masters_were_stopped_has_not_crashed(site, planned):
+    await running(site, a="twice")
+    await site.lead(("n2", "n3"), planned)
+    await site.replace("a")
+    assert (await site.places("a") == {"n1"}) == planned
 
 
 async def test_an_idle_volume_writes_nothing(site):

@@ -157,6 +157,8 @@ class Seen:
     full: Collection[str] = ()
     # Tells whether a node's agent has said that it stops, or that its machine does.
     is_leaving: Callable[[str], bool] = lambda node: False
+    # Whether the volume's node has not been seen since all masters were stopped in good order.
+    is_unaccounted: bool = False
     # Finds the volume's company. Without it the volume and its pods are alone.
     find_company: Callable[[], Company] | None = None
     # Returns the scheduler's reason for not putting these pods on a node, or "".

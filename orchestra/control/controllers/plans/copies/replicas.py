@@ -28,9 +28,9 @@ def _users(seen: Seen) -> list[core.Pod]:
 def _is_stopping(seen: Seen) -> bool:
     """Whether pods of the volume are being stopped in good order, or their node is."""
     users = _users(seen)
-    return bool(users) and (
-        seen.is_leaving(seen.node) or (seen.is_up(seen.node) and any(map(is_deleting, users)))
-    )
+    if seen.is_leaving(seen.node) or seen.is_unaccounted:
+        return bool(users)
+    return seen.is_up(seen.node) and any(map(is_deleting, users))
 
 
 def standing(seen: Seen) -> str:
