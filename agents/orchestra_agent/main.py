@@ -19,6 +19,7 @@ from orchestra_agent.runtime.contract import RuntimeLost
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
 
 log = get_logger("agent")
 
@@ -63,6 +64,7 @@ async def stop_leftovers(data_dir: Path) -> int:
 
     Returns how many processes it killed. Raises: OrchestraError.
     """
+    thaw_abandoned(data_dir / LOCK_FILE)
     connection = await LocalRuntime.connect(data_dir)
     if connection is not None:
         await connection.close(stop=True)

@@ -59,7 +59,8 @@ def thaw(switches: Iterable[str]) -> None:
 
 def thaw_abandoned(lock: Path) -> None:
     """Thaws what a killed pause has left frozen. It does nothing while a pause is under way."""
-    with contextlib.suppress(FileNotFoundError, BlockingIOError), lock.open("r+") as file:
+    # The file may be missing, locked, or another user's.
+    with contextlib.suppress(OSError), lock.open("r+") as file:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         if switches := file.read().splitlines():
             thaw(switches)

@@ -11,6 +11,7 @@ from orchestra.objects import volumes
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes.copies import (
     COPIES,
+    REPLICA,
     SET_ASIDE,
     SNAPSHOTS_FOLDER,
     Chore,
@@ -129,7 +130,8 @@ def believe(
         advance(volume, new_data=True, beyond=old_version)
     what = f"its snapshots, replica and size are now as node {node} knows them"
     if after != before:
-        _set_aside(volume, copies, before, now_ns)
+        if not any(each.node == before and each.keep and each.keep.name != REPLICA for each in copies.chores):
+            _set_aside(volume, copies, before, now_ns)
         volume.metadata.annotations.pop(FAILURE, None)
         what = f"the volume's data is on node {after}, not on {before}. Its pods go there"
     if after != before or FOUND not in volume.metadata.annotations:

@@ -14,6 +14,7 @@ from orchestra.api.grpc.backups import BackupsService
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.base.room import Room
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.master.backups import plan
 from orchestra.master.backups.job import Job, Outcome, run_in_child
@@ -174,9 +175,10 @@ def _append(file: Path, part: bytes, size: int) -> None:
 
 
 def _check_room(file: Path, needed: int) -> None:
-    if shutil.disk_usage(file.parent).free < needed + _SPARE_BYTES:
+    spare = max(_SPARE_BYTES, (free := shutil.disk_usage(file.parent).free) - Room(file.parent).left()[0])
+    if free < needed + spare:
         raise OrchestraError(
-            f"{file.parent}: a trial needs room for the backup, the store again, and {_SPARE_BYTES >> 20} MiB"
+            f"{file.parent}: a trial needs room for the backup, the store again, and {spare >> 20} MiB"
         )
 
 

@@ -15,7 +15,7 @@ from orchestra.objects.times import format_seconds
 from orchestra.objects.volumes import HOLD
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import COPY_FOLDER, Chore, Copies, Task
-from orchestra.objects.volumes.standing import OWED, WHOLE
+from orchestra.objects.volumes.standing import OWED, WHOLE, claim_of
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
 _JOB: Final = "relocation"
@@ -86,7 +86,7 @@ def _left_behind(seen: Seen) -> list[Seen]:
 
 def _why_stuck(seen: Seen, member: Seen) -> str:
     """Why one of the volumes on the lost node cannot leave it; "" if it can."""
-    name, node = member.volume.spec.claimRef.name, _replica_node(member)
+    (namespace, name), node = claim_of(member.volume), _replica_node(member)
     if not member.is_replicated:
         return f"its pods also need {member.claim}, whose class is not replicated"
     if not node:
@@ -95,7 +95,7 @@ def _why_stuck(seen: Seen, member: Seen) -> str:
         return (
             f"the pods of {member.claim} or their node were stopped in good order, and the replica may "
             f"lack their last writes. Start node {seen.node}, or give those up: "
-            f"orchestra volume restore {name} replica --to {node}"
+            f"orchestra volume restore -n {namespace} {name} replica --to {node}"
         )
     return "" if seen.is_up(node) else f"node {node}, which has the replica of {member.claim}, is lost too"
 

@@ -18,7 +18,7 @@ from orchestra.pb.copies_v1_pb2 import CopyResult
 JOB: Final = "replica"
 _ZONE: Final = "topology.kubernetes.io/zone"
 # The least time between copies for pods that keep ending while others run.
-_OWED_PAUSE_NS: Final = 10 * NS_PER_SECOND
+_OWED_PAUSE_NS: Final = 3 * NS_PER_SECOND
 
 
 def _users(seen: Seen) -> list[core.Pod]:

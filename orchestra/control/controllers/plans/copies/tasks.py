@@ -214,7 +214,7 @@ def _copied(seen: Seen, copies: Copies, task: Task, result: CopyResult) -> Write
         copies.snapshots.append(replace(made, size=result.size, checksum=result.checksum))
         return _succeed(copies, task, "SnapshotTaken", f"has snapshot {task.name} on node {task.node}")
     if followers := together.followers(seen, task):
-        task.summary += f"; it moves with {', '.join(each.claim for each in followers)}"
+        task.summary += f"; together with {', '.join(each.claim for each in followers)}"
         task.ready = task.stage
         return Write(copies)
     source = _source(seen, copies, task)
