@@ -24,13 +24,16 @@ _REPEATS_MS: Final = (INTERVAL_MS, 1000, 3000)
 # Announcements are also repeated at this interval, because a rival may have come and gone on the other side
 # of a partition.
 _REFRESH_MS: Final = 10_000
-# How long a silence is still advertised after it has ended. By then two holders have heard each other.
+# How long a long silence is still advertised after it has ended. By then two holders have heard each
+# other.
 _SILENCE_KEPT_MS: Final = 1000
 _SILENCE_MAX: Final = 0xFFFF
 # A holder is deaf when its silence has this many intervals, and it has missed this many frames in that time.
 _DEAF_SILENCE, _DEAF_MISSES = 3, 2
 # At most this many blocks of other agents are remembered.
 CLAIMS_MAX: Final = 16_384
+# The blocks of a frame that is only there to be heard. A frame has at least one.
+CALL: Final[Blocks] = {bytes(3): 0}
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +114,8 @@ class Election:
 
     def wait_ms(self) -> int:
         """The time until `step` has something to do."""
-        return max(self._due - self._now, 0)
+        due = self._due if self._call_at is None else min(self._due, self._call_at)
+        return max(due - self._now, 0)
 
     def want(self, wanted: Blocks) -> None:
         """Sets the addresses that this agent is a candidate for. It gives up all others."""
@@ -158,7 +162,6 @@ class Election:
         self._silent[heard.sender] = known
         if common(self._wanted, heard.blocks):
             self._call_at = self._now + self._identity % SKEW_MS
-            self._due = min(self._due, self._call_at)
         return known.silence >= _DEAF_SILENCE and known.misses >= _DEAF_MISSES
 
     def unheld(self, addresses: Blocks) -> Blocks:
@@ -190,7 +193,6 @@ class Election:
         self._due = min(
             self._advertise_at if self.held else now + INTERVAL_MS,
             DEAD_MS if now < DEAD_MS else now + INTERVAL_MS,
-            now + INTERVAL_MS if self._call_at is None else self._call_at,
             *self._take_at.values(),
             *self._announce_at,
             *(expires for _, expires in self._claims.values()),
@@ -227,10 +229,9 @@ class Election:
     def _advertise(self) -> Advertisement:
         # The silence changes only here, so that two holders compare the same two numbers.
         silence = min((self._now - self._received_at) // INTERVAL_MS, _SILENCE_MAX)
-        if silence >= self._silence or self._now >= self._silence_until:
+        if silence >= self._silence or self._silence < _DEAF_SILENCE or self._now >= self._silence_until:
             self._silence, self._silence_until = silence, self._now + _SILENCE_KEPT_MS
-        # A frame has at least one block.
-        blocks = dict.fromkeys(self._advertised, 0) | self.held or {bytes(3): 0}
+        blocks = dict.fromkeys(self._advertised, 0) | self.held or CALL
         self._frames, self._call_at = self._frames + 1, None
         self._advertised, self._advertise_at = dict(self.held), self._now + INTERVAL_MS
         return Advertisement(self._identity, self._silence, blocks)

@@ -15,7 +15,7 @@ from orchestra_agent.kernel.rtnetlink import Link
 from orchestra_agent.kernel.socket_filter import JUMP_IF_EQUAL, LOAD_BYTE, RETURN, attach_filter
 from orchestra_agent.load_balancer import packets
 from orchestra_agent.load_balancer.blocks import Blocks, addresses_in, without
-from orchestra_agent.load_balancer.election import Advertisement
+from orchestra_agent.load_balancer.election import CALL, Advertisement
 
 # One call reads at most this many frames from a socket, so that a flood does not delay the next
 # advertisement.
@@ -58,7 +58,10 @@ class LinkSockets:
         """Sends an advertisement to every agent on the link."""
         for payload in packets.encode_advertisement(advertisement):
             self.send(packets.Frame(packets.ADVERTISEMENT, packets.BROADCAST, payload))
-            self.send(packets.Frame(packets.ADVERTISEMENT, packets.BROADCAST, self._link_tag + payload), "lo")
+            if advertisement.blocks != CALL:
+                self.send(
+                    packets.Frame(packets.ADVERTISEMENT, packets.BROADCAST, self._link_tag + payload), "lo"
+                )
 
     def send(self, frame: packets.Frame, device: str = "") -> None:
         """Sends a frame, which may get lost."""

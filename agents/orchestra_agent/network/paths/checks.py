@@ -25,8 +25,8 @@ _PER_TICK, _NEW_PER_TICK = 4, 20
 _EXAMINERS: Final = 8
 # An alarm tries at most this many paths, and is then ignored for some seconds.
 _ALARM_PATHS, _ALARM_PAUSE_S = 64, 2.0
-# A path to a node that is off is examined this rarely.
-_ASLEEP_PAUSE_S: Final = 30.0
+# Of all paths to nodes that are off, one is examined in this time, and each at most in three times that.
+_ASLEEP_PAUSE_S: Final = 10.0
 # Once this many paths have needed the tunnel and none has worked without, untried ones take it too.
 _TUNNELS_TO_PRESUME: Final = 3
 # A tunnel that is silent for this many samples is left, because the routes may work by now.
@@ -74,6 +74,8 @@ class PathChecks:
         # The paths that are not known to be well. Those that are not being examined wait in this order.
         self._suspects: dict[Range, _State] = {}
         self._examining: dict[Range, asyncio.Task[None]] = {}
+        # The loop's time from which a path to a node that is off may be examined.
+        self._asleep_at = 0.0
         self._alarm = asyncio.Event()
 
     def use(self, paths: Mapping[Range, Path]) -> None:
@@ -129,11 +131,13 @@ class PathChecks:
         states = [self._states[to] for to in dict.fromkeys(due) if to not in self._examining]
         sent = [self._ping(state) for state in states]
         await asyncio.sleep(_TICK_S)
-        await self.prober.settle([usual for usual, _ in sent], 0.01)
-        self.prober.forget(full for _, full in sent)
+        # If this agent has stalled, answers may still wait in its socket. The examination then finds all well.
+        self.prober.forget(itertools.chain(*sent))
         for state, (usual, full) in zip(states, sent, strict=True):
             if not usual.is_answered:
-                self._suspect(state)
+                # A node that has been off all along can wait for its turn.
+                if state.has_answered or self._asleep_at <= now + _TICK_S or self._is_awake(state.path.node):
+                    self._suspect(state)
                 continue
             state.needs_call = not usual.by_kernel
             self._note(state, answers=True)
@@ -179,11 +183,19 @@ class PathChecks:
                 # What was found while the node was off, or on its way there, says nothing about the network.
                 state.was_awake, state.health, state.rests_until = is_awake, None, 0
                 self._changed()
-            if to not in self._examining and state.rests_until <= now:
+            if (
+                state.rests_until <= now
+                and (is_awake or self._asleep_at <= now)
+                and to not in self._examining
+            ):
                 due.append(state)
         # Nodes that are off come last, and of the others those that have waited longest come first.
         due.sort(key=lambda state: (not state.was_awake, state.rests_until))
         for state in due[: _EXAMINERS - len(self._examining)]:
+            if not state.was_awake:
+                if now < self._asleep_at:
+                    break
+                self._asleep_at = now + _ASLEEP_PAUSE_S
             self._examining[state.path.to] = tasks.create_task(self._examine(state))
 
     async def _examine(self, state: _State) -> None:
@@ -201,8 +213,10 @@ class PathChecks:
         if health.is_well and self._suspects.get(to) is state:
             del self._suspects[to]
             state.health, state.needs_call = None, True
+        elif not (state.has_answered or state.was_awake) and self._suspects.get(to) is state:
+            del self._suspects[to]
         # The more nodes there are, the more of them examine the one that has the fault.
-        pause = len(self._states) / _NEW_PER_TICK if state.was_awake or state.answers else _ASLEEP_PAUSE_S
+        pause = len(self._states) / _NEW_PER_TICK if state.was_awake or state.answers else 3 * _ASLEEP_PAUSE_S
         state.rests_until = asyncio.get_running_loop().time() + pause
 
     async def _take_sample(self, state: _State) -> Health:

@@ -162,7 +162,7 @@ def test_on_a_quiet_link_the_address_stays_and_one_candidate_calls_for_all():
     link.run(2000)
     link.frames.clear()
     assert wrong_ms(link, 25, 3000) == 0
-    assert len(link.frames) <= 3 * 2 * 1000 // INTERVAL_MS + 2
+    assert len(link.frames) <= 3 * (5 + 3) + 1
 
 
 def test_a_thousand_addresses_take_five_small_frames_a_second():

@@ -131,6 +131,13 @@ async def test_both_ends_take_the_tunnel_where_pods_addresses_are_dropped(start,
     assert network.has_said_nothing()
 
 
+async def test_the_tunnel_is_found_without_masters(start):
+    network = start(4)
+    network.drops, network.asleep = cloud, set(network.nodes)
+    await asyncio.sleep(35)
+    assert network.tunnels() == [3] * 4
+
+
 async def test_a_large_cloud_is_not_tried_pair_by_pair(start):
     network = start(30)
     network.drops = cloud
@@ -219,16 +226,17 @@ async def test_a_short_outage_is_no_fault_and_no_reason_for_the_tunnel(start, se
     assert network.each(lambda checks: checks.ways) == [{}, {}]
 
 
-async def test_a_node_that_is_off_is_no_fault_and_costs_little(start):
-    network = start(1, others=1)
+@pytest.mark.parametrize("count", [1, 100])
+async def test_nodes_that_are_off_are_no_fault_and_cost_little(start, count):
+    network = start(1, others=count)
     await asyncio.sleep(5)
     network.drops = lambda *_: True
     await asyncio.sleep(6)
-    network.asleep.add("n2")
+    network.asleep.update(each.node for each in network.paths)
     await asyncio.sleep(30)
     network.sent.clear()
     await asyncio.sleep(300)
-    assert network.sent["n1"] < 300 * 3
+    assert network.sent["n1"] < 300 * min(3 * count, 9)
     assert network.has_said_nothing()
 
 
