@@ -45,7 +45,8 @@ def dependencies() -> list[str]:
         f"grpcio-status{grpc}",
         f"protobuf>={protobuf},<{int(major) + 2}",
         "pyyaml>=6,<7",
-        "uvloop>=0.21,<1",
+        # Only masters and agents use it, and Windows has none.
+        "uvloop>=0.21,<1; sys_platform == 'linux'",
         "google-crc32c>=1.6,<2",
         "cryptography>=48",
         "joserfc>=1.6,<2",

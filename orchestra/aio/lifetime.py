@@ -5,8 +5,6 @@ import os
 import signal
 from collections.abc import Awaitable, Callable
 
-import uvloop
-
 from orchestra.aio import notify
 
 
@@ -15,6 +13,8 @@ def run_until_stopped(main: Callable[[asyncio.Event], Awaitable[int]], *, with_p
 
     With `with_parent`, the end of standard input sets it too: that is a pipe which the parent holds open.
     """
+    # Imported here because only Linux has it, and `--help` works everywhere.
+    import uvloop
 
     async def run() -> int:
         stop = asyncio.Event()

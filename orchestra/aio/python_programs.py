@@ -2,10 +2,22 @@
 
 import asyncio
 import importlib.util
+import json
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
+
+# pip's --platform chooses the wheels, but pip still evaluates markers for its own machine, and has no option
+# for them. On Windows it would leave out what only Linux needs, and fail for what only Windows has.
+_PIP_FOR_ANOTHER = """
+import json, runpy, sys
+from pip._vendor.packaging import markers
+values = {**markers.default_environment(), **json.loads(sys.argv.pop(1))}
+markers.default_environment = values.copy
+runpy.run_module("pip", run_name="__main__", alter_sys=True)
+"""
 
 
 async def python(*words: str, cwd: Path | None = None) -> str:
@@ -32,12 +44,32 @@ async def python(*words: str, cwd: Path | None = None) -> str:
     return output[-4000:].decode(errors="replace").rstrip() or f"exit code {process.returncode}"
 
 
-async def pip(verb: str, *words: str, needed_by: str, cwd: Path | None = None) -> str:
+def linux_markers(machine: str, version: str) -> dict[str, str]:
+    """Returns the environment markers (PEP 508) of a Python such as 3.12 on Linux, for a processor."""
+    return {
+        "implementation_name": "cpython",
+        "implementation_version": f"{version}.0",
+        "os_name": "posix",
+        "platform_machine": machine,
+        "platform_python_implementation": "CPython",
+        "platform_system": "Linux",
+        "python_full_version": f"{version}.0",
+        "python_version": version,
+        "sys_platform": "linux",
+    }
+
+
+async def pip(
+    verb: str, *words: str, needed_by: str, cwd: Path | None = None, markers: Mapping[str, str] | None = None
+) -> str:
     """Runs a pip command, and returns "" on success or else the end of its output.
+
+    `markers` describe the machine that the packages are for, if that is not this one.
 
     Raises: OrchestraError, which names `needed_by`, if pip is not installed.
     """
     if importlib.util.find_spec("pip") is None:
         raise OrchestraError(f"{needed_by} needs pip: run `{sys.executable} -m ensurepip`")
     quiet = "--quiet", "--no-input", "--disable-pip-version-check"
-    return await python("-m", "pip", verb, *quiet, *words, cwd=cwd)
+    start = ("-c", _PIP_FOR_ANOTHER, json.dumps(markers)) if markers else ("-m", "pip")
+    return await python(*start, verb, *quiet, *words, cwd=cwd)

@@ -4,11 +4,16 @@ from collections.abc import Callable
 from typing import TextIO
 
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.systems import IS_LINUX, IS_WINDOWS, needs_linux
 from orchestra.cli.command import Command
 from orchestra.cli.errors import as_typed, sentences
 from orchestra.cli.session import Session
 
 OK, FAILED, USAGE, INTERRUPTED, PIPE_CLOSED, TERMINATED = 0, 1, 2, 130, 141, 143
+_ELSEWHERE = (
+    f"run it in {'WSL 2' if IS_WINDOWS else 'a virtual machine'}, or launch a cluster on Linux machines from "
+    "here with `orchestra fleet up USER@HOST...`"
+)
 
 
 class Line:
@@ -40,6 +45,8 @@ class Line:
         """Runs `up`, `master` or `agent`. Returns the exit code."""
         assert self.command.process is not None
         try:
+            if not IS_LINUX:
+                raise needs_linux(f"`orchestra {self.command.name}`", _ELSEWHERE)
             return self.command.process(self.session)
         except BrokenPipeError:
             raise

@@ -8,9 +8,11 @@ import os
 import signal
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import ExitStack
 from typing import TextIO
 
 from orchestra.base.errors import UsageError
+from orchestra.base.systems import IS_WINDOWS
 from orchestra.cli.command import Command, global_help
 from orchestra.cli.config import settle
 from orchestra.cli.flags import GLOBALS, Flag, parse, split_verb
@@ -101,8 +103,17 @@ def main(argv: Sequence[str] | None = None) -> int:
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:
-            # As kubectl: output is UTF-8 in every locale, and can be read back.
-            reconfigure(encoding="utf-8", errors="backslashreplace")
+            # As kubectl: output is the same in every locale and on every system, and can be read back.
+            reconfigure(encoding="utf-8", errors="backslashreplace", newline="\n")
+    if IS_WINDOWS:
+        from orchestra.base import windows_console
+
+        with windows_console.escapes():
+            return _run_line(arguments)
+    return _run_line(arguments)
+
+
+def _run_line(arguments: Sequence[str]) -> int:
     try:
         line = read_line(arguments)
         if isinstance(line, int):
@@ -137,17 +148,19 @@ async def _interruptible(line: Line) -> int:
     """
     import asyncio
 
-    loop, task, interrupted = asyncio.get_running_loop(), asyncio.current_task(), False
+    from orchestra.aio.signals import on_signals
+
+    task, interrupted, handling = asyncio.current_task(), False, ExitStack()
     assert task is not None
 
     def interrupt() -> None:
         nonlocal interrupted
         interrupted = True
-        loop.remove_signal_handler(signal.SIGINT)
+        handling.close()
         task.cancel()
 
     if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:
-        loop.add_signal_handler(signal.SIGINT, interrupt)
+        handling.enter_context(on_signals(("SIGINT",), interrupt))
     try:
         return await line.run()
     except asyncio.CancelledError:
@@ -155,7 +168,7 @@ async def _interruptible(line: Line) -> int:
             raise
         return INTERRUPTED
     finally:
-        loop.remove_signal_handler(signal.SIGINT)
+        handling.close()
 
 
 def _open_closed_streams() -> None:

@@ -1,10 +1,12 @@
 """Writes text and bytes to standard output, with clear errors for a full disk or a closed pipe."""
 
+import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TextIO
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.systems import IS_WINDOWS
 
 
 @contextmanager
@@ -14,6 +16,9 @@ def _telling() -> Iterator[None]:
     except BrokenPipeError:
         raise
     except OSError as error:
+        if IS_WINDOWS and error.errno == errno.EINVAL:
+            # That is how Windows reports a pipe whose reader has gone.
+            raise BrokenPipeError from error
         raise OrchestraError(f"cannot write to standard output: {error.strerror}") from error
 
 

@@ -73,7 +73,8 @@ def _replace(path: "Path", data: bytes) -> None:
         if path.exists():
             before = path.stat()
             os.chmod(name, stat.S_IMODE(before.st_mode))
-            if (before.st_uid, before.st_gid) != (os.geteuid(), os.getegid()):
+            made = os.stat(name)
+            if (before.st_uid, before.st_gid) != (made.st_uid, made.st_gid):
                 # With sudo the owner stays the same. Without permission the caller writes to the file.
                 os.chown(name, before.st_uid, before.st_gid)
         os.replace(name, path)

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.systems import open_to_read
 
 # The keys of a context's PEM, in base64, in the order of its fields.
 PEM_KEYS = ("certificate-authority-data", "client-certificate-data", "client-key-data")
@@ -50,7 +51,7 @@ def load_config(environment: Mapping[str, str] = os.environ) -> Config:
     """
     path = config_path(environment)
     try:
-        with open(path, "rb") as file:
+        with open_to_read(path) as file:
             data = file.read(_CONFIG_BYTES_MAX + 1)
     except FileNotFoundError:
         return Config(path)

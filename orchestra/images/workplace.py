@@ -42,8 +42,8 @@ class Workplace:
             if not cached.exists():
                 raise
         if len(kept := list(cached.parent.iterdir())) > count_max:
-            # Another build may remove the same.
-            with contextlib.suppress(FileNotFoundError):
+            # Another build may remove the same, or have it open, which keeps it in place on Windows.
+            with contextlib.suppress(FileNotFoundError, PermissionError):
                 for old in sorted(kept, key=os.path.getmtime)[:-count_max]:
                     old.rename(self.new_path())
 

@@ -6,12 +6,13 @@ import shutil
 import stat
 import tarfile
 from collections.abc import Callable, Iterator
-from errno import EACCES, ETXTBSY
+from errno import EACCES, ENXIO, ETXTBSY
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol
 
 from orchestra.base.errors import OrchestraError, Reported
 from orchestra.base.files import kind_of_file
+from orchestra.base.systems import IS_WINDOWS, NAME, file_name_for, is_executable, link_target
 
 BLOCK_BYTES: Final = 1 << 18
 # The limit of Linux.
@@ -47,7 +48,10 @@ def pack(source: Path, name: str, to: Writing, warn: Callable[[str], None], *, h
                 member = archive.gettarinfo(str(path), inside)
                 if member is None:
                     warn(f"{path} is a socket: skipped")
-                elif not member.isreg():
+                    continue
+                if IS_WINDOWS:
+                    _as_on_linux(member, path)
+                if not member.isreg():
                     archive.addfile(member)
                 else:
                     with path.open("rb") as file:
@@ -58,6 +62,13 @@ def pack(source: Path, name: str, to: Writing, warn: Callable[[str], None], *, h
                 if path == source:
                     raise
                 warn(f"{path}: {error.strerror}: skipped")
+
+
+def _as_on_linux(member: tarfile.TarInfo, path: Path) -> None:
+    """Mends the entry of a file on Windows, whose mode would let everybody write and nobody execute."""
+    member.mode = 0o644 if member.isreg() and not is_executable(path, member.mode) else 0o755
+    if member.issym():
+        member.linkname = link_target(path)
 
 
 def _everything(path: Path, inside: str, warn: Callable[[str], None]) -> Iterator[tuple[Path, str]]:
@@ -74,14 +85,16 @@ def _everything(path: Path, inside: str, warn: Callable[[str], None]) -> Iterato
 
 def _data(file: BinaryIO, size: int) -> list[tuple[int, int]]:
     """The (offset, size) of each part that is not a hole."""
-    found = []
+    if not hasattr(os, "SEEK_DATA"):
+        return [(0, size)]
+    found: list[tuple[int, int]] = []
     at = 0
     while at < size:
         try:
             start = os.lseek(file.fileno(), at, os.SEEK_DATA)
-        except OSError:
-            # Only a hole is left, or the file system does not support SEEK_DATA.
-            break
+        except OSError as error:
+            # Only a hole is left, or else the file system knows no holes.
+            return found if error.errno == ENXIO else [(0, size)]
         at = min(os.lseek(file.fileno(), start, os.SEEK_HOLE), size)
         found.append((start, at - start))
     return found
@@ -153,8 +166,7 @@ def unpack(stream: Reading, base: str, target: Path, warn: Callable[[str], None]
 
 
 def _within(path: Path, root: Path) -> bool:
-    real, top = os.path.realpath(path), os.path.realpath(root)
-    return real == top or real.startswith(top.rstrip("/") + "/")
+    return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(root))
 
 
 class _Unpacking:
@@ -165,7 +177,9 @@ class _Unpacking:
         self._target = target
         self._warn = warn
         self.refused: list[str] = []
-        self._closed: set[Path] = set()
+        self._closed: set[str] = set()
+        # The first spelling of each unpacked path. Paths are kept as text, because Windows' ignore case.
+        self._spellings: dict[str, str] = {}
 
     def _place(self, name: str) -> Path:
         parts = posixpath.normpath(name).split("/")
@@ -175,12 +189,13 @@ class _Unpacking:
                 f'refused: the container\'s tar names "{name}", which is not in "{self._base}"'
             )
         rest = [part for part in parts[len(wanted) :] if part != "."]
-        return self._target.joinpath(*rest)
+        # On Windows a backslash or a drive in a name would lead elsewhere.
+        return self._target.joinpath(*map(file_name_for, rest))
 
     def take(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
         """Unpacks one entry. Raises: OSError, OrchestraError."""
         place = self._place(member.name)
-        if self._closed.intersection(place.parents):
+        if self._closed.intersection(map(str, place.parents)):
             return
         if place == self._target and member.isdir():
             _directory(place, member)
@@ -191,16 +206,25 @@ class _Unpacking:
         elif place != self._target and not _within(place.parent, self._target):
             raise OrchestraError(f'refused: "{member.name}" would be written outside of {self._target}')
         elif self._stays(place, member):
-            self._closed.add(place)
+            self._closed.add(str(place))
         else:
+            if place != self._target and place.name != posixpath.basename(posixpath.normpath(member.name)):
+                self._warn(f'{NAME} has no file named like "{member.name}": it is {place}')
             self._make(archive, member, place)
 
     def _stays(self, place: Path, member: tarfile.TarInfo) -> bool:
         """Whether there is something that must not be replaced, which is added to `refused`."""
+        first = self._spellings.setdefault(str(place).casefold(), str(place))
         try:
-            mode = place.lstat().st_mode
+            status = place.lstat()
         except FileNotFoundError:
             return False
+        if first != str(place) and place.name not in os.listdir(place.parent):
+            self.refused.append(
+                f"{place}: is the same as {first} on this disk, which ignores case: not copied"
+            )
+            return True
+        mode = status.st_mode
         if stat.S_ISREG(mode) or (stat.S_ISDIR(mode) and member.isdir()):
             return False
         found = kind_of_file(mode)
@@ -230,7 +254,13 @@ class _Unpacking:
         if member.isdir():
             _directory(place, member)
         elif member.issym():
-            place.symlink_to(member.linkname)
+            try:
+                place.symlink_to(member.linkname.replace("/", os.sep))
+            except OSError as error:
+                if not IS_WINDOWS:
+                    raise
+                # Links need an administrator or the developer mode there.
+                self._warn(f'{place}: a link to "{member.linkname}": {error.strerror}: skipped')
         elif member.islnk():
             place.hardlink_to(self._place(member.linkname))
         else:
@@ -296,7 +326,7 @@ def _own_stream(path: Path) -> int | None:
     Opening the path would fail for a socket, and truncate a file that the shell appends to.
     """
     for _ in range(_LINKS_MAX):
-        if os.path.realpath(path.parent) == f"/proc/{os.getpid()}/fd" and path.name.isdecimal():
+        if os.path.realpath(path.parent) in (f"/proc/{os.getpid()}/fd", "/dev/fd") and path.name.isdecimal():
             return int(path.name)
         if not path.is_symlink():
             return None

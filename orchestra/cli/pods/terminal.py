@@ -2,19 +2,22 @@
 
 import asyncio
 import os
-import signal
 import sys
-import termios
-import tty
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
 from typing import Final
 
+from orchestra.aio.signals import on_signals
+from orchestra.aio.waiting import in_daemon_thread
+from orchestra.base.systems import IS_LINUX, IS_WINDOWS, is_terminal
 from orchestra.cli.session import Session
 from orchestra.cli.sink import Sink
 from orchestra.client import Exchange
 
 _PIECE: Final = 1 << 16
+# Windows has no signal for a new size of the window, so it is asked this often.
+_RESIZE_SECONDS: Final = 0.25
 
 
 def stdin_descriptor() -> int:
@@ -25,24 +28,26 @@ def stdin_descriptor() -> int:
         return os.open(os.devnull, os.O_RDONLY)
 
 
-def is_terminal(fd: int) -> bool:
-    """Whether the descriptor is a terminal."""
-    return fd >= 0 and os.isatty(fd)
-
-
 async def typed(fd: int) -> AsyncIterator[bytes]:
     """Yields input as it arrives, until the end of the file."""
-    while True:
-        try:
-            await _readable(fd)
-        except PermissionError:
-            # epoll refuses regular files, which are always readable.
-            data = await asyncio.to_thread(os.read, fd, _PIECE)
-        else:
-            data = os.read(fd, _PIECE)
-        if not data:
-            return
+    while data := await _read(fd):
         yield data
+
+
+async def _read(fd: int) -> bytes:
+    """Waits for input. A thread does where the loop cannot.
+
+    epoll refuses regular files, kqueue misses their end and refuses /dev/tty, and Windows waits for none.
+    """
+    if IS_LINUX:
+        with suppress(PermissionError, NotImplementedError):
+            await _readable(fd)
+            return os.read(fd, _PIECE)
+    if IS_WINDOWS and is_terminal(fd):
+        from orchestra.base import windows_console
+
+        return await in_daemon_thread(partial(windows_console.read, fd))
+    return await in_daemon_thread(partial(os.read, fd, _PIECE))
 
 
 async def _readable(fd: int) -> None:
@@ -61,28 +66,38 @@ def raw(fd: int) -> Iterator[None]:
 
     Restores it at the end.
     """
-    before = termios.tcgetattr(fd)
     task = asyncio.current_task()
-    loop = asyncio.get_running_loop()
     assert task is not None
     # By default they end the process at once, without restoring the terminal.
-    deadly = (signal.SIGTERM, signal.SIGHUP)
-    for number in deadly:
-        loop.add_signal_handler(number, task.cancel)
+    with on_signals(("SIGTERM", "SIGHUP", "SIGBREAK"), task.cancel), _raw_mode(fd):
+        yield
+
+
+@contextmanager
+def _raw_mode(fd: int) -> Iterator[None]:
+    if IS_WINDOWS:
+        from orchestra.base import windows_console
+
+        with windows_console.raw(fd):
+            yield
+        return
+    import termios
+    import tty
+
+    before = termios.tcgetattr(fd)
     try:
         tty.setraw(fd, termios.TCSADRAIN)
         yield
     finally:
         with suppress(termios.error):
             termios.tcsetattr(fd, termios.TCSADRAIN, before)
-        for number in deadly:
-            loop.remove_signal_handler(number)
 
 
 def size_of(fd: int) -> tuple[int, int]:
     """The terminal's (rows, columns); zeros if the descriptor is not a terminal."""
     try:
-        size = os.get_terminal_size(fd)
+        # On Windows only the console's output has a size.
+        size = os.get_terminal_size(1 if IS_WINDOWS and is_terminal(fd) else fd)
     except OSError:
         return 0, 0
     return size.lines, size.columns
@@ -92,8 +107,6 @@ async def converse(
     exchange: Exchange, fd: int, write: Callable[[bytes], None], write_error: Callable[[bytes], None]
 ) -> None:
     """Copies input to the exchange and its output to `write`, until it ends. fd -1: no input."""
-    loop = asyncio.get_running_loop()
-    resized = asyncio.Event()
 
     async def give() -> None:
         async for data in typed(fd):
@@ -101,14 +114,17 @@ async def converse(
         await exchange.end()
 
     async def fit() -> None:
-        while True:
-            await resized.wait()
-            resized.clear()
-            await exchange.resize(*size_of(fd))
+        resized, size = asyncio.Event(), size_of(fd)
+        with on_signals(("SIGWINCH",), resized.set):
+            while True:
+                await (asyncio.sleep(_RESIZE_SECONDS) if IS_WINDOWS else resized.wait())
+                before, size = size, size_of(fd)
+                if resized.is_set() or size != before:
+                    resized.clear()
+                    await exchange.resize(*size)
 
     tasks = [asyncio.ensure_future(give())] if fd >= 0 else []
     if is_terminal(fd):
-        loop.add_signal_handler(signal.SIGWINCH, resized.set)
         tasks.append(asyncio.ensure_future(fit()))
     try:
         async for piece in exchange:
@@ -117,7 +133,6 @@ async def converse(
             if piece.stderr:
                 write_error(piece.stderr)
     finally:
-        loop.remove_signal_handler(signal.SIGWINCH)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,10 +1,11 @@
 """`orchestra attach` connects to the standard streams of a running container."""
 
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.systems import is_terminal
 from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.pod_arguments import container_named, pod_named
-from orchestra.cli.pods.terminal import hold, is_terminal, size_of, stdin_descriptor
+from orchestra.cli.pods.terminal import hold, size_of, stdin_descriptor
 from orchestra.cli.session import Session
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core

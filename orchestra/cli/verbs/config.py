@@ -3,6 +3,7 @@
 import os
 
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.systems import STANDARD_INPUT
 from orchestra.cli.command import Command
 from orchestra.cli.config import with_context, with_flags
 from orchestra.cli.flags import NO_HEADERS, OUTPUT, Flag
@@ -96,7 +97,7 @@ def _save(config: Config, name: str, context: Context) -> None:
 
 async def _import(session: Session) -> int:
     path, config = session.one_word("FILE"), load_config()
-    found = load_config({"ORCHESTRA_CONFIG": "/dev/stdin" if path == "-" else path or "/"})
+    found = load_config({"ORCHESTRA_CONFIG": STANDARD_INPUT if path == "-" else path or "/"})
     if not found.contexts:
         raise OrchestraError(
             f"{path}: does not exist, or has no context: name a file from `orchestra user create`"

@@ -1,6 +1,7 @@
 """`orchestra cp` copies files and directories to and from containers with the container's tar."""
 
 import asyncio
+import os
 import posixpath
 from collections.abc import Callable
 from pathlib import Path
@@ -8,6 +9,7 @@ from typing import NamedTuple
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import BadRequest, NotFound, OrchestraError, UsageError
+from orchestra.base.systems import IS_WINDOWS
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.pods.archives import BLOCK_BYTES, pack, unpack
@@ -31,7 +33,9 @@ class CopyPath(NamedTuple):
 def parse_path(word: str) -> CopyPath:
     """Parses `/tmp/a`, `web-1:/tmp/a` or `space/web-1:/tmp/a`. Raises: UsageError."""
     before, colon, path = word.partition(":")
-    if not colon or before.startswith((".", "/")) or Path(word).exists():
+    # On Windows, a pod whose name is one letter needs its namespace before it.
+    is_of_windows = IS_WINDOWS and (len(before) == 1 or "\\" in before)
+    if not colon or before.startswith((".", "/")) or is_of_windows or os.path.exists(word):
         return CopyPath(word)
     namespace, slash, pod = before.rpartition("/")
     if not pod or not path or "/" in namespace or (slash and not namespace):

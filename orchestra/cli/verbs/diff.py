@@ -21,6 +21,7 @@ from orchestra.base.errors import (
     Unavailable,
     UsageError,
 )
+from orchestra.base.systems import command_words, file_name_for
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import FILENAME, MANAGED_FIELDS, RECURSIVE, SELECTOR
@@ -105,7 +106,7 @@ async def _compare(session: Session) -> int:
             pairs.append((file_name(merged), before, after))
     program = next((os.environ[name] for name in _PROGRAM if os.environ.get(name, "").strip()), "")
     if pairs and program:
-        await _run(session, shlex.split(program), pairs)
+        await _run(session, command_words(program), pairs)
     for name, before, after in () if program else pairs:
         session.say(f"diff -u -N LIVE/{name} MERGED/{name}")
         lines = difflib.unified_diff(
@@ -142,8 +143,8 @@ async def _run(session: Session, program: Sequence[str], pairs: Sequence[tuple[s
             side.mkdir()
         for name, before, after in pairs:
             if before:
-                (live / name).write_text(before, encoding="utf-8")
-            (merged / name).write_text(after, encoding="utf-8")
+                (live / file_name_for(name)).write_text(before, encoding="utf-8")
+            (merged / file_name_for(name)).write_text(after, encoding="utf-8")
         try:
             process = await asyncio.create_subprocess_exec(
                 *program, str(live), str(merged), stdout=asyncio.subprocess.PIPE

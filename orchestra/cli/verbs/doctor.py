@@ -4,6 +4,7 @@ import os
 from dataclasses import dataclass, field, replace
 
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.systems import IS_LINUX, NAME, needs_linux
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.structured import STRUCTURED
@@ -88,7 +89,8 @@ def _section(title: str, findings: list[Finding], offers_fix: bool) -> list[str]
 def _text(session: Session, report: _Report, has_cluster: bool) -> str:
     lines = [f"Applied the fix for: {problem}" for problem in report.fixed]
     title = f"This machine, as {' and '.join(report.roles) or 'client'}"
-    lines += _section(title, report.machine, not session.options.fix)
+    if IS_LINUX:
+        lines += _section(title, report.machine, not session.options.fix)
     if has_cluster:
         lines += _section(f"The cluster at {session.settings.server}", report.cluster, False)
     return "\n".join([*lines, *(f"Not checked: {what}" for what in report.skipped)])
@@ -101,8 +103,28 @@ async def _doctor(session: Session) -> int:
         raise UsageError("--output must be 'yaml' or 'json'")
     if not set(ROLES).issuperset(options.role):
         raise UsageError("--role must be 'master', 'agent' or 'master,agent'")
+    if not IS_LINUX and (options.role or options.fix):
+        raise needs_linux(
+            "a master or an agent",
+            "run this on that machine, or check hosts with `orchestra fleet up --dry-run`",
+        )
     cluster = ClusterChecks(session)
     await cluster.run()
+    if IS_LINUX:
+        report, all_fixed = _with_machine(session, cluster)
+    else:
+        skipped = f"this computer (it runs {NAME}, and masters and agents need Linux)"
+        report, all_fixed = _Report([], [], worst_first(cluster.findings), [skipped, *cluster.skipped]), True
+    if options.output:
+        session.write(STRUCTURED[options.output](_data(report)))
+    else:
+        session.say(_text(session, report, cluster.exists))
+    return 0 if report.is_ok and all_fixed else 1
+
+
+def _with_machine(session: Session, cluster: ClusterChecks) -> tuple[_Report, bool]:
+    """Examines this machine, and mends it with --fix. Returns the report, and whether all fixes have run."""
+    options = session.options
     purpose, set_up = own_purpose()
     # A machine that only calls a cluster elsewhere need not be fit to be part of it.
     default = () if session.settings.server_named else ROLES
@@ -119,11 +141,7 @@ async def _doctor(session: Session) -> int:
         [*skipped, *cluster.skipped],
         fixed,
     )
-    if options.output:
-        session.write(STRUCTURED[options.output](_data(report)))
-    else:
-        session.say(_text(session, report, cluster.exists))
-    return 0 if report.is_ok and all_fixed else 1
+    return report, all_fixed
 
 
 COMMANDS = (

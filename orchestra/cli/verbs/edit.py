@@ -19,6 +19,7 @@ from orchestra.base.errors import (
     Unavailable,
     UsageError,
 )
+from orchestra.base.systems import IS_WINDOWS, command_words, file_name_for
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, SELECTOR
@@ -50,8 +51,8 @@ def editor_command(environment: dict[str, str]) -> list[str]:
     """
     for name in ("ORCHESTRA_EDITOR", "KUBE_EDITOR", "VISUAL", "EDITOR"):
         if environment.get(name, "").strip():
-            return shlex.split(environment[name])
-    for usual in ("vi", "vim", "nano"):
+            return command_words(environment[name])
+    for usual in ("notepad",) if IS_WINDOWS else ("vi", "vim", "nano"):
         if shutil.which(usual):
             return [usual]
     raise UsageError("no editor: set EDITOR")
@@ -91,7 +92,7 @@ def _read(path: Path) -> str:
     with path.open("rb") as file:
         data = file.read(_FILE_BYTES_MAX)
     try:
-        return decode_text(data)
+        return decode_text(data).replace("\r\n", "\n")
     except Unreadable as problem:
         raise Reported([f"error: {path.name}:{problem.line}: {problem.message}",
                         f'A copy of your changes has been stored to "{_keep(path)}"']) from None  # fmt: skip
@@ -126,7 +127,7 @@ def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
 async def _edit_one(session: Session, changes: Changes, obj: ApiObject, folder: Path) -> bool:
     """Edits one object. Returns False if nothing was changed."""
     kind, shown = kind_of(obj), manifest(obj, managed_fields=session.options.show_managed_fields)
-    path = folder / f"{kind.plural}-{obj.metadata.name[:60]}.yaml"
+    path = folder / file_name_for(f"{kind.plural}-{obj.metadata.name[:60]}.yaml")
     original = body = yaml_text(shown)
     mistakes: list[str] = []
     while True:

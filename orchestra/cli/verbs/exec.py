@@ -1,10 +1,11 @@
 """`orchestra exec` runs a command in a container."""
 
 from orchestra.base.errors import UsageError
+from orchestra.base.systems import is_terminal
 from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.pod_arguments import container_named, pod_named
-from orchestra.cli.pods.terminal import hold, is_terminal, size_of, stdin_descriptor
+from orchestra.cli.pods.terminal import hold, size_of, stdin_descriptor
 from orchestra.cli.session import Session
 
 

@@ -1,6 +1,5 @@
 """What the subcommands of `orchestra fleet` do."""
 
-import os
 import shlex
 import sys
 from collections.abc import Collection, Mapping, Sequence
@@ -8,6 +7,7 @@ from functools import partial
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.systems import is_terminal
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.fleets import backup_to_restore, operation, saved_fleet
@@ -228,7 +228,7 @@ async def reset(session: Session) -> int:
         hosts = ", ".join(host.target for host in saved.hosts)
         lost = "objects and volumes" if options.delete_data else "objects"
         session.warn(f'This ends the cluster "{saved.name}" on {hosts}, and deletes all its {lost}.')
-        if not os.isatty(0):
+        if not is_terminal(0):
             raise UsageError("add --yes to go on")
         session.warn("Type its name to go on:")
         if (await in_daemon_thread(sys.stdin.readline)).strip() != saved.name:

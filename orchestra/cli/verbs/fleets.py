@@ -1,7 +1,6 @@
 """Turns the flags of `orchestra fleet` into a fleet and the connections to its hosts."""
 
 import getpass
-import os
 import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
@@ -11,6 +10,7 @@ from pathlib import Path
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.systems import is_terminal
 from orchestra.cli.daemons import agent, master_flags
 from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.session import Session
@@ -57,8 +57,9 @@ async def operation(session: Session, saved: SavedFleet, *, changes: bool = True
         with progress.paused():
             return getpass.getpass(prompt)
 
-    piped = sys.stdin.readline().rstrip("\r\n") if options.sudo_password_stdin else ""
-    ask = (lambda _: piped) if piped else password if os.isatty(0) else None
+    line = sys.stdin.buffer.readline() if options.sudo_password_stdin else b""
+    piped = line.decode("utf-8-sig", "surrogateescape").rstrip("\r\n")
+    ask = (lambda _: piped) if piped else password if is_terminal(0) else None
     with saved.locked() if changes else nullcontext():
         async with Ssh(options.ssh_config, ask) as ssh:
             yield Operation(saved.hosts, ssh, progress, options.timeout)

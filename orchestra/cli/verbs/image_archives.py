@@ -8,6 +8,7 @@ from typing import IO, cast
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.files import file_to_replace
+from orchestra.base.systems import STANDARD_INPUT
 from orchestra.cli.command import Command
 from orchestra.cli.flags import REGISTRIES, Flag
 from orchestra.cli.printing.sizes import size_text
@@ -71,7 +72,7 @@ async def load(session: Session) -> int:
     from orchestra.images.building.archives import read_archive
 
     async with shipping(session, session.warn) as ship:
-        found = await read_archive(Path("/dev/stdin" if word == "-" else word), ship.place)
+        found = await read_archive(Path(STANDARD_INPUT if word == "-" else word), ship.place)
         named = [(parse_reference(name), image) for name, image in found if name]
         if not named:
             raise OrchestraError(f"{word} does not name its image: orchestra push {word} NAME:TAG")

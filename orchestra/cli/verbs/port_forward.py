@@ -1,11 +1,11 @@
 """`orchestra port-forward` forwards local ports to a pod."""
 
-import os
 from contextlib import AsyncExitStack
 from errno import EADDRINUSE
 from typing import NamedTuple, cast
 
 from orchestra.base.errors import ApiError, OrchestraError, UsageError
+from orchestra.base.systems import socket_failure
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import Flag
@@ -97,7 +97,7 @@ async def _listen(
         try:
             await stack.enter_async_context(forward)
         except OSError as error:
-            why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
+            why = socket_failure(error)
             message = f"unable to listen on port {local} of {address}: {why}"
             if error.errno == EADDRINUSE:
                 # Connections to that address reach another program. A missing IPv6 address is harmless.

@@ -11,10 +11,8 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
 from orchestra.hosts.services.definitions import check_program
-from orchestra.hosts.services.init_systems import service_of
 from orchestra.hosts.services.layout import ROLES, Layout
 from orchestra.hosts.services.service import Service, Status
-from orchestra.hosts.services.supervised import SupervisedService
 
 # The exit code of `status` for a service that does not run, as with systemctl and init scripts.
 NOT_RUNNING = 3
@@ -27,6 +25,9 @@ def _service(session: Session, *, needs_root: bool = True) -> Service:
         raise UsageError(f"name one role, master or agent{got}")
     if needs_root and os.geteuid():
         raise OrchestraError("only root manages this machine's services: run it with sudo")
+    # Imported here because it needs Linux, and `--help` works everywhere.
+    from orchestra.hosts.services.init_systems import service_of
+
     return service_of(Layout(session.words[0]))
 
 
@@ -123,6 +124,8 @@ def _uninstall(session: Session) -> int:
 
 
 def _supervise(session: Session) -> int:
+    from orchestra.hosts.services.supervised import SupervisedService
+
     service = _installed(session)
     if not isinstance(service, SupervisedService):
         raise OrchestraError(f"systemd does that here: run `orchestra service start {service.layout.role}`")

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import Forbidden, NotSupported, OrchestraError, UsageError
 from orchestra.base.files import file_to_replace
+from orchestra.base.systems import IS_WINDOWS, needs_linux
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.stored_backups import local_backup, print_backups, refuse_keys_among_backups
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from orchestra.store.replication.bootstrap import Bootstrap
 
 _COLUMNS = ("HASH", "REVISION", "KEYS", "SIZE")
+# The names of its files have colons.
+_DATA_DIR = "the data directory of a master"
 
 
 def _file(session: Session) -> Path:
@@ -148,6 +151,8 @@ def _tell_keys(session: Session, keys: Path | None) -> None:
 
 async def _save_offline(session: Session, path: Path, place: Path) -> int:
     """Saves the store of a master that is not running. `place` is `path` without symbolic links."""
+    if IS_WINDOWS:
+        raise needs_linux(_DATA_DIR, "run this on the stopped master")
     if not session.options.data_dir:
         raise UsageError("--data-dir names no directory")
     if session.options.volumes:
@@ -210,6 +215,8 @@ async def restore(session: Session) -> int:
     """Makes the data directory of a new master from a backup."""
     options = session.options
     _form(session)
+    if IS_WINDOWS:
+        raise needs_linux(_DATA_DIR, "run this on the new master, or use `orchestra fleet up --restore FILE`")
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
     from orchestra.cli.verbs.backup_contents import restore_images

@@ -46,7 +46,7 @@ _SLACK_S: Final = 60.0
 
 def settings_path(role: str) -> str:
     """Returns the path of a role's configuration file on a host."""
-    return str(Layout(role).config)
+    return Layout(role).config.as_posix()
 
 
 async def until(why_not: Callable[[], Awaitable[str]], seconds: float) -> None:

@@ -1,6 +1,5 @@
 """The fleets that this computer has launched. Each has a saved inventory and a context."""
 
-import fcntl
 import getpass
 import os
 import re
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.systems import try_lock
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Context, config_path, load_config
 from orchestra.hosts.fleet.inventory.files import Host, Inventory, inventory_text, load_inventory
@@ -125,13 +125,9 @@ class SavedFleet:
     def locked(self) -> Iterator[None]:
         """Keeps other commands from changing the fleet during the block."""
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with open(self._folder / f"{self.name}.lock", "w") as lock:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                raise OrchestraError(
-                    f'another command changes the fleet "{self.name}": wait for it'
-                ) from None
+        with open(self._folder / f"{self.name}.lock", "ab") as lock:
+            if not try_lock(lock.fileno()):
+                raise OrchestraError(f'another command changes the fleet "{self.name}": wait for it')
             yield
 
     def save(self, hosts: Sequence[Host]) -> None:

@@ -5,7 +5,6 @@ the demo, the benchmarks and the tests.
 """
 
 import asyncio
-import fcntl
 import os
 import shutil
 import signal
@@ -20,6 +19,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import HEALTHY_SECONDS
 from orchestra.base.errors import ApiError, OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.base.systems import try_lock
 from orchestra.hosts.local.addresses import (
     DEFAULT_PORT,
     ETCD_PORT,
@@ -212,9 +212,8 @@ class LocalCluster:
         try:
             self.data_dir.mkdir(parents=True, exist_ok=True)
             self._lock = os.open(self.data_dir / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise OrchestraError(f"{self.data_dir}: in use by another `orchestra up`") from None
+            if not try_lock(self._lock):
+                raise OrchestraError(f"{self.data_dir}: in use by another `orchestra up`")
         except OSError as error:
             raise OrchestraError(
                 f"{self.data_dir}: cannot be used as data directory ({error.strerror})"

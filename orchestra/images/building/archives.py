@@ -14,6 +14,7 @@ from functools import cache
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
 
+from orchestra.base.systems import open_to_read
 from orchestra.images.building.images import Blob, BuildError, Image, collect, encoded, image_of, index_of
 from orchestra.images.building.programs import header_of
 from orchestra.images.oci import media_types
@@ -62,7 +63,7 @@ async def read_archive(path: Path, place: Workplace) -> list[Named]:
     try:
         if path.is_dir():
             inside = (*path.glob("index.json"), *path.glob("blobs/*/*"))
-            files = {str(each.relative_to(path)): each for each in inside if each.is_file()}
+            files = {each.relative_to(path).as_posix(): each for each in inside if each.is_file()}
         else:
             files = await asyncio.to_thread(_unpack, path, place)
         if "index.json" in files:
@@ -102,7 +103,7 @@ def _unpack(path: Path, place: Workplace) -> dict[str, Path]:
     files, links = {}, {}
     try:
         with (
-            path.open("rb") as file,
+            open_to_read(path) as file,
             tarfile.open(fileobj=_unzipped(file), mode="r|*", tarinfo=_Header) as archive,
         ):
             for count, each in enumerate(archive):

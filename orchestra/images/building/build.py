@@ -1,13 +1,14 @@
 """Makes an image of a folder, a wheel or a program."""
 
 import asyncio
-import os
+import posixpath
 import stat
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from orchestra.base.systems import link_target, processor
 from orchestra.images.building import packages, programs
 from orchestra.images.building.folders import Entry, entries_of, executable
 from orchestra.images.building.images import Blob, BuildError, Image, encoded, image_of, index_of
@@ -54,14 +55,22 @@ async def build(recipe: Recipe, place: Workplace) -> Built:
     """
     began = time.time_ns()
     entries, command, requirements = await asyncio.to_thread(_contents, recipe, place)
-    wanted = os.path.normpath(os.path.join(f"/{_APP}", *command[:1]))[1:]
-    program = next((Path(each.source) for each in entries if each.name == wanted), None)
+    # The program, and the script that it may run.
+    named = [posixpath.normpath(posixpath.join(f"/{_APP}", word))[1:] for word in command[:2]]
+    program = next((Path(each.source) for each in entries if each.name in named[:1]), None)
     needed = programs.platform_of_program(program) if program and program.is_file() else None
     if needed and (others := [each for each in recipe.platforms if needed not in each.runs()]):
         raise BuildError(f"{program} is built for {needed}, and does not run on {others[0]}")
+    for each in entries:
+        is_named = each.name in named and stat.S_ISREG(each.status.st_mode)
+        if is_named and programs.fails_for_its_line_ends(Path(each.source), is_started=each.name == named[0]):
+            place.say(
+                f"warning: {each.source} has the line ends of Windows, with which it fails on Linux: "
+                "save it with LF (for git, write `* text=auto eol=lf` into .gitattributes)"
+            )
     own = await asyncio.gather(*(layer_of(each, place, began) for each in split(entries)))
     images = []
-    for platform in recipe.platforms or [needed or platform_of(os.uname().machine)]:
+    for platform in recipe.platforms or [needed or platform_of(processor())]:
         base, layers = await _base(recipe, platform)
         settings = member(base, "config", dict)
         variables = dict(each.partition("=")[::2] for each in members(settings, "Env", str))
@@ -106,8 +115,9 @@ def _contents(recipe: Recipe, place: Workplace) -> tuple[list[Entry], Sequence[s
         raise BuildError(f"{recipe.source} is empty, or all of its files are ignored")
     for each in entries:
         if stat.S_ISLNK(each.status.st_mode):
-            target = os.readlink(each.source)
-            if not Path(os.path.normpath(Path("/", each.name).parent / target)).is_relative_to(f"/{_APP}"):
+            target = link_target(each.source)
+            reached = posixpath.normpath(posixpath.join("/", posixpath.dirname(each.name), target))
+            if not f"{reached}/".startswith(f"/{_APP}/"):
                 place.say(f"warning: /{each.name} is a link to {target}, which is not sent")
     names = {each.name.partition("/")[2] for each in entries}
     command = recipe.command or programs.command_of(source, names)

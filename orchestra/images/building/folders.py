@@ -14,7 +14,7 @@ FILES_MAX: Final = 200_000
 # These are left out without any rule: version control, secrets, and what Python and editors leave behind. Vim
 # creates a file named 4913 before it saves.
 UNASKED: Final = re.compile(
-    r"\.(git|hg|svn|env|envrc|DS_Store|(mypy|ruff|pytest)_cache)|\.env\..*|__pycache__"
+    r"\.(git|hg|svn|env|envrc|DS_Store|(mypy|ruff|pytest)_cache)|\.env\..*|__pycache__|Thumbs\.db"
     r"|.*~|\..*\.sw[a-px]|\.#.*|#.*#|4913|.*___jb_(tmp|old)___"
 )
 # The patterns of one ignore file. It returns whether a path is ignored, or None if no pattern matches.
@@ -40,7 +40,7 @@ def entries_of(
 
     Raises: BuildError, OSError.
     """
-    wanted = {posixpath.normpath(each) for each in included}
+    wanted = {posixpath.normpath(each.replace(os.sep, "/")) for each in included}
     for path in wanted:
         if path.split("/")[0] in ("", ".", "..") or not os.path.lexists(folder / path):
             raise BuildError(f"--include: {folder} has no {path}; write the path from that folder on")

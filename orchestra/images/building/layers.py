@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from orchestra.base.systems import IS_WINDOWS, is_executable, link_target
 from orchestra.images.building.folders import Entry
 from orchestra.images.building.images import Blob, BuildError
 from orchestra.images.oci.digests import Digester
@@ -96,8 +97,10 @@ def _is_settled(status: os.stat_result, now_ns: int) -> bool:
 
     Two changes within one tick of the file system's clock leave the same times.
     """
-    tick_ns = 20_000_000 if status.st_ctime_ns % 10_000_000 else 2_000_000_000
-    return now_ns - status.st_ctime_ns > tick_ns
+    # On Windows, st_ctime is when the file was created.
+    changed_ns = status.st_mtime_ns if IS_WINDOWS else status.st_ctime_ns
+    tick_ns = 20_000_000 if changed_ns % 10_000_000 else 2_000_000_000
+    return now_ns - changed_ns > tick_ns
 
 
 def _pack(entries: Sequence[Entry], path: Path) -> Layer:
@@ -124,10 +127,12 @@ def _archive(entries: Sequence[Entry]) -> Iterator[bytes]:
                 folders.add(folder)
                 yield _header(folder, tarfile.DIRTYPE, 0o755)
         if stat.S_ISLNK(status.st_mode):
-            yield _header(name, tarfile.SYMTYPE, 0o777, target=os.readlink(source))
+            yield _header(name, tarfile.SYMTYPE, 0o777, target=link_target(source))
         elif stat.S_ISREG(status.st_mode):
             left = status.st_size
-            yield _header(name, tarfile.REGTYPE, 0o755 if status.st_mode & stat.S_IXUSR else 0o644, left)
+            yield _header(
+                name, tarfile.REGTYPE, 0o755 if is_executable(source, status.st_mode) else 0o644, left
+            )
             with open(source, "rb") as file:
                 while left >= 0 and (data := file.read(_LARGE_BYTES)):
                     left -= len(data)

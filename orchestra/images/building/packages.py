@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from orchestra.aio.python_programs import pip
+from orchestra.aio.python_programs import linux_markers, pip
+from orchestra.base.systems import processor
 from orchestra.images.building.folders import entries_of, executable, lines_of
 from orchestra.images.building.images import BuildError
 from orchestra.images.building.layers import fingerprint
@@ -17,6 +18,12 @@ from orchestra.images.workplace import Workplace
 OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 _KEPT_MAX: Final = 8
 _MACHINES: Final = {"amd64": "x86_64", "arm64": "aarch64", "arm": "armv7l", "386": "i686"}
+_SCRIPT: Final = """#!/usr/bin/env python3
+import sys
+from {} import {}
+if __name__ == "__main__":
+    sys.exit({}())
+"""
 # pip writes the second form if the path of Python is long, or has a space.
 _SHEBANG: Final = re.compile(rb"\A#!(?:[^\n]*python[^\n]*|/bin/sh\n'''exec' [^\n]*\n' ''')\n")
 
@@ -32,13 +39,17 @@ async def installed(source: Path, platform: Platform, python: str, place: Workpl
         fingerprint([executable("", source)]) if is_wheel else list(_inputs(source, source.parent, set()))
     )
     settings = sorted(each for each in os.environ.items() if each[0].startswith("PIP_"))
-    cached = place.cached("packages", (inputs, settings, platform, python))
+    cached = place.cached("packages", (inputs, settings, platform, _target(platform, python), python))
     if not cached.exists():
         place.say(f"pip installs {source.name} for Python {python} on {platform}")
         made = place.new_path()
         made.mkdir()
         what = [str(source), "--find-links=."] if is_wheel else ["-r", str(source)]
-        await _pip([f"--target={made}", *_target(platform, python), *what], source)
+        options, markers = _target(platform, python)
+        words = "install", "--no-compile", f"--target={made}", *options, *what
+        if failure := await pip(*words, needed_by=str(source), cwd=source.parent, markers=markers):
+            raise BuildError(f"pip cannot install {source}:\n{failure}")
+        _replace_launchers(made)
         _forget_this_machine(made)
         place.keep(made, cached, _KEPT_MAX)
     return cached
@@ -85,7 +96,9 @@ def _inputs(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
             continue
         option, word = found.groups()
         path = (file.parent if option else start) / word
-        is_project = not option and ("/" in word or word.startswith(".")) and os.path.isdir(path)
+        is_project = (
+            not option and ("/" in word or os.sep in word or word.startswith(".")) and os.path.isdir(path)
+        )
         if option in ("-e", "--editable") or is_project:
             raise BuildError(
                 f"{file}: `{line.strip()}` installs from a folder; name a wheel of it (`pip wheel` makes one)"
@@ -99,22 +112,30 @@ def _inputs(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
             yield fingerprint([executable("", path)])
 
 
-def _target(platform: Platform, python: str) -> list[str]:
-    """Returns pip's options for installing for a platform and a version of Python.
+def _target(platform: Platform, python: str) -> tuple[list[str], dict[str, str]]:
+    """Returns pip's options and environment markers for installing for a platform and a version of Python.
 
     pip can compile only for the machine that it runs on, so any other target is limited to wheels.
     """
-    if (sys.platform, platform_of(os.uname().machine), OWN_PYTHON) == ("linux", platform, python):
-        return []
+    if (sys.platform, platform_of(processor()), OWN_PYTHON) == ("linux", platform, python):
+        return [], {}
     machine = _MACHINES.get(platform.architecture, platform.architecture)
     systems = [*(f"manylinux_2_{minor}" for minor in range(31, 16, -1)), "manylinux2014", "linux"]
     platforms = (f"--platform={each}_{machine}" for each in systems)
-    return ["--only-binary=:all:", f"--python-version={python}", *platforms]
+    return ["--only-binary=:all:", f"--python-version={python}", *platforms], linux_markers(machine, python)
 
 
-async def _pip(words: list[str], source: Path) -> None:
-    if failure := await pip("install", "--no-compile", *words, needed_by=str(source), cwd=source.parent):
-        raise BuildError(f"pip cannot install {source}:\n{failure}")
+def _replace_launchers(folder: Path) -> None:
+    """Writes scripts in place of the .exe files that pip makes of entry points on Windows."""
+    from importlib.metadata import distributions
+
+    launchers = {each.stem: each for each in folder.glob("bin/*.exe")}
+    for package in distributions(path=[str(folder)]) if launchers else ():
+        for point in package.entry_points:
+            if point.group in ("console_scripts", "gui_scripts") and point.name in launchers:
+                launchers.pop(point.name).unlink()
+                script = _SCRIPT.format(point.module, point.attr.partition(".")[0], point.attr)
+                (folder / "bin" / point.name).write_bytes(script.encode())
 
 
 def _forget_this_machine(folder: Path) -> None:

@@ -31,6 +31,7 @@ _ARCHITECTURES: Final = {
     (258, 2, 1): "loong64",
 }
 _HEADER_BYTES: Final = 20
+_LINE_BYTES_MAX: Final = 4096
 _FOREIGN: Final = (b"MZ", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
 
 
@@ -57,6 +58,16 @@ def platform_of_program(file: Path) -> Platform | None:
         raise BuildError(f"{file} is damaged, or for an unknown architecture (ELF machine {machine})")
     # The header does not name ARM's version. Every ARM node accepts the oldest.
     return Platform("linux", architecture, "v5" if architecture == "arm" else "")
+
+
+def fails_for_its_line_ends(file: Path, *, is_started: bool) -> bool:
+    """Whether a file is a script that Linux misreads because it has the line ends of Windows.
+
+    `is_started` says that the file is the command itself, and not the argument of an interpreter.
+    """
+    with file.open("rb") as opened:
+        line = opened.readline(_LINE_BYTES_MAX)
+    return line.endswith(b"\r\n") and (file.suffix == ".sh" or (is_started and line.startswith(b"#!")))
 
 
 def command_of(folder: Path, names: Collection[str]) -> list[str]:

@@ -6,7 +6,6 @@ Source: https://distribution.github.io/distribution/spec/auth/token/
 import asyncio
 import contextlib
 import io
-import os
 import re
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping
@@ -21,6 +20,7 @@ from yarl import URL
 from orchestra import __version__
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.certificates import cause_of, client_context
+from orchestra.base.systems import socket_failure
 from orchestra.images.distribution.endpoints import Endpoint, Login
 from orchestra.images.distribution.errors import RegistryError, words_of
 from orchestra.images.distribution.proxies import proxy_for
@@ -209,9 +209,7 @@ def failures(server: str) -> Iterator[None]:
         if isinstance(cause, ssl.SSLError):
             why = cause_of(cause, server_side=False)
         else:
-            why = (
-                os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or repr(cause)
-            )
+            why = socket_failure(error.os_error) or repr(cause)
         what = "the proxy " if isinstance(error, aiohttp.ClientProxyConnectionError) else ""
         raise RegistryError(f"cannot connect to {what}{error.host}:{error.port}: {why}") from error
     except TimeoutError as error:

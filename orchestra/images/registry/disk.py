@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 
 from orchestra.base.errors import Unavailable
 from orchestra.base.room import Room
+from orchestra.base.systems import sync_data
 from orchestra.images.oci.digests import Digester, check_digest
 from orchestra.images.registry.errors import Refusal
 
@@ -58,7 +59,7 @@ class Draft:
             file.seek(self.size)
             file.write(data)
             if size // _UNSYNCED_BYTES_MAX > self.size // _UNSYNCED_BYTES_MAX:
-                os.fdatasync(file.fileno())
+                sync_data(file.fileno())
         self._digester.update(data)
         self.size = size
 

@@ -4,10 +4,11 @@ They block, so callers run them on a thread. They raise OSError.
 """
 
 import errno
-import fcntl
 import os
 from pathlib import Path
 from typing import Protocol
+
+from orchestra.base import systems
 
 NO_SPACE = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
 
@@ -108,10 +109,10 @@ class SystemDisk:
         return sorted(os.listdir(path))
 
     def create(self, path: Path) -> File:
-        return _SystemFile(self, os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600))
+        return _SystemFile(self, os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | systems.BINARY, 0o600))
 
     def append(self, path: Path, offset: int) -> File:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+        descriptor = os.open(path, os.O_WRONLY | systems.BINARY)
         os.lseek(descriptor, offset, os.SEEK_SET)
         return _SystemFile(self, descriptor)
 
@@ -124,25 +125,20 @@ class SystemDisk:
             return file.read(length)
 
     def rename(self, old: Path, new: Path) -> None:
-        os.rename(old, new)
+        os.replace(old, new)
 
     def remove(self, path: Path) -> None:
         os.unlink(path)
 
     def sync_directory(self, path: Path) -> None:
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        systems.sync_directory(path)
 
     def lock(self, path: Path) -> Lock | None:
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(descriptor)
-            return None
+            if not systems.try_lock(descriptor):
+                os.close(descriptor)
+                return None
         except OSError:
             os.close(descriptor)
             raise
@@ -165,10 +161,13 @@ class _SystemFile:
             written += more
 
     def sync(self) -> None:
-        os.fdatasync(self._descriptor)
+        systems.sync_data(self._descriptor)
 
     def allocate(self, size: int) -> None:
-        os.posix_fallocate(self._descriptor, 0, size)
+        if hasattr(os, "posix_fallocate"):
+            os.posix_fallocate(self._descriptor, 0, size)
+        elif os.fstat(self._descriptor).st_size < size:
+            os.ftruncate(self._descriptor, size)
 
     def truncate(self, size: int) -> None:
         os.ftruncate(self._descriptor, size)

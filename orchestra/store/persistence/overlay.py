@@ -1,9 +1,9 @@
 """OverlayDisk: opens a data directory without changing it, to make a backup from a stopped member's."""
 
-import fcntl
 import os
 from pathlib import Path
 
+from orchestra.base.systems import try_lock
 from orchestra.store.persistence.disk import File, Lock, SystemDisk
 
 
@@ -65,14 +65,13 @@ class OverlayDisk(SystemDisk):
     def lock(self, path: Path) -> Lock | None:
         """Takes a shared lock, which excludes the owner's exclusive one. A missing file needs none."""
         try:
-            descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            descriptor = os.open(path, os.O_RDONLY)
         except FileNotFoundError:
             return _NoLock()
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(descriptor)
-            return None
+            if not try_lock(descriptor, shared=True):
+                os.close(descriptor)
+                return None
         except OSError:
             os.close(descriptor)
             raise

@@ -12,7 +12,7 @@ All functions but `backup_parts` block.
 """
 
 from collections.abc import Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from hashlib import blake2b, sha256
 from itertools import islice
@@ -127,9 +127,11 @@ class BackupWriter:
         """Removes the file."""
         try:
             self._close()
+            # Windows removes no open file. Closing fails on a full disk, where removing matters most.
+            with suppress(StorageError):
+                self.annex.close()
             self._disk.remove(self._partial)
-            self.annex.close()
-        except (OSError, StorageError) as error:
+        except OSError as error:
             log.warning("could not remove an unfinished backup", file=self._partial, error=error)
 
 

@@ -2,13 +2,15 @@
 
 import os
 import ssl
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from functools import lru_cache
 from typing import Any, Final
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
 from orchestra.base.errors import UsageError
+from orchestra.base.systems import IS_LINUX
 
 ALPN: Final = "h2"
 _MFD_CLOEXEC: Final = 1
@@ -86,13 +88,31 @@ def _file_in_memory() -> int:
     return fd
 
 
+@contextmanager
+def _as_file(data: bytes) -> Iterator[str]:
+    """Yields the path of a file with this content. On Linux it is in memory, so that no key reaches a disk.
+
+    Elsewhere it is in a private folder during the block. A client's key has come from a file anyway.
+    """
+    if IS_LINUX and os.path.isdir("/proc/self/fd"):
+        with open(_file_in_memory(), "wb", buffering=0) as file:
+            file.write(data)
+            yield f"/proc/self/fd/{file.fileno()}"
+        return
+    import tempfile
+
+    with tempfile.TemporaryDirectory(prefix="orchestra-") as folder:
+        with open(path := os.path.join(folder, "client.pem"), "wb", buffering=0) as file:
+            file.write(data)
+        yield path
+
+
 def _load_certificate(context: ssl.SSLContext, tls: Tls) -> None:
-    # The standard library takes files only. This one is in memory, so that no key reaches a disk.
-    with open(_file_in_memory(), "wb", buffering=0) as file:
-        file.write(tls.certificate + b"\n" + tls.key)
+    # The standard library takes files only.
+    with _as_file(tls.certificate + b"\n" + tls.key) as path:
         try:
             # An empty password: OpenSSL would ask the terminal for one.
-            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")
+            context.load_cert_chain(path, password="")
         except ssl.SSLError as error:
             raise UsageError(
                 "the TLS certificate cannot be used: it and its own key have to be PEM, the key without a "

@@ -1,7 +1,6 @@
 """Http2Channel: the channel of Orchestra's own engine."""
 
 import asyncio
-import os
 import socket
 from collections.abc import Callable
 from functools import partial
@@ -26,6 +25,7 @@ from orchestra.aio.rpc.limits import (
     Keepalive,
 )
 from orchestra.base.addresses import host_and_port
+from orchestra.base.systems import socket_failure
 
 if TYPE_CHECKING:
     import ssl
@@ -244,4 +244,4 @@ def _cause(error: Exception) -> str:
         return str(error)
     if isinstance(error, socket.gaierror):
         return f"{causes.UNKNOWN_HOST}: {str(error.strerror).lower()}"
-    return os.strerror(error.errno).lower() if error.errno else str(error)
+    return socket_failure(error).lower() if error.errno else str(error)

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import errno
-import resource
 import socket
 from functools import partial
 from typing import Any, Final
@@ -19,6 +18,9 @@ _UNANSWERED_MAX: Final = 2
 
 def connections_max() -> int:
     """How many connections a server takes. A master has three servers, and its log needs descriptors too."""
+    # Windows lacks the module, and its clients need the rest of this one.
+    import resource
+
     return min(CONNECTIONS_MAX, resource.getrlimit(resource.RLIMIT_NOFILE)[0] * 3 // 10)
 
 

@@ -6,6 +6,8 @@ from typing import Final
 
 from packaging.tags import Tag, compatible_tags, cpython_tags
 
+from orchestra.aio.python_programs import linux_markers
+
 # The names that wheels for these minor versions of glibc 2 had before PEP 600.
 _LEGACY: Final = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
 
@@ -53,14 +55,4 @@ class Platform:
 
     def markers(self) -> dict[str, str]:
         """Returns the values of the environment markers (PEP 508) on this platform."""
-        return {
-            "implementation_name": "cpython",
-            "implementation_version": f"{dotted(self.python)}.0",
-            "os_name": "posix",
-            "platform_machine": self.arch,
-            "platform_python_implementation": "CPython",
-            "platform_system": "Linux",
-            "python_full_version": f"{dotted(self.python)}.0",
-            "python_version": dotted(self.python),
-            "sys_platform": "linux",
-        }
+        return linux_markers(self.arch, dotted(self.python))

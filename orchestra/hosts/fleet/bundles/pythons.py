@@ -2,6 +2,7 @@
 
 import asyncio
 import importlib.util
+import io
 import os
 import re
 import sys
@@ -11,6 +12,7 @@ from typing import Final
 
 from orchestra.aio.python_programs import pip, python
 from orchestra.base.errors import OrchestraError
+from orchestra.base.systems import processor
 from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, Part, short_hash
 from orchestra.hosts.fleet.bundles.platform import Platform, dotted
 from orchestra.hosts.fleet.bundles.releases import PARTS
@@ -22,11 +24,11 @@ _CHANNEL: Final = "https://conda.anaconda.org/conda-forge"
 _SUBDIRS: Final = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 _RATTLER: Final = "py-rattler>=0.30,<0.31"
 _FETCH_S: Final = 900
-_KEPT: Final = re.compile(r"(bin|share)$|bin/python[\d.]*$|(lib|ssl|share/licenses)(/|$)")
+_KEPT: Final = re.compile(r"bin/python[\d.]*$|(lib|ssl|share/licenses)/")
 # The program has libpython linked in. ICU serves sqlite alone.
 _LEFT_OUT: Final = re.compile(
     r"\.a$|^lib/(terminfo|pkgconfig|cmake|(lib)?(i?tcl|tk|tdbc|sqlite)|libpython|libicu)"
-    r"|/(idlelib|tkinter|ensurepip|__pycache__)$"
+    r"|/(idlelib|tkinter|ensurepip|__pycache__)(/|$)|(^|/)\.\./"
 )
 
 
@@ -49,15 +51,15 @@ async def python_for(platform: Platform, version: str, place: Workplace) -> Part
     if not archive.exists():
         place.say(f"downloading {platform}")
         folder, made = place.new_path(), place.new_path()
-        await _fetch(channel, platform, folder, f"{PARTS}/{name}", place)
-        await asyncio.to_thread(_pack, folder / "python", made)
+        await _fetch(channel, platform, folder, place)
+        await asyncio.to_thread(_pack, folder / "packages", f"{PARTS}/{name}", made)
         place.keep(made, archive, KEPT_MAX)
     return Part(name, archive)
 
 
-async def _fetch(channel: str, platform: Platform, folder: Path, prefix: str, place: Workplace) -> None:
+async def _fetch(channel: str, platform: Platform, folder: Path, place: Workplace) -> None:
     words = [channel, _SUBDIRS[platform.arch], dotted(platform.libc_version), dotted(platform.python)]
-    words += [str(folder), prefix, *await _rattler(place)]
+    words += [str(folder), *await _rattler(place)]
     try:
         async with asyncio.timeout(_FETCH_S):
             failure = await python("-m", "orchestra.hosts.fleet.bundles.conda", *words)
@@ -78,7 +80,7 @@ async def _rattler(place: Workplace) -> list[str]:
     """
     if importlib.util.find_spec("rattler"):
         return []
-    folder = place.cached("rattler", (_RATTLER, sys.version, os.uname().machine))
+    folder = place.cached("rattler", (_RATTLER, sys.version, processor()))
     if not folder.exists():
         made = place.new_path()
         words = "--only-binary=:all:", f"--target={made}", _RATTLER
@@ -88,15 +90,20 @@ async def _rattler(place: Workplace) -> list[str]:
     return [str(folder)]
 
 
-def _pack(folder: Path, archive: Path) -> None:
+def _pack(packages: Path, prefix: str, archive: Path) -> None:
+    """Packs what hosts need of conda's packages. `prefix` is the path at which they will have it."""
+    from orchestra.hosts.fleet.bundles.conda_packages import DAMAGE, files_of
+
     with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
-        for path in sorted(folder.iterdir()):
-            tar.add(path, path.name, filter=_for_hosts)
+        for package in sorted(packages.iterdir()):
+            try:
+                for entry, content in files_of(package, prefix, _is_for_hosts):
+                    entry.uid, entry.gid, entry.uname, entry.gname, entry.pax_headers = 0, 0, "", "", {}
+                    entry.mode = 0o755 if entry.mode & 0o100 else 0o644
+                    tar.addfile(entry, io.BytesIO(content))
+            except DAMAGE as error:
+                raise OrchestraError(f"conda's package {package.name} cannot be used: {error}") from error
 
 
-def _for_hosts(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    if not _KEPT.match(entry.name) or _LEFT_OUT.search(entry.name):
-        return None
-    entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
-    entry.mode = 0o755 if entry.mode & 0o100 else 0o644
-    return entry
+def _is_for_hosts(name: str) -> bool:
+    return bool(_KEPT.match(name)) and not _LEFT_OUT.search(name)

@@ -69,7 +69,7 @@ def running_source() -> Source:
         File(name, path.read_bytes(), path)
         for package, home in _homes().items()
         for path in sorted((home / package).rglob("*"))
-        if _travels(name := str(path.relative_to(home))) and path.is_file()
+        if _travels(name := path.relative_to(home).as_posix()) and path.is_file()
     )
     return _source(__version__, requirements, files)
 

@@ -24,7 +24,6 @@ from orchestra.hosts.fleet.bundles.source import Source
 from orchestra.images.workplace import Workplace
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
-_ROUNDS_MAX: Final = 5
 # Hosts do not need scripts, bytecode, files for compilers and type checkers, or the installer's records.
 _LEFT_OUT: Final = re.compile(
     r"^/|(^|/)\.\./|\.(pyc|pyi|pyx|pxd|pxi|c|cpp|h)$|\.dist-info/(INSTALLER|REQUESTED|direct_url\.json)$"
@@ -133,27 +132,20 @@ def _files(found: Iterable[Distribution]) -> Iterator[File]:
 
 
 async def _download(requirements: Sequence[str], platform: Platform, place: Workplace) -> Path:
-    """Downloads the wheels for a platform, and returns a folder into which they are unpacked.
-
-    pip evaluates environment markers for this machine, so a dependency that only the host needs is fetched in
-    a further round.
-    """
+    """Downloads the wheels for a platform, and returns a folder into which they are unpacked."""
     place.say(f"pip downloads the libraries for {platform}")
     wanted = [str(each) for each in _applying(requirements, platform)]
     options = ["--only-binary=:all:", "--implementation=cp", f"--python-version={dotted(platform.python)}"]
     options += [f"--platform={each}" for each in platform.systems()]
     options += [f"--extra-index-url={each}" for each in extra_indexes(platform)]
-    for _ in range(_ROUNDS_MAX):
-        wheels, folder = place.new_path(), place.new_path()
-        words = f"--dest={wheels}", *options, *wanted
-        if failure := await pip("download", *words, needed_by=f"a bundle for {platform}"):
-            raise OrchestraError(_explained(failure, platform))
-        await asyncio.to_thread(_extract, wheels, folder)
-        _, missing = _closure(requirements, platform, [str(folder)], platform.tags())
-        if not missing:
-            return folder
-        wanted += missing
-    raise OrchestraError(f"the wheel that pip finds of {wanted[-1]} does not suit {platform}")
+    wheels, folder = place.new_path(), place.new_path()
+    words, what = (f"--dest={wheels}", *options, *wanted), f"a bundle for {platform}"
+    if failure := await pip("download", *words, needed_by=what, markers=platform.markers()):
+        raise OrchestraError(_explained(failure, platform))
+    await asyncio.to_thread(_extract, wheels, folder)
+    if missing := _closure(requirements, platform, [str(folder)], platform.tags())[1]:
+        raise OrchestraError(f"the wheel that pip finds of {missing[0]} does not suit {platform}")
+    return folder
 
 
 def _extract(wheels: Path, folder: Path) -> None:

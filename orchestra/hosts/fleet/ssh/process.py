@@ -5,11 +5,16 @@ import contextlib
 import os
 import signal
 from collections.abc import Callable, Sequence
-from typing import Self, cast
+from typing import Any, Self, cast
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.systems import IS_WINDOWS
 
 OUTPUT_BYTES_MAX = 4 << 20
+# In its own session ssh has no terminal. So no jump host can ask a question, and the connections survive
+# Ctrl-C and can be used to clean up. On Windows, CREATE_NO_WINDOW gives it a console of its own.
+_APART: dict[str, Any] = {"creationflags": 0x0800_0000} if IS_WINDOWS else {"start_new_session": True}
+_PACKAGE = 'the optional feature "OpenSSH Client"' if IS_WINDOWS else "OpenSSH's client (openssh-client)"
 
 
 class Output:
@@ -53,11 +58,9 @@ class SshProcess(asyncio.SubprocessProtocol):
     async def start(cls, words: Sequence[str]) -> Self:
         loop = asyncio.get_running_loop()
         try:
-            # In its own session ssh has no terminal. So no jump host can ask a question, and the connections
-            # survive Ctrl-C and can be used to clean up.
-            _, process = await loop.subprocess_exec(cls, "ssh", *words, start_new_session=True)
+            _, process = await loop.subprocess_exec(cls, "ssh", *words, **_APART)
         except FileNotFoundError:
-            raise OrchestraError("ssh is not on PATH: install OpenSSH's client (openssh-client)") from None
+            raise OrchestraError(f"ssh is not on PATH: install {_PACKAGE}") from None
         except OSError as error:
             raise OrchestraError(f"cannot start ssh: {error.strerror}") from error
         return process
@@ -91,8 +94,13 @@ class SshProcess(asyncio.SubprocessProtocol):
         """Ends the process, and a ProxyCommand with it."""
         try:
             if not self.has_exited:
-                with contextlib.suppress(ProcessLookupError):
-                    os.killpg(self._transport.get_pid(), signal.SIGKILL)
+                # macOS refuses a signal to a group whose processes have ended and were not yet waited for.
+                with contextlib.suppress(ProcessLookupError, PermissionError):
+                    if IS_WINDOWS:
+                        # A ProxyCommand ends with its input.
+                        self._transport.kill()
+                    else:
+                        os.killpg(self._transport.get_pid(), signal.SIGKILL)
                 await self.until(lambda: self.has_exited)
         finally:
             if self._stdin.get_write_buffer_size():

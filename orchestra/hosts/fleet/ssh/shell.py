@@ -10,7 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Self
 
+from orchestra.base.descriptors import raise_open_files_limit
 from orchestra.base.errors import OrchestraError
+from orchestra.base.systems import IS_WINDOWS
 from orchestra.hosts.fleet.inventory.hosts import Host
 from orchestra.hosts.fleet.ssh.errors import explain, last_lines, wants_password
 from orchestra.hosts.fleet.ssh.passwords import Passwords
@@ -71,7 +73,8 @@ class _PasswordNeeded(Unreachable):
 class _Connection:
     """The shared SSH connection to one host: an OpenSSH ControlMaster.
 
-    It runs a shell that waits for input, so that it ends when this process does.
+    It runs a shell that waits for input, so that it ends when this process does. The OpenSSH of Windows
+    shares no connection, so there each session logs in by itself.
     """
 
     def __init__(self, host: Host, config: str, socket: Path, logins: asyncio.Semaphore) -> None:
@@ -83,7 +86,7 @@ class _Connection:
             *(("-p", str(host.port)) if host.port else ()),
             *host.ssh_options,
             *_LIVENESS,
-            *("-S", str(socket).replace("%", "%%")),
+            *("-S", "none" if IS_WINDOWS else str(socket).replace("%", "%%")),
         ]
         self._defaults: list[str] | None = None
         self._master: SshProcess | None = None
@@ -94,11 +97,14 @@ class _Connection:
 
         If the ControlMaster turns out to be dead, as after a reboot, ssh makes a connection of its own.
         """
+        if IS_WINDOWS:
+            async with self._logins:
+                return await self._open("-oControlMaster=no", command)
         async with self._opening:
             if self._master is None or self._master.has_exited:
                 await self.close()
                 async with self._logins:
-                    self._master = await self._open()
+                    self._master = await self._open_master()
         return await self._ssh("-oControlMaster=no", command)
 
     async def close(self) -> None:
@@ -111,15 +117,22 @@ class _Connection:
         options = [mode, *self._options, *(self._defaults or ())]
         return await SshProcess.start([*options, "--", self._host.target, command])
 
-    async def _open(self) -> SshProcess:
+    async def _open(self, mode: str, command: str) -> SshProcess:
+        """Logs in, and returns when the host has started the command or ssh has ended."""
         async with AsyncExitStack() as on_failure, asyncio.timeout(_LOGIN_S):
             if self._defaults is None:
                 self._defaults = await self._read_defaults()
-            master = await self._ssh("-oControlMaster=yes", login_command(root=False))
-            on_failure.push_async_callback(master.close)
-            if not await master.until(lambda: READY in master.out.data):
-                raise Unreachable(explain(self._host, master.out.text() + master.err.text()))
+            process = await self._ssh(mode, command)
+            on_failure.push_async_callback(process.close)
+            await process.until(lambda: READY in process.out.data or PROMPT in process.err.data)
             on_failure.pop_all()
+        return process
+
+    async def _open_master(self) -> SshProcess:
+        master = await self._open("-oControlMaster=yes", login_command(root=False))
+        if READY not in master.out.data:
+            await master.close()
+            raise Unreachable(explain(self._host, master.out.text() + master.err.text()))
         return master
 
     async def _read_defaults(self) -> list[str]:
@@ -279,7 +292,9 @@ class Ssh:
         self._exits = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        parent = None if len(tempfile.gettempdir()) <= _FOLDER_LENGTH_MAX else "/tmp"
+        # Each host takes six descriptors or more, and macOS allows 256 at first.
+        raise_open_files_limit()
+        parent = None if IS_WINDOWS or len(tempfile.gettempdir()) <= _FOLDER_LENGTH_MAX else "/tmp"
         self._sockets = Path(tempfile.mkdtemp(prefix="orchestra-ssh-", dir=parent))
         self._exits.callback(shutil.rmtree, self._sockets)
         return self

@@ -1,0 +1,25 @@
+"""Handles signals in an event loop, on every system."""
+
+import asyncio
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+
+
+@contextmanager
+def on_signals(names: tuple[str, ...], handle: Callable[[], object]) -> Iterator[None]:
+    """Calls `handle` in the running loop for each of these signals, during the block.
+
+    The signals are given by name, because Windows lacks most of them. Those are left out.
+    """
+    loop = asyncio.get_running_loop()
+    with ExitStack() as undo:
+        for number in (getattr(signal, name) for name in names if hasattr(signal, name)):
+            try:
+                loop.add_signal_handler(number, handle)
+                undo.callback(loop.remove_signal_handler, number)
+            except NotImplementedError:
+                # The loop of Windows has no handlers, but a signal wakes it.
+                before = signal.signal(number, lambda *_: loop.call_soon_threadsafe(handle))
+                undo.callback(signal.signal, number, before)
+        yield
