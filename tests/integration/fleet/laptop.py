@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 from tests.integration.fleet.wheels import wheel_of
+from tests.integration.laptops.systems import playing
 
 ROOT = Path(__file__).parents[3]
 ROLLED_OUT = "orchestra rollout status deployment/web --timeout=5m"
@@ -17,9 +18,10 @@ INVENTORY = "master: {node-eviction-grace: 30s}\nhosts: [%s]\n"
 
 
 class Laptop:
-    """Has a checkout's examples, and knows the machines by name."""
+    """Has a checkout's examples, and knows the machines by name. Its Python plays `system`."""
 
-    def __init__(self, folder, machines):
+    def __init__(self, folder, machines, system="linux"):
+        self._played = playing(system)
         self.home = folder / "laptop"
         (self.home / "bin").mkdir(parents=True)
         (self.home / "examples").symlink_to(ROOT / "examples")
@@ -35,7 +37,7 @@ class Laptop:
         process = await asyncio.create_subprocess_shell(
             line,
             cwd=self.home,
-            env={"HOME": str(self.home), "PATH": path},
+            env={"HOME": str(self.home), "PATH": path, **self._played},
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,

@@ -57,7 +57,6 @@ async def test_wheels_are_the_hosts_and_are_downloaded_once(needing, index, said
     index("uvloop", tag, ["there; platform_machine == 'riscv64'", "here; platform_machine != 'riscv64'"])
     index("uvloop", "cp312-cp312-manylinux_2_31_riscv64")
     index("there")
-    index("here")
     facts = replace(PI, user_arch="riscv64", libc="musl", libc_version=(1, 2, 5))
     bundles = needing("uvloop")
     one, other = await asyncio.gather(*map(bundles.for_host, (facts, replace(facts, python="/opt/python"))))

@@ -1,4 +1,4 @@
-"""A fleet whose laptop is lost, whose router hands out new addresses, and which is restored elsewhere."""
+"""A fleet whose Mac is lost, whose router hands out new addresses, and which is restored elsewhere."""
 
 import re
 import shutil
@@ -7,6 +7,7 @@ import pytest
 
 from tests.integration.fleet.laptop import INVENTORY, Laptop
 from tests.integration.fleet.machines import Machines
+from tests.integration.laptops.systems import MACOS
 from tests.needs import needs_pod_network
 
 pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
@@ -32,7 +33,7 @@ RUNS = "orchestra rollout status statefulset/db --timeout=5m"
 
 async def test_a_fleet_outlives_its_laptop_its_addresses_and_its_machines(tmp_path):
     with Machines(tmp_path, 3) as machines:
-        laptop = Laptop(tmp_path, machines)
+        laptop = Laptop(tmp_path, machines, MACOS)
         hosts = "{host: pi1, roles: [master]}, {host: pi2, roles: [master]}, {host: pi3, labels: {a: b}}"
         (laptop.home / "fleet.yaml").write_text(INVENTORY % hosts)
         (laptop.home / "db.yaml").write_text(DATABASE)

@@ -1,10 +1,11 @@
-"""A fleet of two machines, and the mistakes that `orchestra fleet` refuses."""
+"""A fleet of two machines that Windows launches, and the mistakes that `orchestra fleet` refuses."""
 
 import pytest
 
 from tests.integration.fleet.laptop import INVENTORY, ROLLED_OUT, Laptop, assert_bare
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.wheels import wheel_of
+from tests.integration.laptops.systems import WINDOWS
 from tests.needs import needs_pod_network
 
 pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
@@ -12,7 +13,7 @@ pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
 
 async def test_a_small_fleet_and_its_refusals(tmp_path):
     with Machines(tmp_path, 2) as machines:
-        laptop = Laptop(tmp_path, machines)
+        laptop = Laptop(tmp_path, machines, WINDOWS)
         file = laptop.home / "fleet.yaml"
         file.write_text(INVENTORY % "pi1, {host: pi2, name: pi1}")
         assert "nothing is installed" in await laptop.type("orchestra fleet up -f fleet.yaml", 1)
