@@ -8,6 +8,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, TextIO, TypeVar, cast
 
 from orchestra.base.errors import UsageError
+from orchestra.base.systems import IS_LINUX
 from orchestra.cli.config import Settings, credentials_of
 from orchestra.cli.errors import is_unreached, sentences
 from orchestra.cli.flags import Parsed
@@ -28,7 +29,9 @@ _NO_SERVER = (
     "  --server=HOST:PORT",
     "  export ORCHESTRA_SERVER=HOST:PORT",
     "  orchestra config set-context home --server=HOST:PORT && orchestra config use-context home",
-    "To start a new cluster on this machine: orchestra up",
+    "To start a new cluster on this machine: orchestra up"
+    if IS_LINUX
+    else "To launch a new cluster on Linux machines: orchestra fleet up USER@HOST...",
 )
 
 
