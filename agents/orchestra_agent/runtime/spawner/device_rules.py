@@ -51,11 +51,15 @@ def rules_of(request: Mapping[str, Any]) -> list[Rule]:
     for path in request["security"]["devices"]:
         rules += _rules_for(path, "rwm")
     for source, _, read_only, volume, *_ in request.get("mounts", ()):
-        # What is in any other volume counts for nothing: the pod may have made it.
-        is_of_dev = _is_in_dev(volume) and os.path.realpath(source) != "/dev"
-        if is_of_dev or (source == volume and not os.path.isdir(source)):
+        if gives_devices(source, volume):
             rules += _rules_for(source, "rm" if read_only else "rwm")
     return list(dict.fromkeys(rules))
+
+
+def gives_devices(source: str, volume: str) -> bool:
+    """Whether devices at a mount's source are meant for the container. A pod may have made any others."""
+    is_of_dev = _is_in_dev(volume) and os.path.realpath(source) != "/dev"
+    return is_of_dev or (source == volume and not os.path.isdir(source))
 
 
 def _is_in_dev(path: str) -> bool:

@@ -212,6 +212,8 @@ class Forker(Serializable):
         ):
             # Then it has only the devices that are mounted for it: images have none.
             security["capabilities"] &= ~_CAP_MKNOD
+            # A pod may have made some in a volume while that was on another node.
+            request["no_devices_in_volumes"] = syscalls.is_host_root()
 
     def _start_preforked(
         self, sandbox: Sandbox, request: dict[str, Any], tag: int, inner: tuple[int, int, int]

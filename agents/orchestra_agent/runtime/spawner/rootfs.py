@@ -10,7 +10,13 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 
-from orchestra_agent.runtime.spawner import confined_rootfs, image_rootfs, syscalls, volume_mounts
+from orchestra_agent.runtime.spawner import (
+    confined_rootfs,
+    device_rules,
+    image_rootfs,
+    syscalls,
+    volume_mounts,
+)
 from orchestra_agent.runtime.spawner.devices import bind_device, mount_dev, node_devices
 from orchestra_agent.runtime.spawner.node_rootfs import PRIVATE, NodeRootfs, mask
 from orchestra_agent.runtime.spawner.overlay import make_upper, mount_overlay
@@ -94,7 +100,10 @@ def build(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[
         bind_device(at, os.ttyname(0), "/dev/console")
     if not _is_overlay(node, request):
         wanted += [VolumeMount(names + path, path, False, names) for path in pod.files]
-    wanted += [VolumeMount(*item) for item in request.get("mounts", ())]
+    for item in request.get("mounts", ()):
+        wanted.append(each := VolumeMount(*item))
+        if request.get("no_devices_in_volumes"):
+            each.has_devices = device_rules.gives_devices(each.source, each.volume)
     # Opened now, because their paths are those of the host's root.
     return volume_mounts.open_sources(wanted)
 

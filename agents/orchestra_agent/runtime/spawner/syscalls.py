@@ -189,20 +189,25 @@ def set_process_name(name: str) -> None:
 
 
 def mount_read_only(target: str) -> None:
-    """Makes the mount at `target` and every mount below it read-only. Other flags stay.
+    """Makes the mount at `target` and every mount below it read-only. Other flags stay."""
+    restrict_mounts(target, target, MS_RDONLY)
+
+
+def restrict_mounts(opened: str, target: str, flag: int) -> None:
+    """Adds MS_RDONLY or MS_NODEV to the mount at `target` and every mount below it. opened: leads there too.
 
     Before Linux 5.12, which has mount_setattr(2), each mount is remounted.
     """
-    attributes = struct.pack("QQQQ", MS_RDONLY, 0, 0, 0)
-    path = ctypes.c_char_p(os.fsencode(target))
+    attributes = struct.pack("QQQQ", flag, 0, 0, 0)
+    path = ctypes.c_char_p(os.fsencode(opened))
     at = ctypes.c_long(-100)
     if _libc.syscall(_SYS_MOUNT_SETATTR, at, path, _AT_RECURSIVE, attributes, ctypes.c_size_t(32)) == 0:
         return
     for place in mount_points():
         if place == target or place.startswith(target.rstrip("/") + "/"):
             # A remount clears the flags that it does not name.
-            kept = os.statvfs(place).f_flag & (MS_NOSUID | MS_NODEV | MS_NOEXEC)
-            mount("", place, "", MS_BIND | MS_REMOUNT | MS_RDONLY | kept)
+            kept = os.statvfs(place).f_flag & (MS_RDONLY | MS_NOSUID | MS_NODEV | MS_NOEXEC)
+            mount("", place, "", MS_BIND | MS_REMOUNT | flag | kept)
 
 
 def mount_points(mountinfo: int = -1) -> list[str]:

@@ -36,6 +36,8 @@ class VolumeMount:
         self.volume = volume
         # Whether later mounts of the host below `source` appear in the container (HostToContainer).
         self.follows_host = follows_host
+        # Whether device files in it can be opened.
+        self.has_devices = True
 
 
 def open_sources(mounts: Sequence[VolumeMount]) -> list[tuple[int, VolumeMount]]:
@@ -62,7 +64,9 @@ def mount_all(sources: Sequence[tuple[int, VolumeMount]]) -> None:
             if not mount.follows_host:
                 syscalls.mount("", place, "", syscalls.MS_PRIVATE | syscalls.MS_REC)
             if mount.read_only:
-                syscalls.mount_read_only(target)
+                syscalls.restrict_mounts(place, target, syscalls.MS_RDONLY)
+            if not mount.has_devices:
+                syscalls.restrict_mounts(place, target, syscalls.MS_NODEV)
         os.close(fd)
 
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import stat
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
@@ -137,22 +138,18 @@ def tries(path: str, like: str = "") -> list[str]:
 async def test_a_container_opens_only_the_devices_that_it_is_given(hidden, disk: str, tmp_path: Path) -> None:
     plain, volume = Security(capabilities=MAY_MKNOD), str(tmp_path / "volume")
     os.mkdir(volume)
+    os.mknod(f"{volume}/left", stat.S_IFBLK | 0o666, os.stat(disk).st_rdev)
     cases = {
         "makes": (tries("/tmp/disk", disk), plain, (), ""),
         "makes-in-volume": (tries("/v/disk", disk), plain, (VolumeMount(volume, "/v", False, volume),), ""),
+        "finds": (tries("/v/left"), plain, (VolumeMount(volume, "/v", False, volume),), ""),
+        "sub-path": (tries("/disk"), plain, (VolumeMount(f"{volume}/left", "/disk", False, volume),), ""),
         "annotated": (tries(disk), Security(devices=(disk,)), (), "read write"),
         "volume": (tries("/disk"), plain, (VolumeMount(disk, "/disk", False, disk),), "read write"),
         "privileged": (tries("/tmp/disk", disk), Security(capabilities=ALL_CAPABILITIES, privileged=True), (), "read write"),
         "null": (tries("/dev/null"), plain, (), "read write"),
     }  # fmt: skip
     if hidden == set():
-        # The file that "makes-in-volume" has left, as a subPath.
-        cases["sub-path"] = (
-            tries("/disk"),
-            plain,
-            (VolumeMount(f"{volume}/disk", "/disk", False, volume),),
-            "",
-        )
         cases["read-only"] = (tries("/disk"), plain, (VolumeMount(disk, "/disk", True, disk),), "read")
     async with node_without(hidden, tmp_path) as machine:
         await machine.pod("p")
