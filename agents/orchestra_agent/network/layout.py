@@ -122,7 +122,8 @@ class Layout:
 
 def gateway_of(own: Range) -> Ip:
     """Returns the gateway address of the node whose range is `own`."""
-    return own[1]
+    # Indexing would make the range keep its last address, which adds up with thousands of nodes.
+    return own.network_address + 1
 
 
 def tunnel_id(own: Range) -> int:

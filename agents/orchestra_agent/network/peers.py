@@ -6,6 +6,7 @@ A node on the same network is reached directly, and any other through a VXLAN tu
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from ipaddress import ip_network
 from typing import Final, NamedTuple
 
@@ -229,17 +230,23 @@ def _can_reach(layout: Layout, address: Ip) -> bool:
     return address.version == layout.address.version and not layout.address.is_loopback
 
 
+@lru_cache(maxsize=16_384)
+def _range(text: str) -> Range:
+    """Parses a range once, so that all who keep it share one object."""
+    return ip_network(text, strict=False)
+
+
 def _ranges_of(node: wire.NodeNetwork, layout: Layout) -> list[Range]:
     """Returns those ranges of a node that lie within the cluster's pod range.
 
     The others are ignored, so that a Node that somebody has edited cannot divert other traffic.
     """
-    ranges = [ip_network(text, strict=False) for text in node.pod_cidrs]
     return [
         each
-        for each in ranges
+        for each in map(_range, node.pod_cidrs)
         for family in layout.families
-        if each[0] in family.pods and each[-1] in family.pods and each.num_addresses > 1
+        if each.network_address in family.pods
+        and family.pods.prefixlen <= each.prefixlen < each.max_prefixlen
     ]
 
 

@@ -131,7 +131,7 @@ class PathChecks:
         states = [self._states[to] for to in dict.fromkeys(due) if to not in self._examining]
         sent = [self._ping(state) for state in states]
         await asyncio.sleep(_TICK_S)
-        # If this agent has stalled, answers may still wait in its socket. The examination then finds all well.
+        # After a stall of this agent, answers may still be unread. The examination then finds all well.
         self.prober.forget(itertools.chain(*sent))
         for state, (usual, full) in zip(states, sent, strict=True):
             if not usual.is_answered:
