@@ -14,11 +14,12 @@ import struct
 import subprocess
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
 from orchestra_agent.network import nftables
-from orchestra_agent.network.layout import Family, Layout, Names
+from orchestra_agent.network.layout import CHAINS, Family, Layout, Names
 
 _HOOKS: Final = ("INPUT", "FORWARD", "OUTPUT")
 _COMMAND_S: Final = 30.0
@@ -56,21 +57,24 @@ def opening(names: Names, family: Family, listed: Sequence[str]) -> list[str]:
         others = [rule for rule in rules if rule != f"-j {own}"]
         default = next((at for at, rule in enumerate(others) if _is_default(rule, listed)), len(others))
         if default == len(others) and f"-P {hook} DROP" not in listed:
+            commands += closing(names, listed, (hook,))
             continue
         wanted, found = _accepts(hook, family), _rules_of(own, listed)
         # The texts are not compared as a whole, because versions of iptables print them differently.
         if len(found) != len(wanted) or str(family.pods) not in found[0]:
             commands += [f":{own} - [0:0]", *(f"-A {own} {rule} -j ACCEPT" for rule in wanted)]
-        if f"-j {own}" not in rules[: default + 1]:
+        # The nodes of one machine share the last place.
+        last = takewhile(lambda rule: rule.startswith(f"-j {CHAINS}"), reversed(rules[: default + 1]))
+        if f"-j {own}" not in last:
             commands += [f"-D {hook} -j {own}"] * (len(rules) - len(others))
             commands.append(f"-I {hook} {default + 1} -j {own}")
     return commands
 
 
-def closing(names: Names, listed: Sequence[str]) -> list[str]:
+def closing(names: Names, listed: Sequence[str], hooks: Sequence[str] = _HOOKS) -> list[str]:
     """Returns the commands that undo `opening`. Pure."""
     commands = []
-    for hook in _HOOKS:
+    for hook in hooks:
         if f"-N {(own := names.chain(hook))}" in listed:
             commands += [f"-D {hook} -j {own}"] * listed.count(f"-A {hook} -j {own}")
             commands += [f"-F {own}", f"-X {own}"]

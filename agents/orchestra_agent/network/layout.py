@@ -10,6 +10,8 @@ from orchestra_agent.kernel.ip import Ip, Range
 
 # The prefixes of device names, which are the same for all agents.
 GATEWAYS, PODS, TUNNELS = "orchg", "orchp", "orchv"
+# The prefix of the names of their chains in iptables.
+CHAINS: Final = "ORCHESTRA-"
 DNS_PORT: Final = 53
 VXLAN_PORT: Final = 4789
 # The most pods that one node gives addresses to, however large its range is.
@@ -54,7 +56,7 @@ class Names:
 
     def chain(self, hook: str) -> str:
         """Returns the name of the node's chain in iptables, for a chain such as FORWARD."""
-        return f"ORCHESTRA-{self._id}-{hook}"
+        return f"{CHAINS}{self._id}-{hook}"
 
     @property
     def metric(self) -> int:

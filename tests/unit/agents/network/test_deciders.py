@@ -226,6 +226,7 @@ def test_endpoints_on_a_silent_node_are_avoided_if_no_client_loses_by_it(spec, a
         ("-A FORWARD -j mine; -A FORWARD -j last; -A last -j LOG; -A last -g end; -A end -j DROP", 2),
         ("-P FORWARD DROP; -A FORWARD -j ufw-before-forward; -A FORWARD -j ufw-after-logging-forward", 2),
         (f"-A FORWARD -j DROP; -A FORWARD -j {LAYOUT.names.chain('FORWARD')}", 1),
+        (f"-P FORWARD DROP; -A FORWARD -j {LAYOUT.names.chain('FORWARD')}; -A FORWARD -j later", 2),
     ],
 )
 def test_pods_are_accepted_just_before_the_default_of_iptables(listed, place):
