@@ -6,6 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from orchestra.aio import notify
+from orchestra.aio.rpc.services import channel_of
 from orchestra.aio.supervisor import SupervisedFailure, Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.base.clock import Clock, SystemClock
@@ -78,7 +79,13 @@ class Agent:
         self._identity = identity = NodeIdentity(settings)
         self._tokens = NodeTokens(identity)
         self._session = MasterSession(
-            settings.masters, self, known=identity.masters, unauthorized=identity.refused, dial=identity.dial
+            settings.masters,
+            self,
+            known=identity.masters,
+            unauthorized=identity.refused,
+            dial=identity.dial,
+            doubted=lambda stub: channel_of(stub).doubted(),
+            has_streams=lambda: self._streams.is_busy,
         )
         self._images = ClusterImages(settings, self._session, identity, self._node_changed)
         self._streams = StreamServer(self._registry.get, self._images, lambda: self._context)

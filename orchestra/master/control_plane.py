@@ -2,12 +2,14 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Protocol
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import ActorStatus, Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.copy_streams import run_commands
+from orchestra.api.grpc.members import Members
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
@@ -20,6 +22,7 @@ from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.control.scheduling.trial import why_unplaced
+from orchestra.master.unreached_leader import leave_when_unreached
 from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.store.events import EventRecorder, Recorder
@@ -151,6 +154,7 @@ class LeaderRunner:
     leader runs. api_endpoints: the masters behind the Service `kubernetes`. maintenance: starts reboots and
     rebalancing. cluster: the id of the store's cluster, which a restore changes. ends_planned_stop: see
     PlannedStop.ends.
+    members: the masters' group, if they have one.
     """
 
     def __init__(
@@ -169,7 +173,9 @@ class LeaderRunner:
         maintenance: Callable[[ControlPlane, Supervisor], None] = lambda plane, supervisor: None,
         cluster: Callable[[], str] = lambda: "",
         ends_planned_stop: Callable[[], bool] = lambda: False,
+        members: Members | None = None,
     ) -> None:
+        self._members = members
         self._election = election
         self._objects = objects
         self._agents = agents
@@ -225,5 +231,8 @@ class LeaderRunner:
                 self._leader_tasks(supervisor, plane.recorder)
                 self._maintenance(plane, supervisor)
                 await first_of(term.over(), plane.run(supervisor, self._agents, self._cluster()))
+                if self._members is not None:
+                    supervisor.start("reach", partial(leave_when_unreached, plane.hub, self._members))
+                await first_of(term.over(), plane.run(supervisor, self._agents))
             finally:
                 self.control_plane = self._supervisor = None

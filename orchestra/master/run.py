@@ -152,6 +152,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             cluster=backend.cluster_id,
             ends_planned_stop=planned_stop.ends,
             maintenance=partial(start_maintenance, backend, lambda: live.value.maintenance),
+            members=backend.members,
         )
         await _wait_writable(objects, gate.keys, network)
         supervisor.start("ranges", network.follow)

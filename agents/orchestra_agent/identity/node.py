@@ -125,7 +125,9 @@ class NodeIdentity:
             try:
                 yield stub(channel, wire.DESCRIPTOR.services_by_name["Agents"])
             finally:
-                self._channels.pop(master, None)
+                # A newer connection to the same master may have taken its place.
+                if master in self._channels and self._channels[master][0] is channel:
+                    del self._channels[master]
 
     @property
     def _has_new_token(self) -> bool:

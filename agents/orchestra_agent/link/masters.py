@@ -1,7 +1,8 @@
 """Which master to dial next, and when.
 
 Only the leading master accepts agents; the others name it. After a lost session the same master is dialled
-once more at once, because its process may only have restarted, then the others.
+once more at once, because its process may only have restarted, then the others. If it still leads, one of
+these relays the session.
 """
 
 import random
@@ -43,6 +44,12 @@ class Masters:
         # A leader that another master has named although this agent took it for lost. It is only slow, as
         # with many TLS handshakes, and would lose every race against the others.
         self._confirmed = ""
+        # Whether `lost` has only been overtaken on the way to it, so that it gets another chance.
+        self._may_be_slow = False
+        # Masters that led and were not reached, until they are again.
+        self.missed: set[str] = set()
+        # The leader that the last session was relayed to, or "".
+        self._relayed_to = ""
         self._hops = 0
         self._failures = 0
         self._no_answer = Backoff(_NO_ANSWER_MS_MIN, _NO_ANSWER_MS_MAX, rng=rng)
@@ -58,6 +65,16 @@ class Masters:
         """All addresses, beginning with the one that has answered last."""
         return list(dict.fromkeys(filter(None, (self._reached, *self._known))))
 
+    @property
+    def wants_relay(self) -> bool:
+        """Whether to ask for a relay to the lost master, if that still leads."""
+        return bool(self.lost) and (self.lost in self.missed or not self._may_be_slow)
+
+    def leave(self, address: str, other: str) -> None:
+        """The session moves from one master to another, which has answered."""
+        self.lost, self._may_be_slow = self._relayed_to or address, False
+        self._reached, self._named = other, False
+
     def take(self) -> str:
         """The address to dial now."""
         self._named = bool(self._next)
@@ -72,7 +89,8 @@ class Masters:
         if self._named and address == self._confirmed:
             return ()
         at = self._at % len(self._known)
-        return [other for other in (*self._known[at:], *self._known[:at]) if other != address]
+        others = [other for other in (*self._known[at:], *self._known[:at]) if other != address]
+        return sorted(others, key=self.missed.__contains__)
 
     def connect_seconds(self) -> float | None:
         """The timeout of connecting to any master; None if there is only one."""
@@ -83,15 +101,24 @@ class Masters:
         self._reached = address
         if self._named and address != self._taken:
             # So that the master that answered does not redirect back there.
-            self.lost = self._taken
+            self.lost, self._may_be_slow = self._taken, self._hops > 0
 
     def welcomed(self, addresses: Sequence[str]) -> None:
         """A master has accepted the agent. addresses: of all masters."""
         self.lost = self._confirmed = ""
+        self._may_be_slow = False
         self._hops = 0
         # Replaces addresses of earlier masters, but keeps those of the settings.
         valid = [address for address in addresses if _is_address(address)]
         self._known = list(dict.fromkeys((*self._known[: self._own], *valid)))[:_KNOWN_MAX]
+        self.missed &= set(self._known)
+
+    def accepted(self, address: str, relayed_to: str) -> None:
+        """A session has begun at an address. relayed_to: the leader, if that master only relays it."""
+        self._relayed_to = relayed_to
+        self.missed.discard(address)
+        if relayed_to:
+            self.missed.add(relayed_to)
 
     def synced(self) -> None:
         """The session has received its initial list, and counts as a success."""
@@ -102,12 +129,16 @@ class Masters:
     def ended(self, address: str, *, synced: bool) -> int:
         """A session has ended. Returns the milliseconds to wait."""
         self.lost = self._next = address
+        if self._relayed_to:
+            # The relay may have lost the leader, so another one is tried first.
+            relays = (other for other in self.others(address) if other != self._relayed_to)
+            self.lost, self._next = self._relayed_to, next(relays, address)
         return 0 if synced else self._no_answer.next_ms()
 
     def redirected(self, leader: str) -> int:
         """A master names the leader. Returns the milliseconds to wait."""
         self._hops += 1
-        self._confirmed = leader if leader == self.lost else ""
+        self._confirmed = leader if leader == self.lost and leader not in self.missed else ""
         if _is_address(leader):
             self._next = leader
         return 0 if self._hops <= _HOPS_MAX and self._next else self._election.next_ms()
@@ -118,12 +149,13 @@ class Masters:
 
     def unreached(self) -> int:
         """No master answers. Returns the milliseconds to wait."""
+        self._may_be_slow = False
         return self._no_answer.next_ms()
 
     def failed(self, address: str) -> int:
         """A master has answered and then failed. Returns the milliseconds to wait."""
         if self._named and self._hops <= _HOPS_MAX and self.are_several:
-            self.lost = address
+            self.lost, self._may_be_slow = address, False
             return 0
         self._failures += 1
         # Each master once without a pause, then back off.

@@ -9,44 +9,30 @@ import contextlib
 import random
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from orchestra.aio.racing import first_to_work
-from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import Call, CallError, Code
-from orchestra.aio.rpc.metadata import LOST_MASTER
-from orchestra.aio.rpc.services import stub as stub_of
+from orchestra.aio.rpc.metadata import LOST_MASTER, WANTS_RELAY
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.link.masters import Masters
 from orchestra_agent.link.outbox import Outbox
 from orchestra_agent.link.registration import Registration
+from orchestra_agent.link.ways import BROKEN, Dial, Doubted, Way, Ways
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
 
 log = get_logger("agent.session")
 
+T = TypeVar("T")
+
 _WELCOME_TIMEOUT_S = 5.0
 _HEARTBEAT_DEFAULT_S = 10.0
 _GOODBYE_TIMEOUT_S = 1.0
 _BACK_AT_ONCE = wire.Goodbye(restarting=True, restart_seconds=15)
-# What a master that is lost or does not answer raises.
-_BROKEN = (CallError, OSError, EOFError)
-# Connects to a master's address; leaving the context closes the connection.
-Dial: TypeAlias = Callable[[str], contextlib.AbstractAsyncContextManager["AgentsAsyncStub"]]
-
-
-@dataclass(frozen=True, slots=True)
-class _Connection:
-    opened: contextlib.AbstractAsyncContextManager["AgentsAsyncStub"]
-    stub: "AgentsAsyncStub"
-
-    async def close(self) -> None:
-        await self.opened.__aexit__(None, None, None)
 
 
 class SessionHandler(Protocol):
@@ -85,6 +71,7 @@ class MasterSession:
 
     wall_ns: the clock of the agent's timestamps, which each message carries so that masters can compare.
     known: more addresses of masters, from an earlier run. unauthorized: a master has refused the credentials.
+    dial, doubted, has_streams: see Ways.
     """
 
     def __init__(
@@ -96,16 +83,18 @@ class MasterSession:
         unauthorized: Callable[[], None] = lambda: None,
         rng: random.Random | None = None,
         dial: Dial | None = None,
+        doubted: Doubted | None = None,
+        has_streams: Callable[[], bool] = bool,
         registration: Registration | None = None,
         wall_ns: Callable[[], int] = time.time_ns,
     ) -> None:
-        self._dial = dial or _dial
         self._handler = handler
         self._wall_ns = wall_ns
         self._unauthorized = unauthorized
         self._rng = rng or random.Random()
         self._masters = Masters(masters, self._rng)
         self._masters.welcomed(known)
+        self._ways = Ways(self._masters, dial, doubted, has_streams, self._warn_unreached)
         # Set when there is something to send, or the stream has to end.
         self._wake = asyncio.Event()
         self.outbox = Outbox(self._wake)
@@ -153,7 +142,11 @@ class MasterSession:
 
     def request_lease(self) -> None:
         """Requests a lease with a heartbeat now, and renews it from then on."""
-        self.registration.lease_wanted = self._heartbeat_now = True
+        self.registration.lease_wanted = True
+        self._beat_now()
+
+    def _beat_now(self) -> None:
+        self._heartbeat_now = True
         self._wake.set()
 
     async def say_goodbye(self, *, restarting_s: int = 0, attended: bool = False) -> None:
@@ -173,80 +166,73 @@ class MasterSession:
 
     async def run(self) -> None:
         """Opens one stream after another, until the goodbye."""
-        while True:
-            master = self._masters.take()
-            self._reached = self._stream_synced = self._reconnect = self._replacing = False
-            try:
-                async with contextlib.AsyncExitStack() as stack:
-                    master, stub = await self._connect(master, stack)
-                    wait_ms = await self._register(master, stub)
-            except _BROKEN as error:
-                if isinstance(error, CallError) and error.code in (
-                    Code.UNAUTHENTICATED,
-                    Code.PERMISSION_DENIED,
-                ):
-                    self._unauthorized()
-                if self._reached or isinstance(error, TimeoutError):
-                    self._warn_once("cannot connect to the master", master, _cause(error))
-                if self._connected:
-                    wait_ms = self._masters.ended(master, synced=self._stream_synced)
-                elif self._reached:
-                    wait_ms = self._masters.failed(master)
-                else:
-                    wait_ms = self._masters.unreached()
-            finally:
-                self._connected, self.stub = False, None
-            if self._said_goodbye.is_set():
-                return
-            await asyncio.sleep(wait_ms / 1000)
+        better: Way | None = None
+        async with contextlib.aclosing(self._ways):
+            while not self._said_goodbye.is_set():
+                better, wait_ms = await self._attempt(better)
+                if better is None and not self._said_goodbye.is_set():
+                    await asyncio.sleep(wait_ms / 1000)
 
-    async def _connect(self, master: str, stack: contextlib.AsyncExitStack) -> tuple[str, "AgentsAsyncStub"]:
-        """Connects to `master`, or to another one that answers sooner. `stack` closes the connection."""
-        addresses = (master, *self._masters.others(master))
-        async with asyncio.timeout(self._masters.connect_seconds()):
-            index, connection = await first_to_work(
-                [partial(self._open, address) for address in addresses], _BROKEN, _Connection.close
-            )
-        stack.push_async_callback(connection.close)
-        self._reached = True
-        self._masters.reached(addresses[index])
-        return addresses[index], connection.stub
-
-    async def _open(self, master: str) -> _Connection:
+    async def _attempt(self, way: Way | None) -> tuple[Way | None, int]:
+        """Runs one stream. Returns the connection for the next, if there is one, or the ms to wait."""
+        master = way.address if way else self._masters.take()
+        self._stream_synced = self._reconnect = self._replacing = False
         try:
-            opening = self._dial(master)
-            return _Connection(opening, await opening.__aenter__())
-        except _BROKEN as error:
-            self._warn_once("cannot connect to the master", master, _cause(error))
-            raise
+            way = way or await self._ways.connect(master)
+            master = way.address
+            wait_ms = await self._register(way)
+            return self._ways.take_better(way), wait_ms
+        except BROKEN as error:
+            if isinstance(error, CallError) and error.code in (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED):
+                self._unauthorized()
+            if way or isinstance(error, TimeoutError):
+                self._warn_unreached(master, error)
+            if way is None:
+                return None, self._masters.unreached()
+            if not self._connected:
+                return None, self._masters.failed(master)
+            wait_ms = self._masters.ended(master, synced=self._stream_synced)
+            return self._ways.take_better(way), wait_ms
+        finally:
+            self._connected, self.stub = False, None
+            if way is not None:
+                await way.close()
 
-    async def _register(self, master: str, stub: "AgentsAsyncStub") -> int:
+    async def _register(self, way: Way) -> int:
         """Registers, and serves the stream to its end. Returns the milliseconds to wait before the next."""
+        master, stub = way.address, way.stub
         open_session: Any = stub.Session
         call: Call = open_session(metadata=self._metadata())
-        try:
-            self.outbox.start_stream()
-            await self._write(call, wire.AgentMessage(register=self._handler.register()))
-            async with asyncio.timeout(_WELCOME_TIMEOUT_S):
-                first = await self._read(call)
-            if first.HasField("refused"):
-                return self._refused(master, first.refused)
-            welcome = first.welcome
-            log.info("registered", master=welcome.master or master)
-            self._connected, self.stub = True, stub
-            self.registration.masters = tuple(welcome.masters)
-            self.registration.welcomed(master, int(welcome.lease_ms), supports_attend=welcome.attends)
-            self._masters.welcomed(welcome.masters)
-            self._applied = self._applied_sent = 0
-            self._settling.clear()
-            self._wake.set()
-            interval_s = welcome.heartbeat_interval_ms / 1000 or _HEARTBEAT_DEFAULT_S
-            return await self._serve(call, stub, master, interval_s)
-        finally:
-            call.cancel()
+        way.closing.callback(call.cancel)
+        self.outbox.start_stream()
+        await self._write(call, wire.AgentMessage(register=self._handler.register()))
+        async with asyncio.timeout(_WELCOME_TIMEOUT_S):
+            first = await self._read(call)
+        if first.HasField("refused"):
+            return self._refused(master, first.refused)
+        welcome = first.welcome
+        log.info("registered", master=welcome.master or master)
+        self._connected, self.stub = True, stub
+        self.registration.masters = tuple(welcome.masters)
+        self.registration.welcomed(master, int(welcome.lease_ms), supports_attend=welcome.attends)
+        self._masters.welcomed(welcome.masters)
+        self._ways.settled()
+        self._masters.accepted(master, welcome.relayed_to)
+        if welcome.relayed_to:
+            log.warning("this node does not reach the leader", leader=welcome.relayed_to, relay=master)
+        self._heartbeat_now |= bool(self._masters.missed)
+        self._applied = self._applied_sent = 0
+        self._settling.clear()
+        self._wake.set()
+        interval_s = welcome.heartbeat_interval_ms / 1000 or _HEARTBEAT_DEFAULT_S
+        return await self._serve(call, way, welcome.relayed_to, interval_s)
 
     def _metadata(self) -> tuple[tuple[str, str], ...] | None:
-        return ((LOST_MASTER, self._masters.lost),) if self._masters.lost else None
+        relay = ((WANTS_RELAY, "true"),) if self._masters.wants_relay else ()
+        return ((LOST_MASTER, self._masters.lost), *relay) if self._masters.lost else None
+
+    def _warn_unreached(self, master: str, error: BaseException) -> None:
+        self._warn_once("cannot connect to the master", master, _cause(error))
 
     def _warn_once(self, message: str, master: str, why: str) -> None:
         """Logs each master and cause once, until the agent is in sync with a master again."""
@@ -265,21 +251,27 @@ class MasterSession:
 
     async def _write(self, call: Call, message: wire.AgentMessage) -> None:
         message.said_ns = self._wall_ns()
-        await call.write(message)
+        await _without_breaking(call.write(message))
 
     @staticmethod
     async def _read(call: Call) -> wire.MasterMessage:
-        message = await call.read()
+        message = await _without_breaking(call.read())
         if not isinstance(message, wire.MasterMessage):
             raise EOFError("the master closed the session")
         return message
 
-    async def _serve(self, call: Call, stub: "AgentsAsyncStub", master: str, interval_s: float) -> int:
-        loop = asyncio.get_running_loop()
+    async def _serve(self, call: Call, way: Way, relayed_to: str, interval_s: float) -> int:
+        loop, master, stub = asyncio.get_running_loop(), way.address, way.stub
         sending = loop.create_task(self._send(call, interval_s), name="session-up")
         receiving = loop.create_task(self._receive(call, stub, master), name="session-down")
+        tasks = (
+            sending,
+            receiving,
+            loop.create_task(self._ways.leave_if_silent(way), name="session-doubt"),
+            loop.create_task(self._ways.return_to_leader(relayed_to, self._beat_now), name="session-return"),
+        )
         try:
-            done, _ = await asyncio.wait((sending, receiving), return_when=asyncio.FIRST_COMPLETED)
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             if sending in done and sending.exception() is None:
                 # Cancelling the call could overtake the goodbye: the master ends the stream when it has it.
                 await asyncio.wait((receiving,), timeout=_GOODBYE_TIMEOUT_S)
@@ -290,11 +282,11 @@ class MasterSession:
             for task in done:
                 if (error := task.exception()) is not None:
                     raise error
-            return receiving.result()
+            return receiving.result() if receiving in done else 0
         finally:
-            for task in (sending, receiving):
+            for task in tasks:
                 task.cancel()
-            await asyncio.gather(sending, receiving, return_exceptions=True)
+            await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _receive(self, call: Call, stub: "AgentsAsyncStub", master: str) -> int:
         """Handles messages until the master refuses the agent. Returns the milliseconds to wait then."""
@@ -372,16 +364,18 @@ class MasterSession:
 
     def _heartbeat(self) -> wire.Heartbeat:
         heartbeat = self._handler.heartbeat()
+        heartbeat.unreached_masters[:] = sorted(self._masters.missed)
         if self.registration.lease_wanted:
             heartbeat.asked_ns = self.registration.now()
         return heartbeat
 
 
-@contextlib.asynccontextmanager
-async def _dial(master: str) -> AsyncIterator["AgentsAsyncStub"]:
-    async with open_channel(master, session=True) as channel:
-        await channel.connected()
-        yield stub_of(channel, wire.DESCRIPTOR.services_by_name["Agents"])
+async def _without_breaking(step: Awaitable[T]) -> T:
+    """Awaits a read or a write. Cancelling this leaves the call open: it may have to outlast its session."""
+    task = asyncio.ensure_future(step)
+    # It ends with the call, and maybe nobody wants its error then.
+    task.add_done_callback(lambda done: done.cancelled() or done.exception())
+    return await asyncio.shield(task)
 
 
 def _cause(error: BaseException) -> str:

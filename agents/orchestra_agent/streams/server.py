@@ -42,6 +42,11 @@ class StreamServer:
         self._find = find
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether a stream is open."""
+        return bool(self._tasks)
+
     def handle(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Handles an OpenLog, OpenStream or CloseStream."""
         if order.HasField("close_stream"):

@@ -222,6 +222,13 @@ class Channel(Protocol):
         """Returns once the channel is connected. Raises: ConnectionRefusedError if an attempt fails."""
         ...
 
+    async def doubted(self) -> None:
+        """Pings the server, and returns once it is silent for DOUBT_MS; at once while it still is.
+
+        The connection stays open. With an engine that cannot ping, it never returns.
+        """
+        ...
+
     @property
     def is_connected(self) -> bool:
         """Whether a connection is open."""

@@ -45,6 +45,10 @@ class Keepalive(NamedTuple):
 
 # Agent sessions, on both ends: finds a machine that has died or was cut off within 3 s.
 SESSION_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
+# An agent that knows several masters asks for a sign of life this often, and looks for another way if it
+# hears nothing for that long. So it can be back over that way before the keep-alive has ended its session.
+SIGN_INTERVAL_MS: Final = 900
+DOUBT_MS: Final = 800
 # Between masters. Raft's own timeouts decide what a silent peer means.
 PEER_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)
 # Other clients: pings only while a call (a watch, a log) is open. The timeout is long, because with one

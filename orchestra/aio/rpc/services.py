@@ -83,6 +83,12 @@ def _with_metadata(
     return call(*request, metadata=(*(metadata or ()), *more()), **options)
 
 
+def channel_of(caller: Any) -> Channel:
+    """The channel that a `stub` calls on."""
+    channel: Channel = caller._channel
+    return channel
+
+
 def stub(channel: Channel, service: ServiceDescriptor, metadata: Callable[[], Metadata] | None = None) -> Any:
     """Calls a service's methods, its attributes: `await stub(channel, service).Get(request, timeout=1)`.
 

@@ -1,15 +1,21 @@
-"""The Agents service: serves agents while this master leads, and refers them to the leader otherwise."""
+"""The Agents service: serves agents while this master leads, and refers them to the leader otherwise.
+
+The calls of an agent that does not reach the leader are relayed to it, in the agent's name.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from typing import Any, Final
 
+from google.protobuf.message import Message
+
 from orchestra.aio.rpc.contract import Context
-from orchestra.aio.rpc.metadata import LOST_MASTER, RELAY
+from orchestra.aio.rpc.metadata import FORWARDED_BY, LOST_MASTER, RELAY, WANTS_RELAY
 from orchestra.aio.rpc.server import TrackedCall, end_call
 from orchestra.aio.rpc.services import encoded
-from orchestra.base.errors import Unavailable
+from orchestra.api.grpc.agent_relay import AgentRelay
+from orchestra.api.grpc.forwarding import Forwarding
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.sessions import SESSIONS_MAX
@@ -21,6 +27,7 @@ log = get_logger("agents")
 # How long an agent that connects during an election is kept waiting for the new leader.
 HOLD_SECONDS: Final = 1.0
 RETRY_MS: Final = 100
+_SERVICE: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}"
 
 Changed = Callable[[], Awaitable[None]]
 
@@ -34,8 +41,14 @@ class AgentsService:
     """
 
     def __init__(
-        self, name: str, leader: Callable[[], Leader | None], leader_changed: Changed | None = None
+        self,
+        name: str,
+        leader: Callable[[], Leader | None],
+        leader_changed: Changed | None = None,
+        forwarding: Forwarding | None = None,
     ) -> None:
+        self._forwarding = forwarding or Forwarding(name, leader)
+        self._sessions = AgentRelay(self._forwarding)
         self._name = name
         self._leader = leader
         self._leader_changed = leader_changed
@@ -70,13 +83,27 @@ class AgentsService:
             self._watching = None
         self._notify()
 
+    def stop(self) -> None:
+        """This master stops: as close(), and the sessions that it relays are about to break."""
+        self._sessions.is_stopping = True
+        self.close()
+
     async def Session(
         self, requests: AsyncIterator[agent.AgentMessage], context: Context
     ) -> AsyncGenerator[Any, None]:
-        leader = self._hub or await self._find_leader(_metadata(context, LOST_MASTER))
+        lost = _metadata(context, LOST_MASTER)
+        if await self._is_to_relay(lost, context):
+            log.info("relaying an agent that does not reach the leader", leader=lost)
+            async with aclosing(self._sessions.session(lost, requests, context)) as relayed:
+                async for message in relayed:
+                    yield message
+            return
+        leader = self._hub or await self._find_leader(lost)
         if isinstance(leader, AgentHub):
             with TrackedCall(self._calls):
-                async with aclosing(leader.Session(requests, context)) as messages:
+                async with aclosing(
+                    leader.Session(requests, context, _metadata(context, FORWARDED_BY))
+                ) as messages:
                     async for message in messages:
                         yield message
         elif leader is not None:
@@ -85,45 +112,67 @@ class AgentsService:
         else:
             yield _refused("no master leads now: dial again", "", retry_ms=RETRY_MS)
 
+    async def _is_to_relay(self, lost: str, context: Context) -> bool:
+        """Whether the master that an agent has lost still leads, and this one reaches it."""
+        leader = self._other_leader()
+        if leader is None or leader.address != lost or not _metadata(context, WANTS_RELAY):
+            return False
+        return await self._forwarding.reaches_leader(context) and self._other_leader() == leader
+
+    async def _forward(self, method: str, request: Message, context: Context) -> bytes:
+        return await self._forwarding.unary(f"{_SERVICE}/{method}", request.SerializeToString(), context)
+
     @encoded
     async def PushLog(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
-        async with aclosing(self._relay(requests, context)) as inputs:
+        async with aclosing(self._relay("PushLog", requests, context)) as inputs:
             async for message in inputs:
                 yield message
 
     async def PushUsage(self, request: agent.UsageReport, context: Context) -> Any:
-        if self._hub is not None:
-            self._hub.usage_queries.answered(request)
+        if self._hub is None:
+            return await self._forward("PushUsage", request, context)
+        self._hub.usage_queries.answered(request)
         return agent.UsageReceipt()
 
     async def FindImage(self, request: agent.FindImageRequest, context: Context) -> Any:
-        return agent.FindImageResponse(urls=self._hub.image_peers.find(request.id) if self._hub else ())
+        if self._hub is None:
+            return await self._forward("FindImage", request, context)
+        return agent.FindImageResponse(urls=self._hub.image_peers.find(request.id))
 
     async def Vouch(self, request: agent.VouchRequest, context: Context) -> Any:
-        if self._hub is not None:
-            self._hub.vouch(request)
+        if self._hub is None:
+            return await self._forward("Vouch", request, context)
+        self._hub.vouch(request)
         return agent.VouchReceipt()
 
     async def Attend(self, request: agent.VouchRequest, context: Context) -> AsyncGenerator[Any, None]:
         if self._hub is None:
-            raise Unavailable("this master does not lead: call the leader")
+            forwarded = self._forwarding.stream(f"{_SERVICE}/Attend", request.SerializeToString(), context)
+            async with aclosing(forwarded) as receipts:
+                async for receipt in receipts:
+                    yield receipt
+            return
         with TrackedCall(self._calls):
             await self._hub.attend(request)
         yield agent.VouchReceipt()
 
     @encoded
     async def PushStream(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
-        async with aclosing(self._relay(requests, context)) as inputs:
+        async with aclosing(self._relay("PushStream", requests, context)) as inputs:
             async for message in inputs:
                 yield message
 
-    async def _relay(self, outputs: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
+    async def _relay(
+        self, method: str, outputs: AsyncIterator[bytes], context: Context
+    ) -> AsyncGenerator[bytes, None]:
         """Sends an agent's output to the caller that waits for it, and yields what the caller sends."""
-        hub = self._hub
+        hub, id_ = self._hub, _metadata(context, RELAY)
         if hub is None:
-            raise Unavailable("this master does not lead any more: the caller of this stream is gone")
+            stream = self._forwarding.both(f"{_SERVICE}/{method}", outputs, context, ((RELAY, id_),))
+        else:
+            stream = hub.relays.accept(id_, outputs)
         with TrackedCall(self._calls):
-            async with aclosing(hub.relays.accept(_metadata(context, RELAY), outputs)) as inputs:
+            async with aclosing(stream) as inputs:
                 async for message in inputs:
                     yield message
 

@@ -3,6 +3,7 @@
 import platform
 from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra import __version__
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
 
 REGISTRY: Final = kinds.REGISTRY.encode()
+DETOURS_MAX: Final = 100
 _STATUS: Final = f"/{api.DESCRIPTOR.services_by_name['Cluster'].full_name}/Status"
 
 
@@ -95,6 +97,7 @@ class ClusterService:
             ],
             disk_bytes_written=info.disk_bytes_written(),
             started_seconds=info.started_seconds,
+            detours=islice(hub.detours(), DETOURS_MAX),
             leader=info.name,
             leader_address=leader.address if leader is not None and leader.name == info.name else "",
         )

@@ -1,19 +1,24 @@
 """Forwards calls that only the leading master can answer, as encoded messages."""
 
+import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import aclosing
+from contextlib import aclosing, asynccontextmanager
 from typing import Final, NoReturn
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls, open_channel
 from orchestra.aio.rpc.contract import Call, CallError, Channel, Context, Metadata, Tls
 from orchestra.aio.rpc.limits import UNARY_SECONDS_DEFAULT
 from orchestra.aio.rpc.metadata import FORWARDED_BY, acting_as
+from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error, is_from_orchestra
 from orchestra.base.errors import Unavailable
+from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.security.access.calls import CALLER
 from orchestra.store.kv.election import Leader
 
 RETRY_MS: Final = 100
+# A leader that works has accepted a connection by then.
+REACH_SECONDS: Final = 1.0
 
 
 class Forwarding:
@@ -65,18 +70,46 @@ class Forwarding:
                 yield response
 
     async def both(
-        self, method: str, requests: AsyncIterator[bytes], context: Context
+        self, method: str, requests: AsyncIterator[bytes], context: Context, metadata: Metadata = ()
     ) -> AsyncGenerator[bytes, None]:
-        """Forwards a bidirectional call. Raises: as unary()."""
+        """Forwards a bidirectional call, with more metadata if given. Raises: as unary()."""
 
         def begin(channel: Channel) -> Call:
             return channel.stream_stream(method)(
-                requests, timeout=context.time_remaining(), metadata=self._metadata()
+                requests, timeout=context.time_remaining(), metadata=(*self._metadata(), *metadata)
             )
 
         async with aclosing(self._responses(begin, context)) as responses:
             async for response in responses:
                 yield response
+
+    async def reaches_leader(self, context: Context) -> bool:
+        """Whether a call could be forwarded now. Bound: REACH_SECONDS."""
+        try:
+            channel = await self._acquire(context)
+        except Unavailable:
+            return False
+        try:
+            async with asyncio.timeout(REACH_SECONDS):
+                await channel.connected()
+        except (ConnectionRefusedError, TimeoutError):
+            return False
+        finally:
+            await self._release(channel)
+        return True
+
+    @asynccontextmanager
+    async def session(self, context: Context) -> AsyncIterator[Call]:
+        """A Session call at the leader, in the name of the calling agent. Raises: as unary()."""
+        channel = await self._acquire(context)
+        call = stub(channel, agent.DESCRIPTOR.services_by_name["Agents"]).Session(metadata=self._metadata())
+        try:
+            yield call
+        except CallError as error:
+            await self._raise(error, context)
+        finally:
+            call.cancel()
+            await self._release(channel)
 
     async def _responses(
         self, begin: Callable[[Channel], Call], context: Context

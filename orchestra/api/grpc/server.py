@@ -64,8 +64,8 @@ class ApiServer:
         self.objects = ObjectsService(objects)
         self._store = objects
         self._info = info
-        self._agents = AgentsService(info.name, leader, leader_changed)
         self._forwarding = Forwarding(info.name, leader, tls)
+        self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
             translate={StoreUnavailable: api_error},
             keepalive=keepalive,
@@ -131,6 +131,6 @@ class ApiServer:
 
         Safe to call twice.
         """
-        self._agents.close()
+        self._agents.stop()
         await self._server.stop(grace_seconds)
         await self._forwarding.close()

@@ -4,7 +4,8 @@ It owns the sessions and shares what they need. It runs on one event loop, and k
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -37,6 +38,7 @@ from orchestra.objects.kinds import NODE, ApiObject
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.machines import CONNECT_AGENT
 from orchestra.store.events import Recorder
@@ -122,6 +124,22 @@ class AgentHub:
         session = self._sessions.get(node)
         return None if session is None or session.outbox.closed else session
 
+    def detours(self) -> Iterator[api.Detour]:
+        """The connected nodes that do not reach a master."""
+        for session in self._sessions:
+            if session.heartbeat is not None and (unreached := session.heartbeat.unreached_masters):
+                known = [address for address in session.masters if address in unreached]
+                yield api.Detour(node=session.node, unreached=known, relay=session.relay)
+
+    def relaying_masters(self) -> list[str]:
+        """If no node reaches this master: those that relay the sessions, the busiest first. Else none."""
+        counts: Counter[str] = Counter()
+        for session in self._sessions:
+            if not session.relay or session.heartbeat is None or not session.heartbeat.unreached_masters:
+                return []
+            counts[session.relay] += 1
+        return [name for name, _ in counts.most_common()]
+
     def is_on_its_way(self, node: str) -> bool:
         """Whether an agent without a session lacks it only because the leader changes."""
         found = self.informers.of(NODE).get("", node)
@@ -141,8 +159,9 @@ class AgentHub:
         await self._vouching.attend(request, seconds, self._objects.clock.monotonic_ns)
 
     async def Session(
-        self, requests: AsyncIterator[agent.AgentMessage], context: Context
+        self, requests: AsyncIterator[agent.AgentMessage], context: Context, relay: str = ""
     ) -> AsyncGenerator[Any, None]:
+        """Serves one session. relay: the master that passes it on, if any."""
         first = await _first_message(requests)
         clock = NodeClock()
         clock.translate_received(first, self._objects.clock.wall_ns())
@@ -160,7 +179,9 @@ class AgentHub:
             yield refused_message(register, refused, taken=True, displaced=displaced)
             return
         session = self._new_session(register, clock, has_certificate)
+        session.relay = relay
         self._sessions.add(session)
+        self._vouching.returning(session.node, session.instance, self._objects.clock.monotonic_ns())
         try:
             if refused := await write_node(self._objects, register):
                 yield refused_message(register, refused)
@@ -235,7 +256,9 @@ class AgentHub:
         self._draining.notify(self._draining.drains.session_closed(node))
         if session.synced and not self._stopping:
             now_ns = self._objects.clock.monotonic_ns()
-            if session.attended and session.restarting_seconds is None:
+            if session.is_agent_expected:
+                self._vouching.expect(node, session.instance, now_ns)
+            elif session.attended and session.restarting_seconds is None:
                 self._vouching.broke(node, session.instance, now_ns, has_tls=has_tls)
             else:
                 self.liveness.disconnected(node, session.restarting_seconds, now_ns, session.instance)
@@ -252,6 +275,7 @@ class AgentHub:
         try:
             async for message in requests:
                 self._received(session, message)
+            session.is_closed_by_peer = True
         except CallError as error:
             log.debug("an agent's stream broke", node=session.node, why=error)
         finally:

@@ -39,6 +39,10 @@ class AgentSession:
         self.pod_reports = pod_reports
         self.node_status = node_status
         self.volume_reports = volume_reports
+        # The master that relays this session, "" if the agent has dialled this one.
+        self.relay = ""
+        # Whether the stream has ended in an orderly way, and whether the same agent has opened another one.
+        self.is_closed_by_peer = self.is_replaced = False
         # The last one; it carries the node's usage.
         self.heartbeat: agent.Heartbeat | None = None
         # Whether the agent has applied the initial snapshot.
@@ -54,6 +58,13 @@ class AgentSession:
         self.rivals: dict[str, int] = {}
         self.ended = asyncio.Event()
         self._renewal: asyncio.Task[None] | None = None
+
+    @property
+    def is_agent_expected(self) -> bool:
+        """Whether this session ends although its agent does not: that is back, or only its relay broke."""
+        if self.restarting_seconds is not None:
+            return False
+        return self.is_replaced or (bool(self.relay) and not self.is_closed_by_peer)
 
     def renew_lease(self, asked_ns: int, confirm_leader: Callable[[], Awaitable[None]]) -> None:
         """Answers a heartbeat with Heard once this master has confirmed that it leads.

@@ -68,6 +68,7 @@ class Sessions:
                 f'another agent named "{register.name}" is connected: give this one a name of its own '
                 "(--name), or stop the other"
             )
+        old.is_replaced = old.instance == register.instance
         old.outbox.close(Unavailable("the agent has dialled again: this session is over"))
         if not await old.has_ended(REPLACE_SECONDS):
             return f'the old session of "{register.name}" has not ended yet'

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.pb import agent_v1_pb2 as agent
 
@@ -26,6 +27,9 @@ VOUCH_SECONDS_MAX: Final = 5.0
 TLS_SECONDS: Final = 0.1
 # How long an agent that says Goodbye may take to end, and its spawner to call.
 ATTEND_SECONDS: Final = 5.0
+# How long an agent that takes another way to the leader has, from the end of its session until the next is in
+# sync.
+RETURN_SECONDS: Final = 6.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +75,22 @@ class Vouching:
             return
         timer = asyncio.get_running_loop().call_later(self._seconds + TLS_SECONDS * has_tls, self._lost, node)
         self._broken[node] = _Broken(timer, instance, now_ns)
+
+    def expect(self, node: str, instance: str, now_ns: int) -> None:
+        """An agent's session has ended for a reason that says nothing about the agent."""
+        self._await_return(node, instance, now_ns, now_ns)
+
+    def returning(self, node: str, instance: str, now_ns: int) -> None:
+        """An agent has registered. If its last stream has only just broken, it gets the time to sync."""
+        broken = self._broken.get(node)
+        if broken is not None and broken.instance == instance and not broken.spawner:
+            self._await_return(node, instance, broken.since_ns, now_ns)
+
+    def _await_return(self, node: str, instance: str, since_ns: int, now_ns: int) -> None:
+        self.settle(node)
+        seconds = RETURN_SECONDS - (now_ns - since_ns) / NS_PER_SECOND
+        timer = asyncio.get_running_loop().call_later(seconds, self._lost, node)
+        self._broken[node] = _Broken(timer, instance, since_ns)
 
     async def attend(
         self, request: agent.VouchRequest, seconds: int, monotonic_ns: Callable[[], int]

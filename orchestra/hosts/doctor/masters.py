@@ -36,6 +36,9 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
             yield Finding(f"master {name} has never started", remedy, False)
         elif own.reason in _DISK_REMEDIES:
             yield Finding(f"master {name}: {own.problem}", _DISK_REMEDIES[own.reason], False)
+        elif is_silent and member.leader:
+            problem = f"master {name} leads, but this machine does not reach it at {member.api_address}"
+            yield Finding(problem, _LINK_REMEDY, False)
         elif is_silent:
             why = f" ({member.problem})" if member.problem else ""
             if member.id in views:
@@ -75,7 +78,7 @@ def detour_findings(detours: Sequence[api.Detour], members: Sequence[api.Cluster
     by_address = {member.api_address: member for member in members}
     for address, names in nodes.items():
         member = by_address.get(address, api.ClusterMember())
-        if members and not member.active:
+        if members and not (member.active or member.leader):
             continue
         who = f"nodes {some(sorted(names))} do" if len(names) > 1 else f"node {names[0]} does"
         master = f"master {member.name}" if member.name else "the master"

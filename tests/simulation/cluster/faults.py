@@ -181,8 +181,9 @@ class Faults:
     async def some_masters_unseen(self) -> str:
         node = self._rng.choice(list(self._world.nodes.values()))
         masters = [master for master in self._world.masters.nodes.values() if self._rng.random() < 0.5]
+        way = self._rng.choice(("both", "up", "down"))
         for master in masters:
-            self._world.network.cut(node.name, master.name)
+            self._world.network.cut(node.name, master.name, way)
         return f"{node.name} does not reach {' '.join(master.name for master in masters) or 'all'}"
 
     async def clock_is_set(self) -> str:

@@ -30,7 +30,7 @@ from orchestra.store.replication.bootstrap import Bootstrap
 from orchestra.store.replication.hello import HELLO_SECONDS
 from orchestra.store.replication.settings import MemberSettings
 from tests.simulation.cluster.committed import Committed
-from tests.simulation.cluster.wire import Wire
+from tests.simulation.cluster.wire import Wire, WireForwarding
 from tests.simulation.group import world as group
 from tests.simulation.processes import Process, Timeline
 from tests.unit.store.samples import default_cidr
@@ -163,7 +163,8 @@ class Master(group.Node):
             async with Supervisor("master", rng=rng) as supervisor:
                 objects = ObjectStore(backend.store, clock=clock, rng=rng)
                 election = backend.election
-                agents = AgentsService(self.name, lambda: election.leader, election.changed)
+                forwarding = WireForwarding(world.wire, self.name, process, lambda: election.leader)
+                agents = AgentsService(self.name, lambda: election.leader, election.changed, forwarding)
                 runner = LeaderRunner(
                     election,
                     objects,
@@ -174,6 +175,7 @@ class Master(group.Node):
                     masters=backend.addresses,
                     leader_tasks=backend.lead,
                     maintenance=partial(world.maintenance, backend),
+                    members=backend.members,
                 )
                 try:
                     await backend.start(supervisor, self.address, objects)
@@ -184,7 +186,7 @@ class Master(group.Node):
                     await backend.transfer_leadership()
                 finally:
                     self.agents = self.objects = None
-                    agents.close()
+                    agents.stop()
         finally:
             await backend.close()
 
@@ -234,6 +236,13 @@ class Masters(group.World):
         self.record = Committed(lambda: self.timeline.now)
         self.wire = Wire(self.timeline, self.chance("wire"))
         self.wire.masters = {master.address: master for master in self.nodes.values()}
+        self.wire.are_apart = self._are_apart
+
+    def _are_apart(self, one: str, other: str) -> bool:
+        if not self.network.cuts:
+            return False
+        ids = tuple(master.id for master in self.nodes.values() if master.name in (one, other))
+        return bool({ids, ids[::-1]} & self.network.cuts)
 
     def add_node(self, number: int, id_: int, configuration: Configuration) -> Master:
         """Adds a machine that is off."""

@@ -31,6 +31,10 @@ START_SECONDS = 0.05
 _ORPHAN_GRACE_NS = NS
 
 
+async def _doubted(link: Any) -> None:
+    await link.doubted()
+
+
 class Node:
     """A machine. up: it has power. Its containers survive restarts of its agent."""
 
@@ -129,7 +133,13 @@ class Node:
             self.lease = Lease(self)
         registration = self.lease.registration()
         session = self._session = MasterSession(
-            known, self, rng=self.rng, dial=dial, registration=registration, wall_ns=self._wall_ns
+            known,
+            self,
+            rng=self.rng,
+            dial=dial,
+            doubted=_doubted,
+            registration=registration,
+            wall_ns=self._wall_ns,
         )
         self._task = process.start(self._begin_agent(session), "agent")
 

@@ -11,10 +11,13 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from orchestra.aio.rpc.contract import EOF
+from orchestra.aio.rpc.contract import EOF, Call, Context
+from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.base.errors import ApiError
+from orchestra.api.grpc.forwarding import REACH_SECONDS, Forwarding
+from orchestra.base.errors import ApiError, Unavailable
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.store.kv.election import Leader
 from tests.simulation.processes import Process, Timeline
 
 if TYPE_CHECKING:
@@ -24,6 +27,8 @@ T = TypeVar("T")
 
 # The timeout of HTTP/2 keep-alive.
 SILENCE_SECONDS = 3.0
+# When an agent doubts a silent connection, at the latest.
+DOUBT_SECONDS = 1.8
 _LOOK_SECONDS = 0.05
 
 
@@ -112,18 +117,24 @@ class Link:
         self.metadata: Any = None
         # Since when one end is paused.
         self.frozen_at: float | None = None
-        self.over = False
+        self.over = self._is_hung_up = False
         self._network = network
         delay = network.delay_seconds
         self.up: Pipe[wire.AgentMessage] = Pipe(self.server, network.timeline, lambda: delay(node))
         self.down: Pipe[wire.MasterMessage] = Pipe(agent, network.timeline, lambda: delay(node))
+        self._gate = master.agents
         self._serving: asyncio.Task[None] | None = None
+        self._doubt = asyncio.Event()
 
     # For the agent's Session, as on a gRPC stream.
 
     def Session(self, metadata: Any = None) -> "Link":
         self.metadata = metadata
+        self._soon(self.server, self._begin)
         return self
+
+    async def doubted(self) -> None:
+        await self._doubt.wait()
 
     async def write(self, message: wire.AgentMessage) -> None:
         if self.down.ended is not None:
@@ -154,8 +165,11 @@ class Link:
         self._soon(self.server, self._end_call)
 
     def _end_call(self) -> None:
+        self._is_hung_up = True
         if self._serving is not None:
             self._serving.cancel()
+        else:
+            self._network.forget(self)
 
     def reset(self) -> None:
         """The stream ends at the agent."""
@@ -170,9 +184,11 @@ class Link:
         self.reset()
         self.hang_up()
 
-    def silence(self) -> None:
-        """Drops everything silently, until keep-alive fails."""
-        self.up.silent = self.down.silent = True
+    def silence(self, way: str = "both") -> None:
+        """Drops everything silently, until keep-alive fails. way: "up", "down" or "both"."""
+        self.up.silent |= way != "down"
+        self.down.silent |= way != "up"
+        self.agent.loop.call_at_moment(self._network.timeline.now + DOUBT_SECONDS, self._doubt.set)
         moment = self._network.timeline.now + SILENCE_SECONDS
         self.agent.loop.call_at_moment(moment, self._found_silent)
         self.server.loop.call_at_moment(moment, self._end_call)
@@ -181,9 +197,12 @@ class Link:
         self.down.silent = False
         self.down.end(Broken("keep-alive had no answer"))
 
-    def begin(self, gate: AgentsService) -> None:
-        """The master has accepted the connection."""
-        self._serving = self.server.loop.create_task(self._serve(gate), name=f"call/{self.node}")
+    def _begin(self) -> None:
+        """The call arrives at the master."""
+        assert self._gate is not None
+        self._serving = self.server.loop.create_task(self._serve(self._gate), name=f"call/{self.node}")
+        if self._is_hung_up:
+            self.server.loop.call_soon(self._serving.cancel)
 
     async def _serve(self, gate: AgentsService) -> None:
         """Runs the service's generator, as gRPC does."""
@@ -222,6 +241,8 @@ class Wire:
         self.cuts: set[tuple[str, str]] = set()
         self.slow: dict[str, float] = {}
         self.masters: dict[str, Master] = {}
+        # Whether two masters do not reach each other, by their names.
+        self.are_apart: Callable[[str, str], bool] = lambda one, other: False
         self._rng = rng
         self._links: dict[Link, None] = {}
 
@@ -253,18 +274,17 @@ class Wire:
             raise ConnectionRefusedError("no master listens")
         link = Link(self, node, agent, master)
         self._links[link] = None
-        link._soon(link.server, link.begin, master.agents)
         try:
             yield link
         finally:
             link.cancel()
 
-    def cut(self, node: str, master: str) -> None:
-        """Cuts a node from a master silently."""
+    def cut(self, node: str, master: str, way: str = "both") -> None:
+        """Cuts a node from a master silently. No connection is made over a link that carries one way."""
         self.cuts.add((node, master))
         for link in self.links(node):
             if link.master == master:
-                link.silence()
+                link.silence(way)
 
     def partition(self, node: str) -> None:
         """Cuts a node from all masters."""
@@ -286,11 +306,15 @@ class Wire:
                 self.forget(link)
                 if not link.down.silent:
                     link.reset()
+            elif link.agent is process and not link.up.silent:
+                link.hang_up()
 
     def tick(self) -> None:
         """Breaks streams whose other end is paused for too long, as keep-alive does. Called often."""
         now = self.timeline.now
         for link in self.links():
+            if not link.up.silent and self.are_apart(link.node, link.master):
+                link.silence()
             if not (link.agent.stopped or link.server.stopped):
                 link.frozen_at = None
             elif link.frozen_at is None:
@@ -298,3 +322,34 @@ class Wire:
             elif now - link.frozen_at >= SILENCE_SECONDS and not link.over:
                 link.over = True
                 link.cut()
+
+
+class WireForwarding(Forwarding):
+    """A master's way to the leader, for the sessions that it relays."""
+
+    def __init__(
+        self, network: Wire, name: str, process: Process, leader: Callable[[], Leader | None]
+    ) -> None:
+        super().__init__(name, leader)
+        self._network = network
+        self._process = process
+
+    async def reaches_leader(self, context: Context) -> bool:
+        leader = self._leader()
+        master = self._network.masters[leader.address] if leader else None
+        if master is None or master.agents is None:
+            return False
+        if master.stopped or self._network.are_apart(self._name, master.name):
+            await asyncio.sleep(REACH_SECONDS)
+            return False
+        return True
+
+    @contextlib.asynccontextmanager
+    async def session(self, context: Context) -> AsyncIterator[Call]:
+        leader = self._leader()
+        assert leader is not None
+        try:
+            async with self._network.dial(self._name, self._process, leader.address) as link:
+                yield link.Session(((FORWARDED_BY, self._name),))
+        except (Broken, OSError) as error:
+            raise Unavailable(f"the leading master cannot be reached: {error}") from None

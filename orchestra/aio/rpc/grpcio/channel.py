@@ -75,6 +75,9 @@ class GrpcioChannel:
     ) -> "Callable[..., GrpcioCall]":
         return partial(_begin, self._channel.stream_stream(path, request_serializer, response_deserializer))
 
+    async def doubted(self) -> None:
+        await asyncio.Event().wait()
+
     async def connected(self) -> None:
         state = self._channel.get_state(try_to_connect=True)
         while state is not grpc.ChannelConnectivity.READY:

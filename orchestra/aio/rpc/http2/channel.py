@@ -189,6 +189,11 @@ class Http2Channel:
         except CallError as error:
             raise ConnectionRefusedError(f"cannot connect to {self.target}: {error.details}") from None
 
+    async def doubted(self) -> None:
+        """Returns once the server is silent although it was pinged, or the connection is lost."""
+        if self._link is not None:
+            await self._link.doubted()
+
     @property
     def is_connected(self) -> bool:
         """Whether a connection is open."""

@@ -12,11 +12,13 @@ from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.limits import Limits
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.http2.link import Link, Refusal
-from orchestra.aio.rpc.limits import METADATA_BYTES_MAX, Keepalive
+from orchestra.aio.rpc.http2.sockets import is_uploading
+from orchestra.aio.rpc.limits import DOUBT_MS, METADATA_BYTES_MAX, SIGN_INTERVAL_MS, Keepalive
 
 _LIMITS: Final = Limits(
     header_list_bytes_max=METADATA_BYTES_MAX * 2, header_block_bytes_max=METADATA_BYTES_MAX * 2
 )
+_SIGN: Final = b"anybody?"
 
 
 class ClientConnection(Link):
@@ -27,6 +29,8 @@ class ClientConnection(Link):
         self.ready: asyncio.Future[None] = self.loop.create_future()
         self._with_tls = with_tls
         self._leaving = False
+        # When `doubted` sent the ping that is not answered yet.
+        self._asked_at: float | None = None
         # The last stream of which something was written to the socket.
         self._written_to = 0
         # Calls beyond the server's limit of streams.
@@ -41,6 +45,24 @@ class ClientConnection(Link):
         """The TLS handshake has ended. why: it has failed."""
         if why:
             self.lost(why)
+
+    async def doubted(self) -> None:
+        """Returns once a ping is unanswered and nothing else has come for DOUBT_MS, or the connection ends.
+
+        It pings even while it hears the server: a way may carry in one direction only.
+        """
+        while self.transport is not None:
+            now = self.loop.time()
+            if self._asked_at is None:
+                self._asked_at = now
+                self.http2.control.ping(_SIGN)
+                self.flush()
+                await asyncio.sleep(SIGN_INTERVAL_MS / 1000)
+                continue
+            left = max(self._asked_at, self._heard_at) + DOUBT_MS / 1000 - now
+            if left <= 0 and not is_uploading(self.transport):
+                return
+            await asyncio.sleep(max(left, DOUBT_MS / 4000))
 
     def leave(self) -> None:
         """Disconnects once no call is open."""
@@ -113,6 +135,9 @@ class ClientConnection(Link):
         if kind == http2.READY:
             if not self.ready.done():
                 self.ready.set_result(None)
+            return
+        if kind == http2.PONG and value == _SIGN:
+            self._asked_at = None
             return
         if kind == http2.GOING_AWAY:
             self._go_away(value[0])

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import errno
 import socket
+import sys
 from functools import partial
 from typing import Any, Final
 
@@ -14,6 +15,7 @@ from orchestra.aio.rpc.limits import CONNECTIONS_MAX
 _NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 # One packet may be lost, or on its way.
 _UNANSWERED_MAX: Final = 2
+_UPLOAD_BYTES_MIN: Final = 4096
 
 
 def connections_max() -> int:
@@ -34,6 +36,17 @@ def is_acknowledged(transport: asyncio.BaseTransport) -> bool:
     # The first bytes of tcp_info. Probes ask a receiver whose buffer is full. Source: linux/tcp.h.
     _, _, retransmits, probes = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 4)
     return bool(max(retransmits, probes) < _UNANSWERED_MAX)
+
+
+def is_uploading(transport: asyncio.BaseTransport) -> bool:
+    """Whether much is on its way to the other machine, and arrives: a ping would wait behind it."""
+    import fcntl
+    import termios
+
+    if not is_acknowledged(transport):
+        return False
+    queued = fcntl.ioctl(transport.get_extra_info("socket").fileno(), termios.TIOCOUTQ, bytes(4))
+    return int.from_bytes(queued, sys.byteorder) > _UPLOAD_BYTES_MIN
 
 
 async def dial(host: str, port: int) -> socket.socket:

@@ -66,3 +66,10 @@ def test_nodes_that_do_not_reach_a_master_which_runs() -> None:
         "nodes a, b do not reach master m0 at h0:7070, which leads; relayed by m1",
         "node c does not reach master m1 at h1:7070",
     ]
+
+
+def test_a_leader_that_only_the_doctor_misses_is_not_to_be_started() -> None:
+    members = three()
+    members[0].active = False
+    (finding,) = master_findings(members, {})
+    assert finding.problem == "master m0 leads, but this machine does not reach it at h0:7070"

@@ -1,0 +1,180 @@
+"""The agent's connections to masters: it dials them, and finds a better way while a session runs.
+
+A node counts as lost moments after its session has ended at the leader. So the agent leaves a silent
+connection before the keep-alive ends it, and keeps it open until the leader has taken the new session.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from orchestra.aio.racing import STAGGER_SECONDS, first_to_work
+from orchestra.aio.rpc.channel import open_channel
+from orchestra.aio.rpc.contract import CallError
+from orchestra.aio.rpc.services import stub as stub_of
+from orchestra.base.log import get_logger
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.link.masters import Masters
+
+if TYPE_CHECKING:
+    from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
+
+log = get_logger("agent.session")
+
+# What a master that is lost or does not answer raises.
+BROKEN: Final = (CallError, OSError, EOFError)
+# Between two attempts to reach the masters that were missed.
+RETRY_SECONDS: Final = 3.0
+# The longest time that a connection which was left stays open.
+PARKED_SECONDS: Final = 5.0
+# Between two looks whether a single master has got company.
+_ALONE_SECONDS: Final = 10.0
+# A doubt that lasts is confirmed by then.
+_LOOK_SECONDS: Final = 0.01
+
+# Connects to a master's address; leaving the context closes the connection.
+Dial: TypeAlias = Callable[[str], contextlib.AbstractAsyncContextManager["AgentsAsyncStub"]]
+# Returns when the master behind a stub has fallen silent: see Channel.doubted.
+Doubted: TypeAlias = Callable[["AgentsAsyncStub"], Awaitable[None]]
+
+
+@dataclass(slots=True)
+class Way:
+    """A connection to a master. `closing` ends it, and the calls that were added to that."""
+
+    address: str
+    stub: "AgentsAsyncStub"
+    closing: contextlib.AsyncExitStack = field(repr=False)
+
+    async def close(self) -> None:
+        """Closes the connection. Safe to call twice."""
+        await self.closing.aclose()
+
+
+class Ways:
+    """Opens the connections of one session after another.
+
+    doubted: None if silence is left to the keep-alive. has_streams: whether a change of connection would end
+    somebody's log or command. failed: is told of each master that cannot be dialled.
+    """
+
+    def __init__(
+        self,
+        masters: Masters,
+        dial: Dial | None,
+        doubted: Doubted | None,
+        has_streams: Callable[[], bool],
+        failed: Callable[[str, BaseException], None],
+    ) -> None:
+        self._masters = masters
+        self._dial = dial or _dial
+        self._doubted = doubted
+        self._has_streams = has_streams
+        self._failed = failed
+        # The connection that the next session is to take.
+        self._better: Way | None = None
+        self._parked: set[asyncio.Task[None]] = set()
+        self._settled = asyncio.Event()
+
+    async def connect(self, master: str) -> Way:
+        """Connects to `master`, or to another one that answers sooner. Raises: one of BROKEN."""
+        way = await self._first((master, *self._masters.others(master)))
+        self._masters.reached(way.address)
+        return way
+
+    async def _first(self, addresses: Sequence[str]) -> Way:
+        async with asyncio.timeout(self._masters.connect_seconds()):
+            attempts = [partial(self._open, address) for address in addresses]
+            return (await first_to_work(attempts, BROKEN, Way.close))[1]
+
+    async def _open(self, master: str) -> Way:
+        closing = contextlib.AsyncExitStack()
+        try:
+            return Way(master, await closing.enter_async_context(self._dial(master)), closing)
+        except BROKEN as error:
+            self._failed(master, error)
+            raise
+
+    async def leave_if_silent(self, way: Way) -> None:
+        """Returns when the master has fallen silent and another one answers. `take_better` has that one."""
+        while self._doubted is not None:
+            # The agent may learn of other masters later.
+            if not (others := self._masters.others(way.address)):
+                await asyncio.sleep(_ALONE_SECONDS)
+                continue
+            await self._doubted(way.stub)
+            try:
+                found = await self._first(others)
+            except BROKEN:
+                await asyncio.sleep(STAGGER_SECONDS)
+                continue
+            async with found.closing:
+                # The master may have answered meanwhile.
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(_LOOK_SECONDS):
+                        await self._doubted(way.stub)
+                    log.warning("the master is silent: turning to another one", master=way.address)
+                    self._better = self._better or replace(found, closing=found.closing.pop_all())
+                    return
+        await asyncio.Event().wait()
+
+    async def return_to_leader(self, leader: str, changed: Callable[[], None]) -> None:
+        """Dials the missed masters now and then. Returns when the session is better off at `leader`.
+
+        leader: the one that the session is relayed to, or "". changed: is called when fewer are missed.
+        """
+        missed = self._masters.missed
+        while missed or leader:
+            await asyncio.sleep(RETRY_SECONDS)
+            for address in sorted(missed | ({leader} if leader and not self._has_streams() else set())):
+                try:
+                    found = await self._first((address,))
+                except BROKEN:
+                    continue
+                if address in missed:
+                    log.info("this node reaches a master again", master=address)
+                    missed.discard(address)
+                    changed()
+                if address == leader and not self._has_streams() and self._better is None:
+                    self._better = found
+                    return
+                await found.close()
+        await asyncio.Event().wait()
+
+    def take_better(self, old: Way) -> Way | None:
+        """The connection for the next session, if one was found. Then `old` stays open until `settled`."""
+        better, self._better = self._better, None
+        if better is not None:
+            self._masters.leave(old.address, better.address)
+            self._settled.clear()
+            task = asyncio.get_running_loop().create_task(self._park(old.closing.pop_all()), name="parked")
+            self._parked.add(task)
+            task.add_done_callback(self._parked.discard)
+        return better
+
+    async def _park(self, closing: contextlib.AsyncExitStack) -> None:
+        async with closing:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(PARKED_SECONDS):
+                    await self._settled.wait()
+
+    def settled(self) -> None:
+        """The leader has taken a new session: the connections that were left are closed."""
+        self._settled.set()
+
+    async def aclose(self) -> None:
+        """Closes all connections but that of the session."""
+        self.settled()
+        if self._better is not None:
+            await self._better.close()
+        await asyncio.gather(*self._parked)
+
+
+@contextlib.asynccontextmanager
+async def _dial(master: str) -> AsyncIterator["AgentsAsyncStub"]:
+    async with open_channel(master, session=True) as channel:
+        await channel.connected()
+        yield stub_of(channel, wire.DESCRIPTOR.services_by_name["Agents"])
