@@ -7,17 +7,14 @@ import os
 from pathlib import Path
 
 from orchestra.store.mvcc.model import Put
-from orchestra.store.persistence.wal import SEGMENT_BYTES
+from orchestra.store.persistence.wal import ALLOCATE_BYTES
 from scripts.chaos_scenarios.calls import Endpoint, NoAnswer
 from scripts.chaos_scenarios.trial import Scenario, Trial
 
 DISK_BYTES = 160 * 1024 * 1024
-# The log allocates segments of this size. With a full disk it can still fill the present one.
-LOG_BYTES = SEGMENT_BYTES
 VALUE_BYTES = 512 * 1024
 # More values would exceed the history that the store keeps, and the checks read all of it.
 ROUNDS_MAX = 3
-NO_SPACE = "database space exceeded"
 RETRY_SECONDS = 0.05
 # For the leader to report the full disk. It polls the others every 2 seconds.
 REPORTED_SECONDS = 20.0
@@ -65,18 +62,15 @@ async def wait_until_reported(trial: Trial, victim: str) -> None:
 
 
 async def use_up_log(trial: Trial, victim: str) -> None:
-    """Writes until the master's log segment is full and it refuses writes for lack of space."""
+    """Writes more than the master's log has allocated ahead. The master passes these writes on."""
     at = Endpoint(f"filler {trial.faults}", trial.cluster.etcd(victim), trial.workload.call_log)
     try:
-        for number in range(LOG_BYTES // VALUE_BYTES + 8):
+        for number in range(2 * ALLOCATE_BYTES // VALUE_BYTES + 2):
             value = f"filler {trial.faults} {number} ".encode().ljust(VALUE_BYTES, b".")
             try:
                 await at.put(Put(b"filler", value))
             except NoAnswer as refusal:
-                if NO_SPACE in str(refusal):
-                    return
-                await asyncio.sleep(RETRY_SECONDS)
-        trial.findings.violations.append(f"{victim} accepted all writes with a full disk")
+                trial.findings.violations.append(f"{victim} took no write with a full disk: {refusal}")
     finally:
         await at.close()
 

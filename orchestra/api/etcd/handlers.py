@@ -38,7 +38,7 @@ Stream = Callable[[Any, Context], Awaitable[None]]
 _STOPPED: Final = "etcdapi: server stopped"
 _NO_LEADER: Final = "etcdapi: no leader"
 
-# The metadata with which a client asks to end its stream when there is no leader.
+# The metadata with which a client asks for an error, also within a stream, when there is no leader.
 _REQUIRES_LEADER: Final = ("hasleader", "true")
 # Streams that require a leader end after this many checks without one, so they survive an election.
 CHECK_SECONDS: Final = 0.5
@@ -75,6 +75,8 @@ class MethodFactory:
         self, behave: Unary, request: type[Message] | None
     ) -> Callable[[Any, Context], Awaitable[Any]]:
         async def call(data: bytes, context: Context) -> Any:
+            if _REQUIRES_LEADER in context.invocation_metadata() and not self._backend.status().leader:
+                await context.abort(*NO_LEADER)
             try:
                 # Decoded here, so that an invalid message gets etcd's error.
                 return await behave(data if request is None else decoded(request, data))

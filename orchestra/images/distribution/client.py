@@ -2,13 +2,15 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, Self, TypeVar
 
 from yarl import URL
 
+from orchestra.aio.racing import first_to_work
 from orchestra.aio.rpc.metadata import HAS_OTHERS
 from orchestra.aio.waiting import to_its_end
 from orchestra.images.distribution.endpoints import Endpoint
@@ -49,7 +51,10 @@ class Registry:
     """
 
     def __init__(self, endpoints: Sequence[Endpoint]) -> None:
-        if len(endpoints) > 1 and all(each.in_cluster for each in endpoints):
+        # Whether these are several masters, of which none has been chosen yet.
+        self._is_to_choose = len(endpoints) > 1 and all(each.in_cluster for each in endpoints)
+        self._choosing = asyncio.Lock()
+        if self._is_to_choose:
             endpoints = [replace(each, headers=(*each.headers, HAS_OTHERS)) for each in endpoints]
         self._sessions = [Session(each) for each in endpoints]
 
@@ -102,6 +107,7 @@ class Registry:
     async def blob(self, repository: str, blob: Descriptor, offset: int = 0) -> AsyncGenerator[bytes, None]:
         """Yields a blob's bytes from `offset` on, and resumes after breaks. The caller checks the digest."""
         fruitless = breaks = 0
+        await self._choose()
         while offset < blob.size:
             session = self._sessions[0]
             url = session.url(f"{repository}/blobs/{blob.digest}")
@@ -213,7 +219,19 @@ class Registry:
 
         return await self._any(read)
 
+    async def _choose(self) -> None:
+        """Puts the master first that answers first: one that is frozen or off would cost a whole timeout."""
+        async with self._choosing:
+            if not self._is_to_choose:
+                return
+            self._is_to_choose, sessions = False, self._sessions
+            # If none answers, the request itself says why.
+            with suppress(RegistryError):
+                at, _ = await first_to_work([partial(_greet, each) for each in sessions], (RegistryError,))
+                self._sessions = [*sessions[at:], *sessions[:at]]
+
     async def _any(self, attempt: Callable[[Session], Awaitable[T]]) -> T:
+        await self._choose()
         errors = []
         for session in self._sessions:
             try:
@@ -227,6 +245,16 @@ class Registry:
 
     def _demote(self, session: Session) -> None:
         self._sessions = [*(each for each in self._sessions if each is not session), session]
+
+
+async def _greet(session: Session) -> None:
+    """Returns once a server has given an answer that another one would give too. Raises: RegistryError."""
+    try:
+        async with session.request("GET", session.url(""), ""):
+            pass
+    except RegistryError as error:
+        if error.is_transient:
+            raise
 
 
 async def download(

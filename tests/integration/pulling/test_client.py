@@ -1,5 +1,6 @@
 """Tokens, redirects, proxies, breaks, and passwords of Debian's registry."""
 
+import asyncio
 import json
 import subprocess
 from dataclasses import replace
@@ -71,6 +72,20 @@ async def test_a_blob_is_resumed_with_and_without_ranges(registry, other):
         assert b"".join([each async for each in client.blob("a", blob, HALF)]) == BASE[HALF:]
         with pytest.raises(FormatError, match="sends more than"):
             await client.read_blob("a", blob._replace(size=5))
+
+
+async def test_a_frozen_master_is_asked_for_nothing_but_a_greeting(registry, other):
+    blob, asked, thawed = parse_descriptor(registry.add("", BASE)), [], asyncio.Event()
+
+    async def frozen(request):
+        asked.append(request.path)
+        await thawed.wait()
+
+    other.guard = frozen
+    async with Registry([master_endpoint(each.address, None) for each in (other, registry)]) as client:
+        assert await client.read_blob("a", blob) == BASE
+    thawed.set()
+    assert set(asked) <= {"/v2/"}
 
 
 async def test_a_manifest_has_to_match_its_digest(registry):

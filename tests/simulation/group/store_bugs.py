@@ -98,9 +98,9 @@ def takes_a_proposal_twice(patches: Patches) -> None:
 def proposes_anew_without_knowing(patches: Patches) -> None:
     update = RoleTracker.update
 
-    def impatient(self: RoleTracker, is_blocked: bool) -> bool:
+    def impatient(self: RoleTracker) -> bool:
         before = self._seen
-        changed = update(self, is_blocked)
+        changed = update(self)
         if before is not None and before[0] != self._core.term:
             self._requests.proposals.term_applied(self._core.term)
         return changed

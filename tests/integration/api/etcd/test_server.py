@@ -106,6 +106,8 @@ async def test_streams_that_require_a_leader_end_without_one(
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await stream.read()
     assert caught.value.details() == "etcdserver: no leader"
+    with pytest.raises(grpc.aio.AioRpcError, match="etcdserver: no leader"):
+        await rpc.KVStub(channel).Put(pb.PutRequest(key=b"b"), metadata=metadata)
     refused = rpc.WatchStub(channel).Watch(metadata=metadata)
     assert (await failure(refused))[1] == "etcdserver: no leader"
     assert not other.done()
