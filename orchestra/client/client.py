@@ -389,12 +389,6 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
             lambda endpoint: endpoint.cluster.Version, api.VersionRequest(), write=False, timeout=timeout
         )
 
-    async def status(self, *, timeout: float | None = None) -> api.ClusterStatusResponse:
-        """The leading master's status."""
-        return await self._connection.unary(
-            lambda endpoint: endpoint.cluster.Status, api.ClusterStatusRequest(), write=False, timeout=timeout
-        )
-
 
 def _number(kind: Kind | str) -> api.Kind.ValueType:
     return api.Kind.ValueType(kind_of_argument(kind).number)

@@ -17,6 +17,15 @@ class MastersCalls:
 
     _connection: Connection
 
+    async def status(
+        self, *, timeout: float | None = None, try_masters: bool = False
+    ) -> api.ClusterStatusResponse:
+        """The leading master's status. try_masters: nodes dial every master first, to complete `detours`."""
+        request = api.ClusterStatusRequest(try_masters=try_masters)
+        return await self._connection.unary(
+            lambda endpoint: endpoint.cluster.Status, request, write=False, timeout=timeout
+        )
+
     async def members(self, *, timeout: float | None = None) -> api.MembersResponse:
         """The masters, and which one leads.
 

@@ -46,7 +46,8 @@ class Masters:
         self._confirmed = ""
         # Whether `lost` has only been overtaken on the way to it, so that it gets another chance.
         self._may_be_slow = False
-        # Masters that led and were not reached, until they are again.
+        # The addresses that a master has sent last, and those of them that were not reached when last tried.
+        self.announced: Sequence[str] = ()
         self.missed: set[str] = set()
         # The leader that the last session was relayed to, or "".
         self._relayed_to = ""
@@ -111,6 +112,7 @@ class Masters:
         # Replaces addresses of earlier masters, but keeps those of the settings.
         valid = [address for address in addresses if _is_address(address)]
         self._known = list(dict.fromkeys((*self._known[: self._own], *valid)))[:_KNOWN_MAX]
+        self.announced = valid[:_KNOWN_MAX]
         self.missed &= set(self._known)
 
     def accepted(self, address: str, relayed_to: str) -> None:

@@ -113,7 +113,7 @@ class MasterSession:
         self._warned: set[tuple[str, str]] = set()
         self._goodbye: wire.Goodbye | None = None
         self._said_goodbye = asyncio.Event()
-        self._heartbeat_now = self._reconnect = self._replacing = False
+        self._heartbeat_now = self._reconnect = self._replacing = self._has_tried_masters = False
 
     @property
     def connected(self) -> bool:
@@ -145,7 +145,8 @@ class MasterSession:
         self.registration.lease_wanted = True
         self._beat_now()
 
-    def _beat_now(self) -> None:
+    def _beat_now(self, has_tried_masters: bool = False) -> None:
+        self._has_tried_masters |= has_tried_masters
         self._heartbeat_now = True
         self._wake.set()
 
@@ -268,7 +269,9 @@ class MasterSession:
             sending,
             receiving,
             loop.create_task(self._ways.leave_if_silent(way), name="session-doubt"),
-            loop.create_task(self._ways.return_to_leader(relayed_to, self._beat_now), name="session-return"),
+            loop.create_task(
+                self._ways.retry_masters(master, relayed_to, self._beat_now), name="session-retry"
+            ),
         )
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
@@ -299,6 +302,8 @@ class MasterSession:
                     self._masters.welcomed(message.welcome.masters)
                     self.registration.masters = tuple(message.welcome.masters)
                     self.registration.notify()
+                    if message.welcome.try_masters:
+                        self._ways.try_all()
                 case "heard":
                     self.registration.acknowledged(int(message.heard.asked_ns))
                 case "drained":
@@ -365,6 +370,7 @@ class MasterSession:
     def _heartbeat(self) -> wire.Heartbeat:
         heartbeat = self._handler.heartbeat()
         heartbeat.unreached_masters[:] = sorted(self._masters.missed)
+        heartbeat.tried_masters, self._has_tried_masters = self._has_tried_masters, False
         if self.registration.lease_wanted:
             heartbeat.asked_ns = self.registration.now()
         return heartbeat

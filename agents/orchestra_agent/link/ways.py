@@ -78,6 +78,7 @@ class Ways:
         self._better: Way | None = None
         self._parked: set[asyncio.Task[None]] = set()
         self._settled = asyncio.Event()
+        self._is_asked = asyncio.Event()
 
     async def connect(self, master: str) -> Way:
         """Connects to `master`, or to another one that answers sooner. Raises: one of BROKEN."""
@@ -117,32 +118,54 @@ class Ways:
                     async with asyncio.timeout(_LOOK_SECONDS):
                         await self._doubted(way.stub)
                     log.warning("the master is silent: turning to another one", master=way.address)
-                    self._better = self._better or replace(found, closing=found.closing.pop_all())
+                    await self._choose(replace(found, closing=found.closing.pop_all()))
                     return
         await asyncio.Event().wait()
 
-    async def return_to_leader(self, leader: str, changed: Callable[[], None]) -> None:
+    def try_all(self) -> None:
+        """Has `retry_masters` dial every master now."""
+        self._is_asked.set()
+
+    async def retry_masters(self, current: str, leader: str, report: Callable[[bool], None]) -> None:
         """Dials the missed masters now and then. Returns when the session is better off at `leader`.
 
-        leader: the one that the session is relayed to, or "". changed: is called when fewer are missed.
+        current: the session's master. leader: the one that it is relayed to, or "". report: is called when
+        others are missed than before, and with True after `try_all`.
         """
-        missed = self._masters.missed
-        while missed or leader:
-            await asyncio.sleep(RETRY_SECONDS)
-            for address in sorted(missed | ({leader} if leader and not self._has_streams() else set())):
+        masters = self._masters
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(RETRY_SECONDS if masters.missed or leader else None):
+                    await self._is_asked.wait()
+            is_asked = self._is_asked.is_set()
+            self._is_asked.clear()
+            addresses = sorted(set(masters.announced) - {current} if is_asked else masters.missed)
+            reached = await asyncio.gather(*map(self._reaches, addresses))
+            before = masters.missed
+            masters.missed = {address for address, yes in zip(addresses, reached, strict=True) if not yes}
+            if is_asked or masters.missed != before:
+                report(is_asked)
+            if leader and leader not in masters.missed and not is_asked and not self._has_streams():
                 try:
-                    found = await self._first((address,))
+                    found = await self._first((leader,))
                 except BROKEN:
+                    masters.missed.add(leader)
                     continue
-                if address in missed:
-                    log.info("this node reaches a master again", master=address)
-                    missed.discard(address)
-                    changed()
-                if address == leader and not self._has_streams() and self._better is None:
-                    self._better = found
-                    return
-                await found.close()
-        await asyncio.Event().wait()
+                log.info("this node reaches the leader again", leader=leader)
+                await self._choose(found)
+                return
+
+    async def _reaches(self, address: str) -> bool:
+        try:
+            await (await self._first((address,))).close()
+        except BROKEN:
+            return False
+        return True
+
+    async def _choose(self, found: Way) -> None:
+        before, self._better = self._better, found
+        if before is not None:
+            await before.close()
 
     def take_better(self, old: Way) -> Way | None:
         """The connection for the next session, if one was found. Then `old` stays open until `settled`."""

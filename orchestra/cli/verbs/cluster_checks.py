@@ -92,7 +92,7 @@ class ClusterChecks:
 
     async def _contents(self, versions: dict[str, str]) -> None:
         client = self._session.client
-        if status := await self._ask("the master's parts", client.status()):
+        if status := await self._ask("the master's parts", client.status(try_masters=True)):
             self.findings += cluster.actor_findings(status)
             self.findings += masters.detour_findings(status.detours, self._members)
         nodes = await self._ask("the nodes", client.list(NODE))

@@ -4,8 +4,7 @@ It owns the sessions and shares what they need. It runs on one event loop, and k
 """
 
 import asyncio
-from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -23,6 +22,7 @@ from orchestra.control.agents.node_ranges import NodeRanges
 from orchestra.control.agents.node_status import NodeStatusWriter
 from orchestra.control.agents.outbox import Outbox
 from orchestra.control.agents.pod_reports import WRITES_AT_ONCE, PodReportWriter
+from orchestra.control.agents.reach import Reach
 from orchestra.control.agents.registration import refusal, refused_message, write_node
 from orchestra.control.agents.relays import Relays
 from orchestra.control.agents.restores import restore_orders
@@ -38,7 +38,6 @@ from orchestra.objects.kinds import NODE, ApiObject
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.machines import CONNECT_AGENT
 from orchestra.store.events import Recorder
@@ -88,6 +87,7 @@ class AgentHub:
         self._masters = masters
         self._lease_ms = lease_ms
         self._sessions = Sessions(liveness, objects.clock)
+        self.reach = Reach(self._sessions, objects.rng)
         self._draining = DrainNotifier(self._sessions, objects.clock)
         self._feed = Feed(informers, self._sessions, self._draining)
         self.tags = TagFeed(objects.store, self._sessions)
@@ -123,22 +123,6 @@ class AgentHub:
         """The open session of a node's agent; None when it is closing."""
         session = self._sessions.get(node)
         return None if session is None or session.outbox.closed else session
-
-    def detours(self) -> Iterator[api.Detour]:
-        """The connected nodes that do not reach a master."""
-        for session in self._sessions:
-            if session.heartbeat is not None and (unreached := session.heartbeat.unreached_masters):
-                known = [address for address in session.masters if address in unreached]
-                yield api.Detour(node=session.node, unreached=known, relay=session.relay)
-
-    def relaying_masters(self) -> list[str]:
-        """If no node reaches this master: those that relay the sessions, the busiest first. Else none."""
-        counts: Counter[str] = Counter()
-        for session in self._sessions:
-            if not session.relay or session.heartbeat is None or not session.heartbeat.unreached_masters:
-                return []
-            counts[session.relay] += 1
-        return [name for name, _ in counts.most_common()]
 
     def is_on_its_way(self, node: str) -> bool:
         """Whether an agent without a session lacks it only because the leader changes."""
@@ -286,6 +270,8 @@ class AgentHub:
         session.clock.translate_received(message, self._objects.clock.wall_ns())
         if kind == "heartbeat":
             session.heartbeat = message.heartbeat
+            if message.heartbeat.tried_masters:
+                session.has_tried_masters.set()
             self.liveness.heartbeat(node, self._objects.clock.monotonic_ns())
             if (masters := tuple(self._masters())) != session.masters:
                 # An agent that has joined a lone master would not know where else to go.

@@ -56,6 +56,8 @@ class AgentSession:
         self.spawner_calls = False
         # Other instances that have asked for this node's name, and when each did first (monotonic).
         self.rivals: dict[str, int] = {}
+        # Set when the agent has answered the last request to dial every master.
+        self.has_tried_masters = asyncio.Event()
         self.ended = asyncio.Event()
         self._renewal: asyncio.Task[None] | None = None
 

@@ -9,6 +9,8 @@ SLOW_SECONDS: Final = 1.0
 MEMORY_SECONDS: Final = 60.0
 # A disk hangs if one write takes this long.
 HANGS_SECONDS: Final = 5.0
+# How often to call `look` during a write. If a call comes much later, the process stood still, not its disk.
+LOOK_SECONDS: Final = 0.25
 
 
 class DiskPace:
@@ -20,12 +22,17 @@ class DiskPace:
         self.slow_writes = 0
         self.seconds = 0.0
         self._began: float | None = None
+        self._looked = 0.0
         # When each recent slow write ended, and how long it took.
         self._slow: deque[tuple[float, float]] = deque(maxlen=int(MEMORY_SECONDS / SLOW_SECONDS))
 
     def begin(self, now: float) -> None:
         """A write begins."""
-        self._began = now
+        self._began = self._looked = now
+
+    def look(self, now: float) -> None:
+        """The write is still under way."""
+        self._began, self._looked = now - self.waiting(now), now
 
     def end(self, now: float) -> float:
         """The write has ended. Returns how long it took."""
@@ -39,7 +46,7 @@ class DiskPace:
 
     def waiting(self, now: float) -> float:
         """How long the write under way has taken so far; 0 if there is none."""
-        return 0.0 if self._began is None else now - self._began
+        return 0.0 if self._began is None else min(now, self._looked + 2 * LOOK_SECONDS) - self._began
 
     def slowest(self, now: float) -> float:
         """The longest recent write, the one under way included; 0 if none was slow."""

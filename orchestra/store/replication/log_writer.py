@@ -10,7 +10,7 @@ from orchestra.store.persistence.errors import DiskFull
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.model import Entry, EntryKind, Ready, Role
 from orchestra.store.replication.conditions import DISK_FULL, Condition, disk_hangs, slow_disk
-from orchestra.store.replication.disk_pace import HANGS_SECONDS, SLOW_SECONDS, DiskPace
+from orchestra.store.replication.disk_pace import HANGS_SECONDS, LOOK_SECONDS, SLOW_SECONDS, DiskPace
 from orchestra.store.replication.io import IoThread
 from orchestra.store.replication.journal import Journal
 from orchestra.store.replication.proposals import Proposals, stamp_of
@@ -50,6 +50,8 @@ class LogWriter:
         self.disk_full = ""
         self.pace = DiskPace()
         self._time = asyncio.get_running_loop().time
+        self._call_later = asyncio.get_running_loop().call_later
+        self._timer: asyncio.TimerHandle
         self._warn_at = 0.0
 
     @property
@@ -72,13 +74,10 @@ class LogWriter:
 
         Raises: StorageError.
         """
-        journal = self._journal
         while True:
-            self.pace.begin(self._time())
             try:
-                await self._io.run(lambda: journal.append(ready.hard_state, ready.entries, ready.must_sync))
+                await self._append(ready)
             except DiskFull as error:
-                self._measure()
                 # Writes are refused only if the others cannot commit them without this disk.
                 core = self._core
                 is_needed = not core.has_interim or (core.role is Role.LEADER and not core.is_dispensable)
@@ -94,7 +93,6 @@ class LogWriter:
                     return False
                 except TimeoutError:
                     continue
-            self._measure()
             self.disk_full = ""
             if self.is_blocked:
                 self.is_blocked = False
@@ -102,6 +100,20 @@ class LogWriter:
                 log.info("the disk has space again")
                 self._changed()
             return True
+
+    async def _append(self, ready: Ready) -> None:
+        journal = self._journal
+        self.pace.begin(self._time())
+        self._timer = self._call_later(LOOK_SECONDS, self._look)
+        try:
+            await self._io.run(lambda: journal.append(ready.hard_state, ready.entries, ready.must_sync))
+        finally:
+            self._timer.cancel()
+            self._measure()
+
+    def _look(self) -> None:
+        self.pace.look(self._time())
+        self._timer = self._call_later(LOOK_SECONDS, self._look)
 
     def _measure(self) -> None:
         now = self._time()

@@ -22,7 +22,7 @@ def leader(world: World) -> Master:
 def detours(world: World) -> dict[str, tuple[list[str], str]]:
     plane = leader(world).control_plane
     assert plane is not None
-    return {each.node: (list(each.unreached), each.relay) for each in plane.hub.detours()}
+    return {each.node: (list(each.unreached), each.relay) for each in plane.hub.reach.detours()}
 
 
 async def with_pods(world: World) -> None:
@@ -107,6 +107,24 @@ def test_a_relayed_node_that_dies_is_missed_as_soon_as_any_other(silently: bool)
         assert not plane.liveness.nodes()["n1"].connected
 
     play(story, masters=3)
+
+
+def test_a_node_that_misses_a_follower_says_so_when_it_is_asked_and_until_that_is_over() -> None:
+    async def story(world: World) -> None:
+        await with_pods(world)
+        first = leader(world)
+        follower = next(master for master in world.masters.nodes.values() if master is not first)
+        assert first.process is not None
+        assert first.control_plane is not None
+        world.network.cut("n1", follower.name)
+        asking = first.process.start(first.control_plane.hub.reach.try_masters(), "doctor")
+        await world.until(wants(asking.done, "the answers"), 4.0)
+        assert detours(world) == {"n1": ([follower.address], "")}
+        world.network.join("n1")
+        await world.sleep(7.0)
+        assert not detours(world)
+
+    play(story, masters=3, seeds=range(1, 2))
 
 
 def test_a_leader_that_no_node_reaches_hands_over_once() -> None:

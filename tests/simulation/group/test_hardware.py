@@ -213,3 +213,20 @@ def test_a_member_with_a_full_disk_keeps_only_so_much_in_memory_and_catches_up_l
         assert not member_of(full).contact.problem
 
     play(scene, 1)
+
+
+def test_a_process_that_stood_still_during_a_write_does_not_blame_its_disk() -> None:
+    async def scene(world: World) -> None:
+        leader = await quiet(world)
+        node = next(node for node in world.up() if node is not leader)
+        assert node.process is not None
+        node.disk.hangs = True
+        Caller(world, leader, write)
+        await asyncio.sleep(0.1)
+        node.process.stopped = True
+        await asyncio.sleep(10.0)
+        node.disk.hangs = node.process.stopped = False
+        await asyncio.sleep(1.0)
+        assert not reason_of(node)
+
+    play(scene, 1)
