@@ -230,9 +230,8 @@ class LeaderRunner:
             try:
                 self._leader_tasks(supervisor, plane.recorder)
                 self._maintenance(plane, supervisor)
-                await first_of(term.over(), plane.run(supervisor, self._agents, self._cluster()))
                 if self._members is not None:
                     supervisor.start("reach", partial(leave_when_unreached, plane.hub, self._members))
-                await first_of(term.over(), plane.run(supervisor, self._agents))
+                await first_of(term.over(), plane.run(supervisor, self._agents, self._cluster()))
             finally:
                 self.control_plane = self._supervisor = None
