@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from orchestra.objects.pods.network import FIREWALL, POD_NETWORK
-from orchestra.objects.pods.path_faults import Fault, describe
+from orchestra.objects.pods.path_faults import Fault, Trouble, describe
 from orchestra.pb import core
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.network.peers import Paths
@@ -18,12 +18,13 @@ def host_network(why: str) -> core.NodeCondition:
 
 
 def pod_network(
-    layout: Layout, paths: Paths, error: str, firewall: str, faults: Sequence[Fault]
+    layout: Layout, paths: Paths, error: str, firewall: str, faults: Sequence[Fault], deaf: Sequence[str]
 ) -> core.NodeCondition:
     """Returns the condition of a node that has a pod network.
 
-    `error` says why the node's rules cannot be changed, and `firewall` what that drops; each may be "". The
-    message does not count the other nodes, because each node that joins would then change every Node object.
+    `error` says why the node's rules cannot be changed, and `firewall` what that drops; each may be "".
+    `deaf` are nodes that are not ready, which is no fault of this one. The message does not count the other
+    nodes, because each node that joins would then change every Node object.
     """
     if error:
         message = f"Services do not follow changes on this node: {error}"
@@ -44,6 +45,8 @@ def pod_network(
         parts.append("the network drops packets with pods' addresses, so they take the tunnel")
     if any(way.mtu for way in paths.ways.values()):
         parts.append("the network carries only smaller packets than the node's device")
+    if deaf:
+        parts.append(describe(Fault(Trouble.PacketsDoNotArrive, name) for name in deaf)[1])
     if paths.unreachable:
         parts.append(f"no route leads to {_some(paths.unreachable)}")
     message = "; ".join(filter(None, [*parts, paths.error]))

@@ -114,7 +114,7 @@ class NodeNetwork:
             return condition.host_network(self._why_not)
         layout, routes = self.pods.layout, self._routes
         return condition.pod_network(
-            layout, routes.paths, self._rules.error, self._firewall.problem, routes.faults
+            layout, routes.paths, self._rules.error, self._firewall.problem, routes.faults, routes.deaf_nodes
         )
 
     async def open(self, stored: bytes, *, has_pods: bool) -> None:

@@ -68,6 +68,11 @@ class NodeRoutes:
         """What is broken between this node and others."""
         return self._checks.faults() if self._checks is not None else []
 
+    @property
+    def deaf_nodes(self) -> list[str]:
+        """The nodes that are not ready because they receive nothing."""
+        return self._checks.deaf_nodes() if self._checks is not None else []
+
     def alarm(self) -> None:
         """Tries the paths at once, because there is a sign that a node is out of reach."""
         if self._checks is not None:

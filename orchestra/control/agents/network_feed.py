@@ -25,7 +25,7 @@ def _entry(obj: agent.OrderedObject, *, removed: bool = False) -> bytes:
     return agent.Orders(orders=[agent.Order(object=obj, removed=removed)]).SerializeToString()
 
 
-def _is_awake(node: core.Node) -> bool:
+def is_awake(node: core.Node) -> bool:
     """Whether other nodes may expect answers to their probes."""
     conditions = {each.type: each for each in node.status.conditions}
     is_ready = "Ready" in conditions and conditions["Ready"].status == "True"
@@ -42,7 +42,7 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         vxlan=labels.get(NETWORK_LABEL) == VXLAN,
         zone=labels.get(ZONE_LABEL, ""),
         why_no_cidrs=why_no_cidrs,
-        is_awake=_is_awake(node),
+        is_awake=is_awake(node),
     )
     return agent.OrderedObject(node_network=network)
 

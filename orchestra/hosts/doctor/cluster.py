@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.hosts.doctor.findings import Finding, some
 from orchestra.hosts.doctor.group import NEW_MACHINE_ID
-from orchestra.hosts.doctor.paths import path_findings
+from orchestra.hosts.doctor.paths import deaf_nodes, path_findings
 from orchestra.objects.pods.path_faults import Trouble
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
@@ -38,7 +38,12 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
             "run `orchestra agent --join STRING` on a machine; `orchestra token create` prints the string"
         )
         yield Finding("the cluster has no node, so no pod runs", remedy, True)
-    if away := [node.metadata.name for node in nodes if not _is_ready(node)]:
+    ready = list(filter(_is_ready, nodes))
+    away = [node.metadata.name for node in nodes if not _is_ready(node)]
+    if deaf := [name for name in deaf_nodes(ready) if name in away]:
+        problem = f"{_nodes_are(deaf)} not ready: packets have come from there, but none arrives there"
+        yield Finding(problem, "check the machine's cable, switch port and firewall", False)
+    if away := [name for name in away if name not in deaf]:
         remedy = (
             f"switch the machine on and {_THERE}; if it is gone for good: `orchestra delete node {away[0]}`"
         )
@@ -46,7 +51,6 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     if cordoned := [node.metadata.name for node in nodes if node.spec.unschedulable]:
         remedy = f"when the maintenance is over, run `orchestra uncordon {cordoned[0]}`"
         yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, False)
-    ready = list(filter(_is_ready, nodes))
     yield from _conditions(ready)
     yield from path_findings(ready)
     yield from _copies(ready)

@@ -42,20 +42,26 @@ _LOSS_OF_A_PAIR: Final = (
 )
 
 
-def path_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
-    """Yields the faults between these nodes, which are the ready ones.
+def deaf_nodes(ready: Sequence[core.Node]) -> list[str]:
+    """Returns the names of the nodes that are not ready, although the ready ones have heard them send."""
+    heard = {fault.peer for _, fault in _said(ready) if fault.trouble is Trouble.PacketsDoNotArrive}
+    return sorted(heard - {node.metadata.name for node in ready})
+
+
+def _said(nodes: Sequence[core.Node]) -> Iterator[tuple[str, Fault]]:
+    for node in nodes:
+        for each in node.status.conditions:
+            if each.type == POD_NETWORK:
+                yield from ((node.metadata.name, fault) for fault in faults_in(each.message))
+
+
+def path_findings(ready: Sequence[core.Node]) -> Iterator[Finding]:
+    """Yields the faults between the ready nodes.
 
     Both ends of a path report it, so the node that has the most broken paths is named as the common cause.
     """
-    names = {node.metadata.name for node in nodes}
-    said = [
-        (node.metadata.name, fault)
-        for node in nodes
-        for each in node.status.conditions
-        if each.type == POD_NETWORK
-        for fault in faults_in(each.message)
-        if fault.peer in names
-    ]
+    names = {node.metadata.name for node in ready}
+    said = [(node, fault) for node, fault in _said(ready) if fault.peer in names]
     explained: set[frozenset[str]] = set()
     for trouble in Trouble:
         left = [each for each in said if each[1].trouble is trouble and _pair(*each) not in explained]

@@ -31,6 +31,8 @@ _ASLEEP_PAUSE_S: Final = 10.0
 _TUNNELS_TO_PRESUME: Final = 3
 # A tunnel that is silent for this many samples is left, because the routes may work by now.
 _TUNNEL_PATIENCE: Final = 4
+# A node that receives nothing soon stops sending too, because its ARP fails. It counts as deaf for this long.
+_DEAF_S: Final = 600.0
 
 
 @dataclass(slots=True)
@@ -49,13 +51,15 @@ class _State:
     rests_until: float = 0.0
     # Whether the masters saw the other node alive when the path was last examined.
     was_awake: bool = False
+    # The loop's time until which the other node counts as one that sends but does not receive.
+    deaf_until: float = 0.0
 
 
 class PathChecks:
     """Finds the way to each other node, and what is broken.
 
     `is_awake` says whether the masters see a node ready and able to answer: only then is its silence a
-    fault. `changed` is called when `ways`, `faults` or `silent_nodes` may have changed.
+    fault. `changed` is called when `ways` or one of the verdicts may have changed.
     """
 
     def __init__(
@@ -100,6 +104,10 @@ class PathChecks:
         """Returns what is broken between this node and others that are awake."""
         found = (state.health.fault for state in self._suspects.values() if state.health and state.was_awake)
         return [fault for fault in found if fault is not None]
+
+    def deaf_nodes(self) -> list[str]:
+        """Returns the nodes that the masters take for off, but that sent after they had stopped answering."""
+        return [each.path.node for each in self._suspects.values() if each.deaf_until and not each.was_awake]
 
     def silent_nodes(self) -> set[str]:
         """Returns the nodes that ought to answer, and do not."""
@@ -170,7 +178,7 @@ class PathChecks:
         before, state.answers = state.answers, answers
         state.has_answered |= answers
         if answers and before is False:
-            state.rests_until = 0
+            state.rests_until = state.deaf_until = 0
         if (before is False) == answers:
             self._changed()
 
@@ -225,10 +233,12 @@ class PathChecks:
         self._note(state, answers=not sample.is_silent)
         is_too_narrow = sample.loses_large and not await self._narrow(state)
         health = state.health = state.health or Health(path.node)
-        before = health.fault
+        before, now = (health.fault, state.deaf_until), asyncio.get_running_loop().time()
+        if sample.is_one_way or now > state.deaf_until:
+            state.deaf_until = now + _DEAF_S if sample.is_one_way else 0
         health.add(sample, is_near=path.is_near, is_too_narrow=is_too_narrow)
         self._choose_way(state, sample, health)
-        if health.fault != before:
+        if (health.fault, state.deaf_until) != before:
             self._changed()
         return health
 

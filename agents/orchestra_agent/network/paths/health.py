@@ -39,6 +39,11 @@ class Sample:
         return not any(self.routed)
 
     @property
+    def is_one_way(self) -> bool:
+        """Whether the other node sends, while nothing of this one's gets there."""
+        return self.is_silent and self.calls >= _ANSWERS_MIN and not self.machine
+
+    @property
     def wants_tunnel(self) -> bool:
         """Whether the tunnel works in both directions while the routes do not."""
         return self.is_silent and self.knocks >= _ANSWERS_MIN
@@ -82,7 +87,7 @@ class Health:
         self.silent += 1
         self._window.clear()
         # This is remembered, because the calls end once the other node's ARP fails too.
-        self._is_one_way |= sample.calls >= _ANSWERS_MIN and not sample.machine
+        self._is_one_way |= sample.is_one_way
         if self.silent < _SILENT_SAMPLES:
             return
         if sample.machine >= _ANSWERS_MIN:

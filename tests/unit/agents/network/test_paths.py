@@ -240,6 +240,21 @@ async def test_nodes_that_are_off_are_no_fault_and_cost_little(start, count):
     assert network.has_said_nothing()
 
 
+@pytest.mark.parametrize("still_sends", [True, False])
+async def test_a_deaf_node_is_told_from_one_that_is_off(start, still_sends):
+    network = start(2)
+    await asyncio.sleep(5)
+    network.drops = lambda source, to, way, size: to == "n2" or not still_sends
+    await asyncio.sleep(4)
+    network.asleep.add("n2")
+    await asyncio.sleep(15)
+    witness = network.nodes["n1"]
+    assert (witness.said, witness.checks.deaf_nodes()) == ([[]], ["n2"] * still_sends)
+    network.drops = lambda *_: True
+    await asyncio.sleep(700)
+    assert witness.checks.deaf_nodes() == []
+
+
 @pytest.mark.parametrize("oddity", [{"delay_s": 0.4}, {"ignores_pings": True}])
 async def test_a_far_node_and_one_that_ignores_pings_are_well(start, oddity):
     network = start(2)

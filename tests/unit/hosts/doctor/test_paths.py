@@ -36,6 +36,20 @@ def test_the_node_that_all_lossy_paths_share_is_named():
     ]
 
 
+def test_a_node_that_is_not_ready_because_it_hears_nothing_is_told_from_one_that_is_off():
+    message = f"nftables serves Services; {describe([Fault(Trouble.PacketsDoNotArrive, 'b')])[1]}"
+    conditions = [
+        {"type": "Ready", "status": "True"},
+        {"type": "PodNetwork", "status": "True", "message": message},
+    ]
+    nodes = [core.Node(metadata={"name": name}) for name in "abc"]
+    nodes[0].status.MergeFrom(core.NodeStatus(conditions=conditions))
+    assert [finding.problem for finding in node_findings(nodes)] == [
+        "node b is not ready: packets have come from there, but none arrives there",
+        "node c is not ready",
+    ]
+
+
 def test_a_fault_towards_a_node_that_has_gone_is_left_out():
     assert problems(a=[Fault(Trouble.NoAnswer, "gone")]) == []
 
