@@ -2,19 +2,16 @@
 
 import contextlib
 
-from orchestra.base.systems import IS_WINDOWS
-
 # The hard limit of macOS is infinite, and it refuses a soft one above this. Source: its setrlimit(2).
 _OPEN_MAX = 10_240
 
 
 def raise_open_files_limit() -> None:
     """Raises the soft limit, often 1,024, to the hard one. Where the kernel refuses, the soft one stays."""
-    if IS_WINDOWS:
-        return
-    import resource
+    # Windows has neither the module nor such a limit.
+    with contextlib.suppress(ImportError, ValueError, OSError):
+        import resource
 
-    with contextlib.suppress(ValueError, OSError):
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         wanted = max(soft, _OPEN_MAX) if hard == resource.RLIM_INFINITY else hard
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))

@@ -5,11 +5,12 @@ of testing the system themselves. Short commands import it, so it imports almost
 """
 
 import errno
+import importlib
 import os
 import stat
 import sys
 from io import BufferedReader
-from typing import Final
+from typing import Any, Final
 
 from orchestra.base.errors import OrchestraError
 
@@ -20,7 +21,6 @@ NAME: Final = {"linux": "Linux", "darwin": "macOS", "win32": "Windows"}.get(sys.
 BINARY: Final[int] = getattr(os, "O_BINARY", 0)
 STANDARD_INPUT: Final = "/dev/stdin"
 
-_LOCKED: Final = PermissionError if IS_WINDOWS else BlockingIOError
 # Windows' numbers for what sockets report, which its C library has no words for. Source: winerror.h.
 _SOCKET_ERRORS: Final = {
     **dict.fromkeys((1225, 10061), "Connection refused"),
@@ -55,30 +55,36 @@ def socket_failure(error: OSError) -> str:
     return os.strerror(number) if number > 0 else error.strerror or str(error)
 
 
+def _fcntl() -> Any:
+    """Returns that module, or None on Windows."""
+    try:
+        import fcntl
+    except ImportError:
+        return None
+    return fcntl
+
+
 def sync_data(descriptor: int) -> None:
     """Returns once what was written to a file is durable. Raises: OSError."""
     if hasattr(os, "fdatasync"):
         os.fdatasync(descriptor)
         return
-    if not IS_WINDOWS:
-        import fcntl
-
-        # The fsync of macOS leaves the data in the drive's cache. Some file systems have nothing better.
-        if hasattr(fcntl, "F_FULLFSYNC"):
-            try:
-                fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
-                return
-            except OSError as error:
-                if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):
-                    raise
+    # The fsync of macOS leaves the data in the drive's cache. Some file systems have nothing better.
+    if hasattr(fcntl := _fcntl(), "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+            return
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):
+                raise
     os.fsync(descriptor)
 
 
 def sync_directory(path: os.PathLike[str]) -> None:
     """Returns once the names in a directory are durable. Windows has no such call. Raises: OSError."""
-    if IS_WINDOWS:
+    if not hasattr(os, "O_DIRECTORY"):
         return
-    descriptor = os.open(path, os.O_RDONLY)
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
     finally:
@@ -90,16 +96,15 @@ def try_lock(descriptor: int, *, shared: bool = False) -> bool:
 
     On Windows no lock is shared.
     """
+    fcntl = _fcntl()
+    refusal = BlockingIOError if fcntl else PermissionError
     try:
-        if sys.platform == "win32":
-            import msvcrt
-
-            msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
-        else:
-            import fcntl
-
+        if fcntl:
             fcntl.flock(descriptor, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
-    except _LOCKED:
+        else:
+            msvcrt: Any = importlib.import_module("msvcrt")
+            msvcrt.locking(descriptor, msvcrt.LK_NBLCK, 1)
+    except refusal:
         return False
     return True
 

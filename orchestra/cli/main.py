@@ -87,7 +87,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "wait": ("verbs.wait", _ADVANCED, "Wait for a condition of one or many resources"),
     "label": ("verbs.label", _OTHER, "Update the labels of a resource"),
     "annotate": ("verbs.label", _OTHER, "Update the annotations of a resource"),
-    "completion": ("verbs.completion", _OTHER, "Print the shell completion code (bash, zsh or fish)"),
+    "completion": ("verbs.completion", _OTHER, "Print the completion code for bash, zsh, fish or PowerShell"),
     "api-resources": ("verbs.api_resources", _OTHER, "Print the resources that the server knows"),
     "api-versions": ("verbs.api_resources", _OTHER, "Print the API versions that the server knows"),
     "config": ("verbs.config", _OTHER, "Show and change the configuration file"),
@@ -105,7 +105,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if reconfigure is not None:
             # As kubectl: output is the same in every locale and on every system, and can be read back.
             reconfigure(encoding="utf-8", errors="backslashreplace", newline="\n")
-    if IS_WINDOWS:
+    if IS_WINDOWS and os.isatty(1):
         from orchestra.base import windows_console
 
         with windows_console.escapes():

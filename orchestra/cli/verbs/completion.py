@@ -1,4 +1,4 @@
-"""`orchestra completion` prints scripts for bash, zsh and fish, which call `orchestra __complete`."""
+"""`orchestra completion` prints scripts for the user's shell, which call `orchestra __complete`."""
 
 import asyncio
 import os
@@ -95,7 +95,25 @@ end
 complete -c orchestra -f -a '(__orchestra_complete)'
 """
 
-SCRIPTS = {"bash": _BASH, "zsh": _ZSH, "fish": _FISH}
+_POWERSHELL = r"""# PowerShell completion for orchestra
+# Use: orchestra completion powershell | Out-String | Invoke-Expression
+Register-ArgumentCompleter -Native -CommandName orchestra -ScriptBlock {
+    param($current, $line, $cursor)
+    $words = @($line.CommandElements | Select-Object -Skip 1 |
+        Where-Object { $_.Extent.StartOffset -lt $cursor } | ForEach-Object { $_.Extent.Text })
+    if (-not $current) {
+        # Before 7.3, PowerShell drops an empty argument.
+        $words += if ("$PSNativeCommandArgumentPassing" -in '', 'Legacy') { '""' } else { '' }
+    }
+    # Without any result, PowerShell offers files.
+    orchestra __complete '--' @words 2>$null | Where-Object { $_ -ne ':files' } | ForEach-Object {
+        $word, $about = $_ -split "`t", 2
+        [System.Management.Automation.CompletionResult]::new($word, $word, 'ParameterValue', "$about ")
+    }
+}
+"""
+
+SCRIPTS = {"bash": _BASH, "zsh": _ZSH, "fish": _FISH, "powershell": _POWERSHELL}
 
 # Verbs whose arguments name resources. _FIXED has those that take only one kind.
 _RESOURCE_VERBS = {"get", "describe", "delete", "edit", "label", "annotate", "patch", "scale", "wait",
@@ -242,11 +260,13 @@ COMMANDS = (
     Command(
         "completion",
         "Print the shell completion code.",
-        "(bash | zsh | fish)",
+        "(bash | zsh | fish | powershell)",
         (),
         """
         # In the current shell, or permanently in ~/.bashrc
         source <(orchestra completion bash)
+        # In PowerShell, or permanently in its $PROFILE
+        orchestra completion powershell | Out-String | Invoke-Expression
         """,
         _completion,
     ),

@@ -10,7 +10,7 @@ import pytest
 from orchestra.cli.verbs.completion import SCRIPTS
 
 # The installed shells. bash is always installed.
-SHELLS = {shell: program for shell in SCRIPTS if (program := shutil.which(shell))}
+SHELLS = {shell: program for shell in ("bash", "zsh", "fish") if (program := shutil.which(shell))}
 
 
 @pytest.mark.parametrize("shell", SHELLS)

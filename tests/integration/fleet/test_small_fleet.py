@@ -15,7 +15,9 @@ async def test_a_small_fleet_and_its_refusals(tmp_path):
     with Machines(tmp_path, 2) as machines:
         laptop = Laptop(tmp_path, machines, WINDOWS)
         file = laptop.home / "fleet.yaml"
-        file.write_text(INVENTORY % "pi1, {host: pi2, name: pi1}")
+        file.write_text(
+            INVENTORY % "pi1, {host: pi2, name: pi1, agent: {eviction-hard: [memory.available<1Mi]}}"
+        )
         assert "nothing is installed" in await laptop.type("orchestra fleet up -f fleet.yaml", 1)
         assert_bare(machines)
 

@@ -151,6 +151,9 @@ async def test_streams_reach_a_pod(laptop, system):
     assert sorted(os.listdir(laptop.home / "back")) == ["a:b" if system == MACOS else "a%3Ab", "run"]
     assert ("warning: Windows" in back) == (system == WINDOWS)
 
+    (drive,) = await laptop.type("cp c:/absent echo:/tmp", codes=[1 if system == WINDOWS else 2])
+    assert ("doesn't exist in local filesystem" in drive) == (system == WINDOWS)
+
     forward = await laptop.start(LINES, "port-forward --address 127.0.0.1 echo :80")
     port = re.search(rb":(\d+) ->", await forward.stdout.readline())[1]
     reader, writer = await asyncio.open_connection("127.0.0.1", int(port))

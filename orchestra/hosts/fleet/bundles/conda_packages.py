@@ -19,7 +19,15 @@ else:
     from backports import zstd
 
 # What reading a damaged package raises, besides OSError.
-DAMAGE = (tarfile.TarError, zipfile.BadZipFile, zstd.ZstdError, EOFError, ValueError, LookupError)
+DAMAGE = (
+    tarfile.TarError,
+    zipfile.BadZipFile,
+    zstd.ZstdError,
+    EOFError,
+    ValueError,
+    LookupError,
+    RuntimeError,
+)
 _OLD_PLACEHOLDER = "/opt/anaconda1anaconda2anaconda3"
 
 

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import os
 import signal
+import subprocess
 from collections.abc import Callable, Sequence
 from typing import Any, Self, cast
 
@@ -13,7 +14,10 @@ from orchestra.base.systems import IS_WINDOWS
 OUTPUT_BYTES_MAX = 4 << 20
 # In its own session ssh has no terminal. So no jump host can ask a question, and the connections survive
 # Ctrl-C and can be used to clean up. On Windows, CREATE_NO_WINDOW gives it a console of its own.
-_APART: dict[str, Any] = {"creationflags": 0x0800_0000} if IS_WINDOWS else {"start_new_session": True}
+_APART: dict[str, Any] = {
+    "start_new_session": True,
+    "creationflags": getattr(subprocess, "CREATE_NO_WINDOW", 0),
+}
 _PACKAGE = 'the optional feature "OpenSSH Client"' if IS_WINDOWS else "OpenSSH's client (openssh-client)"
 
 
@@ -96,11 +100,11 @@ class SshProcess(asyncio.SubprocessProtocol):
             if not self.has_exited:
                 # macOS refuses a signal to a group whose processes have ended and were not yet waited for.
                 with contextlib.suppress(ProcessLookupError, PermissionError):
-                    if IS_WINDOWS:
-                        # A ProxyCommand ends with its input.
-                        self._transport.kill()
-                    else:
+                    if hasattr(os, "killpg"):
                         os.killpg(self._transport.get_pid(), signal.SIGKILL)
+                    else:
+                        # On Windows, a ProxyCommand ends with its input.
+                        self._transport.kill()
                 await self.until(lambda: self.has_exited)
         finally:
             if self._stdin.get_write_buffer_size():

@@ -15,6 +15,7 @@ import re
 import select
 import signal
 import socket
+import stat
 import sys
 import time
 import types
@@ -133,21 +134,17 @@ def locking(descriptor, mode, size):
         raise PermissionError(errno.EACCES, "Permission denied") from None
 
 
-def spawning(*arguments, real=asyncio.BaseEventLoop.subprocess_exec, creationflags=0, **named):
-    return real(*arguments, **named | {"start_new_session": bool(creationflags)})
-
-
 def play_windows():
     os.O_BINARY, os.rename = O_BINARY, rename
     loop = asyncio.SelectorEventLoop
     for name in ("add_signal_handler", "remove_signal_handler", "add_reader", "add_writer"):
         setattr(loop, name, without(getattr(loop, name)))
-    loop.subprocess_exec = spawning
     sys.modules["msvcrt"] = types.SimpleNamespace(
         locking=locking, LK_NBLCK=fcntl.LOCK_EX | fcntl.LOCK_NB, get_osfhandle=int
     )
-    # There is no console.
+    # There is no console, and NUL counts as a terminal.
     ctypes.windll = types.SimpleNamespace(kernel32=types.SimpleNamespace(GetConsoleMode=lambda *_: 0))
+    os.isatty = lambda descriptor: stat.S_ISCHR(os.fstat(descriptor).st_mode)
     for stream in (sys.stdout, sys.stderr):
         stream.reconfigure(encoding="cp1252", newline="\r\n")
 
