@@ -50,7 +50,7 @@ def dependencies() -> list[str]:
         "google-crc32c>=1.6,<2",
         "cryptography>=48",
         # Later releases have no wheel for Macs with Intel's processors, and compiling them takes Rust.
-        "cryptography<49; sys_platform == 'darwin' and platform_machine == 'x86_64'",
+        "cryptography>=48,<49; sys_platform == 'darwin' and platform_machine == 'x86_64'",
         "joserfc>=1.6,<2",
         "dnslib>=0.9.26,<0.10",
         "h11>=0.16,<1",

@@ -97,7 +97,8 @@ def try_lock(descriptor: int, *, shared: bool = False) -> bool:
     On Windows no lock is shared.
     """
     fcntl = _fcntl()
-    refusal = BlockingIOError if fcntl else PermissionError
+    # Windows has one error for every cause, and Wine leaves its number out.
+    refusal = BlockingIOError if fcntl else OSError
     try:
         if fcntl:
             fcntl.flock(descriptor, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
