@@ -1,6 +1,8 @@
 """Pods with images, where the registry or the agent is set up in a special way."""
 
 import asyncio
+import os
+import signal
 from contextlib import asynccontextmanager
 
 import pytest
@@ -40,11 +42,12 @@ async def test_a_private_image_is_pulled_once_its_secret_exists(tmp_path):
 
 
 async def test_an_unused_image_goes_when_the_disk_is_short(tmp_path):
-    async with node(tmp_path, "--eviction-hard=nodefs.available<100%") as (place, _):
-        critical = pod(
-            "p", SYSTEM, restartPolicy="Never", nodeName="n1", priorityClassName="system-node-critical"
-        )
-        assert await place.output(critical) == "ID=test\n"
+    (config := tmp_path / "agent.yaml").write_text("v: 0")
+    async with node(tmp_path, f"--config={config}") as (place, _):
+        assert await place.output(pod("p", SYSTEM, restartPolicy="Never")) == "ID=test\n"
+        # No pull would pass this threshold, so it comes afterwards.
+        config.write_text("eviction-hard: nodefs.available<100%")
+        os.kill(place.cluster.agents["n1"].pid, signal.SIGHUP)
         log = place.cluster.data_dir / "n1.log"
         await asyncio.to_thread(becomes, lambda: "removed an unused image" in log.read_text(), True)
         assert not list((place.cluster.data_dir / "n1/images").rglob("busybox"))
