@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.conformance.networking import becomes
 from tests.integration.network.test_hosts import DUAL, Hosts
 from tests.integration.network.test_paths import start
 from tests.needs import needs_pod_network
@@ -32,6 +33,7 @@ NAMES = """
 named() { ip -br link | grep -o "^$1[0-9a-f]*"; }
 POD=$(named orchp) TUNNEL=$(named orchv) GATEWAY=$(named orchg); TABLE=orchestra-${GATEWAY#orchg}
 """
+DEVICES_UP = "ip -br link show up | grep -o '^orch[gpv]' | sort -u"
 
 
 def test_what_other_programs_take_away_comes_back(tmp_path):
@@ -39,6 +41,8 @@ def test_what_other_programs_take_away_comes_back(tmp_path):
         works = start(hosts, 4, *DUAL)
         for damage in DAMAGES:
             works()
+            # Traffic does not need the gateway's device, so it may flow before that is back.
+            becomes(lambda: hosts.sh("a", DEVICES_UP).split(), ["orchg", "orchp", "orchv"])
             # A failure then shows which one it was.
             print(damage)
             hosts.sh("a", NAMES + damage)
