@@ -68,6 +68,9 @@ async def test_a_fleet_outlives_its_laptop_its_addresses_and_its_machines(tmp_pa
         await laptop.type("orchestra fleet reset --yes --delete-data")
         said = await laptop.type("orchestra fleet up pi1 --restore home.snapshot")
         assert "claim default/data-db-0 is restored on node pi1" in said
+        # Containers also start once the copy of the backup, which the node has hidden from them, is gone.
+        await laptop.type("orchestra run after --restart=Never -- true")
+        await laptop.type("orchestra wait pod/after --for=jsonpath={.status.phase}=Succeeded --timeout=5m")
         await laptop.type(RUNS)
         assert await laptop.type("orchestra exec db-0 -- cat /data/rows") == "row\n"
         assert await laptop.type("orchestra get nodes -o name") == "node/pi1\n"

@@ -211,7 +211,11 @@ def _stage_host_mounts(node: NodeRootfs) -> None:
         for hidden in node.hidden:
             if hidden.startswith(f"{path}/"):
                 cover = staged + hidden.removeprefix(path)
-                mount("orchestra", cover, "tmpfs", MS_NOSUID | MS_NODEV, "mode=711")
+                try:
+                    mount("orchestra", cover, "tmpfs", MS_NOSUID | MS_NODEV, "mode=711")
+                except FileNotFoundError:
+                    # The directory was removed after the spawner's start, so there is nothing to hide.
+                    continue
 
 
 def _host_mounts(node: NodeRootfs) -> list[tuple[str, str]]:
