@@ -45,7 +45,7 @@ class Bridge:
         self._withheld: dict[Key, dict[Key, discovery.EndpointSlice]] = {}
         # The uids of the pods behind the old slices.
         self._serving: set[str] = set()
-        # The pods that the master does not list and that run on, and those that it lists and that wait.
+        # Lingering pods run on although the master does not list them. Deferred pods are listed, and wait.
         self.lingering: dict[str, core.Pod] = {}
         self.deferred: dict[str, core.Pod] = {}
 

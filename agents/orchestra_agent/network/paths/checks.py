@@ -197,7 +197,7 @@ class PathChecks:
                 and to not in self._examining
             ):
                 due.append(state)
-        # Nodes that are off come last, and of the others those that have waited longest come first.
+        # The node that has waited longest comes first, and nodes that are off come last.
         due.sort(key=lambda state: (not state.was_awake, state.rests_until))
         for state in due[: _EXAMINERS - len(self._examining)]:
             if not state.was_awake:

@@ -30,7 +30,7 @@ _HOPS: Final = 64
 
 
 class Kind(IntEnum):
-    """What a probe asks for."""
+    """The kind of a probe, which decides the way that it takes and who answers it."""
 
     # It goes from gateway to gateway by the node's routes, as the packets of pods do.
     PING = 0

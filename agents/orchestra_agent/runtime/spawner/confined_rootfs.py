@@ -65,8 +65,8 @@ def show_programs(node: NodeRootfs, paths: Sequence[str]) -> None:
 def _show_folder(path: str, target: str, nothing: str) -> None:
     """Shows what every user of the node may read in a folder.
 
-    overlayfs reads its layers with the rights of whoever has mounted it. So if nobody does, even root in the
-    container cannot read a script that has a password and the mode 700.
+    overlayfs reads its layers with the rights of the user who has mounted it. Here that is the user `nobody`,
+    so even root in the container cannot read a script that has a password and the mode 700.
     """
     fds = [os.open(each, os.O_PATH | os.O_CLOEXEC) for each in (path, nothing, target)]
     try:

@@ -120,7 +120,7 @@ Step = Wait | Write | Stop | Run
 
 @dataclass(frozen=True, slots=True)
 class Company:
-    """What has to be on one node with a volume: its pods, their other claims, their pods, and so on."""
+    """The pods and volumes that must share a node with a volume, because claims tie them together."""
 
     pods: Sequence[core.Pod]
     # The other volumes that Orchestra has made, and those that move with this one.
