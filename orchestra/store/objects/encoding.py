@@ -86,6 +86,11 @@ def encoded(kind: Kind, kv: KeyValue) -> bytes:
     return with_revision(kind, kv.key, kv.value, kv.mod_revision)
 
 
+def public(obj: ApiObject) -> ApiObject:
+    """A decoded object as a door sends it: with its managed fields in Kubernetes' form."""
+    return obj
+
+
 def stored(obj: ApiObject) -> bytes:
     """Encodes the object for the store; clears its resourceVersion.
 
