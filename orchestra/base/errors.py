@@ -24,6 +24,17 @@ class Violation(NamedTuple):
     def __str__(self) -> str:
         return f"{self.path}: {self.message}" if self.path else self.message
 
+    @property
+    def lenient(self) -> bool:
+        """Whether 0.4.0 accepted and ran this. It refuses only a strict write; others get a warning."""
+        return isinstance(self, LenientViolation)
+
+
+class LenientViolation(Violation):
+    """A violation that is `lenient`. It is a class and no field, because programs unpack violations."""
+
+    __slots__ = ()
+
 
 class OrchestraError(Exception):
     """Base class of Orchestra's errors. str() is a sentence for the user."""

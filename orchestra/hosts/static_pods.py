@@ -41,7 +41,7 @@ def read(path: Path, uid: str, node: str) -> core.Pod | str:
     meta.annotations[HASH], meta.annotations[SOURCE] = uid, FROM_FILE
     pod.spec.nodeName = node
     set_defaults(pod)
-    wrong = validate_create(pod)
+    wrong = [each for each in validate_create(pod) if not each.lenient]
     return f"{path}: " + "; ".join(map(str, wrong)) if wrong else pod
 
 

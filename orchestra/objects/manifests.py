@@ -195,14 +195,15 @@ class _Loader:
         if obj is None:
             return
         undecoded = [(*item.path, *problem.path) for problem in problems]
-        violations = _check_name(obj) if self._by_name else validate_create(_as_created(obj))
+        found = _check_name(obj) if self._by_name else validate_create(_as_created(obj))
+        violations = [each for each in found if not each.lenient]
         for violation in violations:
             path = (*item.path, *_steps(violation.path))
             if not undecoded or _is_independent(root, path, violation, undecoded):
                 self._add(root.line_at(path), render_path(path), violation.message)
         if not violations and not problems and is_valid:
             self.objects.append(ManifestObject(obj, self._source, item.node.line))
-            warnings = [] if self._by_name else warnings_of(obj)
+            warnings = [] if self._by_name else found + warnings_of(obj)
             for warning in warnings[: PROBLEMS_MAX - len(self.warnings)]:
                 path = (*item.path, *_steps(warning.path))
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), warning.message))

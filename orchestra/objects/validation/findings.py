@@ -6,7 +6,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from orchestra.base.errors import Violation
+from orchestra.base.errors import LenientViolation, Violation
 from orchestra.objects.quantity import Quantity, parse_quantity
 
 # Returns what is wrong with a text, or None.
@@ -31,12 +31,27 @@ def shown(value: Any) -> str:
 class Findings:
     """The violations found so far, at most 1000. Each method adds one, or checks a value first."""
 
+    _violation: type[Violation] = Violation
+
     def __init__(self) -> None:
         self.violations: list[Violation] = []
 
+    @property
+    def lenient(self) -> "Findings":
+        """The same findings, for rules that 0.4.0 did not have: `found.lenient.required(path)`.
+
+        What is reported through them refuses only a strict write.
+        """
+        view = Findings()
+        view.violations, view._violation = self.violations, LenientViolation
+        return view
+
     def _add(self, path: str, message: str, reason: str) -> None:
         if len(self.violations) < VIOLATIONS_MAX:
-            self.violations.append(Violation(path, message, reason))
+            self.violations.append(self._violation(path, message, reason))
+        elif self._violation is Violation and self.violations[-1].lenient:
+            # Lenient violations must not crowd out every one that refuses the write.
+            self.violations[-1] = Violation(path, message, reason)
 
     def required(self, path: str, detail: str = "") -> None:
         """A required field is missing."""

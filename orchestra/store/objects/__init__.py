@@ -4,7 +4,17 @@ API server, controllers and scheduler read and write through ObjectStore; the ot
 """
 
 from orchestra.store.objects.listing import EncodedPage, Page
+from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.store import ObjectStore
 from orchestra.store.objects.watch import ObjectBatch, ObjectEvent, ObjectWatch
 
-__all__ = ["EncodedPage", "ObjectBatch", "ObjectEvent", "ObjectStore", "ObjectWatch", "Page"]
+__all__ = [
+    "DEFAULT_OPTIONS",
+    "EncodedPage",
+    "ObjectBatch",
+    "ObjectEvent",
+    "ObjectStore",
+    "ObjectWatch",
+    "Page",
+    "WriteOptions",
+]

@@ -21,6 +21,7 @@ from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.evicting import BY_API, Cause, Evictor
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import EncodedPage, Filter, Lister, Page
+from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.retrying import WRITE_TRIES_AT_ONCE, Retrier, Write
 from orchestra.store.objects.watch import ObjectWatch
 from orchestra.store.objects.writing import Review, WriteConflict, Writer, Written, modified
@@ -144,21 +145,30 @@ class ObjectStore:
             self._guarded_store, self.decoder, Filter(kind, namespace, labels, fields), revision or 0
         )
 
-    async def create(self, obj: ApiObject, *, dry_run: bool = False) -> ApiObject:
+    async def create(
+        self, obj: ApiObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> ApiObject:
         """Creates an object, with defaults.
 
         Raises: AlreadyExists, Invalid, NotFound (the namespace), Forbidden (it is being deleted).
         """
-        return await self._writer.create(obj, dry_run=dry_run)
+        return await self._writer.create(obj, dry_run=dry_run, how=how)
 
-    async def update(self, obj: ApiObject, *, subresource: str = "", dry_run: bool = False) -> ApiObject:
+    async def update(
+        self,
+        obj: ApiObject,
+        *,
+        subresource: str = "",
+        dry_run: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> ApiObject:
         """Replaces an object, or with subresource "status" its status.
 
         If `obj` has a metadata.resourceVersion, it must be the newest. Raises: Conflict, Invalid, NotFound.
         """
         kind = kind_of(obj)
         namespace, name = namespaced_name(kind, obj)
-        written = await self._rewrite(kind, namespace, name, lambda _: obj, subresource, dry_run)
+        written = await self._rewrite(kind, namespace, name, lambda _: obj, subresource, dry_run, how=how)
         return written.obj
 
     async def mutate(
@@ -195,12 +205,15 @@ class ObjectStore:
         dry_run: bool,
         *,
         pipelined: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
     ) -> Written:
         async def write(kv: KeyValue, old: ApiObject) -> Written | WriteConflict:
             new = make(old)
             if new is None:
                 return Written(old)
-            return await self._writer.replace(kind, kv, new, subresource=subresource, dry_run=dry_run)
+            return await self._writer.replace(
+                kind, kv, new, subresource=subresource, dry_run=dry_run, how=how
+            )
 
         return await self._retried(kind, namespace, name, write, pipelined=pipelined)
 
@@ -220,6 +233,7 @@ class ObjectStore:
         *,
         subresource: str = "",
         dry_run: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
     ) -> ApiObject:
         """Patches an object or its subresource: "status", "scale", or a Namespace's "finalize".
 
@@ -241,10 +255,13 @@ class ObjectStore:
             subresource,
             dry_run,
             pipelined=pipelined,
+            how=how,
         )
         return written.obj
 
-    async def apply(self, obj: ApiObject, *, dry_run: bool = False) -> tuple[ApiObject, Outcome]:
+    async def apply(
+        self, obj: ApiObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> tuple[ApiObject, Outcome]:
         """Creates the object, or merges the changes since the last apply into the stored one.
 
         Raises: BadRequest, Invalid, Conflict, and what create() raises.
@@ -266,18 +283,24 @@ class ObjectStore:
                 return new
 
             try:
-                new = (await self._rewrite(kind, namespace, name, make, "", dry_run)).obj
+                new = (await self._rewrite(kind, namespace, name, make, "", dry_run, how=how)).obj
             except NotFound:
                 try:
                     first = patching.first_applied(obj, manifest)
-                    return await self.create(first, dry_run=dry_run), "created"
+                    return await self.create(first, dry_run=dry_run, how=how), "created"
                 except AlreadyExists:
                     continue
             return new, "unchanged" if new == old else "configured"
         raise modified(kind, name)
 
     async def delete(
-        self, kind: Kind, namespace: str, name: str, options: meta.DeleteOptions | None = None
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        options: meta.DeleteOptions | None = None,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
     ) -> tuple[ApiObject, bool]:
         """Deletes an object, or marks it for deletion if it has finalizers or a grace period.
 
@@ -308,7 +331,13 @@ class ObjectStore:
         return written.obj, written.removed
 
     async def evict(
-        self, namespace: str, name: str, options: meta.DeleteOptions | None = None, cause: Cause = BY_API
+        self,
+        namespace: str,
+        name: str,
+        options: meta.DeleteOptions | None = None,
+        cause: Cause = BY_API,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
     ) -> tuple[core.Pod, bool]:
         """delete(), for a pod, within its disruption budgets. Raises: also TooManyRequests if one refuses."""
         written = await self._retried(POD, namespace, name, partial(self._evictor.evict, options, cause))
@@ -321,11 +350,13 @@ class ObjectStore:
         labels: Selector | None = None,
         fields: FieldSelector | None = None,
         options: meta.DeleteOptions | None = None,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
     ) -> int:
         """Deletes all matching objects; returns their number. Bound: see deleting.delete_matching."""
 
         async def delete(obj: ApiObject) -> None:
-            await self.delete(kind, obj.metadata.namespace, obj.metadata.name, options)
+            await self.delete(kind, obj.metadata.namespace, obj.metadata.name, options, how=how)
 
         try:
             return await deleting.delete_matching(
@@ -336,7 +367,9 @@ class ObjectStore:
             error.not_done = False
             raise
 
-    async def bind(self, namespace: str, name: str, uid: str, node_name: str) -> None:
+    async def bind(
+        self, namespace: str, name: str, uid: str, node_name: str, *, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> None:
         """Binds a pod to a node. Raises: Conflict if it is bound, is being deleted, or has another uid."""
 
         async def write(kv: KeyValue, old: ApiObject) -> Written | WriteConflict:
@@ -372,6 +405,8 @@ class ObjectStore:
         scale: autoscaling.Scale,
         current_replicas: int | None = None,
         dry_run: bool = False,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
     ) -> autoscaling.Scale:
         """Sets the replicas of the object named in `scale.metadata`.
 
@@ -386,7 +421,7 @@ class ObjectStore:
             return new
 
         namespace = scale.metadata.namespace or lifecycle.NAMESPACE_DEFAULT
-        return scaling.scale_of((await self._rewrite(kind, namespace, name, make, "", dry_run)).obj)
+        return scaling.scale_of((await self._rewrite(kind, namespace, name, make, "", dry_run, how=how)).obj)
 
     def new_uid(self) -> str:
         """A fresh uid."""

@@ -43,6 +43,7 @@ from orchestra.store.objects.guarded_store import Commit, GuardedStore
 from orchestra.store.objects.listing import Lister
 from orchestra.store.objects.namespaces import Namespaces
 from orchestra.store.objects.node_ports import NodePorts, release
+from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.pipeline import Pipeline, unchanged
 from orchestra.store.objects.policies import InForce, Policies
 
@@ -100,7 +101,7 @@ class Writer:
     def _suffix(self) -> str:
         return "".join(self._rng.choices(lifecycle.SUFFIX_ALPHABET, k=lifecycle.GENERATED_SUFFIX_LENGTH))
 
-    async def create(self, obj: ApiObject, *, dry_run: bool) -> ApiObject:
+    async def create(self, obj: ApiObject, *, dry_run: bool, how: WriteOptions) -> ApiObject:
         """Creates the object.
 
         Bound: CREATE_TRIES, when a generated name, port or address is taken or the namespace changes.
@@ -118,7 +119,7 @@ class Writer:
             async with self._policies.turn(kind, namespace):
                 before, policies = policies, await self._policies.for_create(kind, namespace, dry_run=dry_run)
                 if new is None or list(policies.ranges) != list(before.ranges):
-                    new = await self._reviewed(kind, with_defaults(wanted, policies.ranges))
+                    new = await self._reviewed(kind, with_defaults(wanted, policies.ranges), how)
                 written = await self._try_create(kind, new, policies, dry_run)
             if isinstance(written, Written):
                 return written.obj
@@ -140,19 +141,19 @@ class Writer:
             )
         raise modified(kind, new.metadata.name)
 
-    async def _reviewed(self, kind: Kind, wanted: ApiObject) -> ApiObject:
-        new = self._prepared(kind, wanted)
+    async def _reviewed(self, kind: Kind, wanted: ApiObject, how: WriteOptions) -> ApiObject:
+        new = self._prepared(kind, wanted, how)
         if kind is SERVICE_CIDR:
             await self._admission.check_ranges(new)
         if self._review is not None:
             await self._review(kind, new, None)
         return new
 
-    def _prepared(self, kind: Kind, wanted: ApiObject) -> ApiObject:
+    def _prepared(self, kind: Kind, wanted: ApiObject, how: WriteOptions = DEFAULT_OPTIONS) -> ApiObject:
         new = lifecycle.prepare_create(
             wanted, now_ns=self._clock.wall_ns(), uid=self.new_uid(), name_suffix=self._suffix()
         )
-        _require_valid(kind, new, validate_create(new))
+        _require_valid(kind, new, validate_create(new), how)
         return new
 
     async def _try_create(
@@ -206,7 +207,7 @@ class Writer:
             raise
 
     async def replace(
-        self, kind: Kind, kv: KeyValue, new: ApiObject, *, subresource: str, dry_run: bool
+        self, kind: Kind, kv: KeyValue, new: ApiObject, *, subresource: str, dry_run: bool, how: WriteOptions
     ) -> Written | WriteConflict:
         """Replaces the object stored in `kv` by `new`. Writes nothing if nothing changes.
 
@@ -222,11 +223,11 @@ class Writer:
         if updated == old:
             return Written(old)
         if subresource == "status":
-            _require_valid(kind, old, validate_status_update(updated, old))
+            _require_valid(kind, old, validate_status_update(updated, old), how)
             if kind is CERTIFICATE_SIGNING_REQUEST and self._review is not None:
                 await self._review(kind, updated, old)
         else:
-            _require_valid(kind, old, validate_update(updated, old, subresource))
+            _require_valid(kind, old, validate_update(updated, old, subresource), how)
             await self._admission.admit(kind, updated, is_new=False)
             if kind is POD:
                 await self._namespaces.check_update(updated, old)
@@ -309,10 +310,11 @@ class Writer:
         raise modified(EVENT, name)
 
 
-def _require_valid(kind: Kind, obj: ApiObject, violations: list[Violation]) -> None:
-    if violations:
-        name = obj.metadata.name or obj.metadata.generateName
-        raise invalid(kind.kind, name, violations)
+def _require_valid(kind: Kind, obj: ApiObject, violations: list[Violation], how: WriteOptions) -> None:
+    if refusing := [each for each in violations if how.strict or not each.lenient]:
+        raise invalid(kind.kind, obj.metadata.name or obj.metadata.generateName, refusing)
+    for each in violations:
+        how.warn(str(each))
 
 
 def _already_exists(kind: Kind, name: str, more: str = "") -> AlreadyExists:

@@ -1,0 +1,28 @@
+"""How a write is asked for, beside what it writes."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final, Literal
+
+
+def _drop(warning: str) -> None:
+    """Nobody listens to the warnings of this write."""
+
+
+@dataclass(frozen=True, slots=True)
+class WriteOptions:
+    """What a door knows of a write: who makes it, how it is judged, and where its warnings go."""
+
+    # The field manager. Orchestra's own controllers have none.
+    manager: str = ""
+    # Whether the write gets Kubernetes' verdict. If not, what 0.4.0 accepted passes with a warning.
+    strict: bool = False
+    # What becomes of unknown and repeated fields in a patch.
+    unknown_fields: Literal["Strict", "Warn", "Ignore"] = "Strict"
+    # Takes each warning for the caller.
+    warn: Callable[[str], None] = _drop
+    # The served form to which a patch or an apply refers. Results are always of the stored kind.
+    view: Any = None
+
+
+DEFAULT_OPTIONS: Final = WriteOptions()
