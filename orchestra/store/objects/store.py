@@ -10,6 +10,7 @@ from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound,
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import POD, SECRET, SERVICE, ApiObject, Kind, kind_of
+from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.pb import autoscaling, core, meta
 from orchestra.store.kv.contract import Store
@@ -38,6 +39,7 @@ class ObjectStore:
     revision. Passed objects are copied. Every method raises errors.ApiError only.
     rng: the source of randomness, also for informers and controllers that use this store.
     guards: comparisons added to every write; a write whose guard fails raises Unavailable.
+    kinds: the kinds that are served.
     review: checks creates and updates on behalf of their caller.
     """
 
@@ -50,9 +52,11 @@ class ObjectStore:
         guards: Sequence[Compare] = (),
         decoder: Decoder | None = None,
         review: Review | None = None,
+        kinds: Registry | None = None,
     ) -> None:
         self.store = store
         self.clock = clock
+        self.kinds = kinds or Registry()
         self.rng = rng or random.Random()
         self._guarded_store = GuardedStore(store, guards)
         self.decoder = decoder or Decoder()
@@ -63,7 +67,9 @@ class ObjectStore:
 
     def guarded(self, guards: Sequence[Compare]) -> "ObjectStore":
         """The same store and cache, with these guards on every write."""
-        return ObjectStore(self.store, clock=self.clock, rng=self.rng, guards=guards, decoder=self.decoder)
+        return ObjectStore(
+            self.store, clock=self.clock, rng=self.rng, guards=guards, decoder=self.decoder, kinds=self.kinds
+        )
 
     async def check_guards(self) -> None:
         """Checks the guards without writing. Raises: Unavailable if one does not hold."""

@@ -1,0 +1,106 @@
+"""The forms in which the API serves a stored kind.
+
+Most kinds are served as they are stored. A view is another form of the same objects, with a message of its
+own: `events.k8s.io/v1` shows the Events of the core group, and `autoscaling/v1` the autoscalers of
+`autoscaling/v2`.
+"""
+
+from collections.abc import Mapping
+from functools import cache, cached_property
+from importlib import import_module
+from typing import TYPE_CHECKING, ClassVar
+
+from orchestra.objects.kinds import KINDS, ApiObject, Kind
+
+if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
+    from orchestra.base.errors import Violation
+
+
+class View:
+    """Converts between a stored kind and another form of it. A conversion returns a new object."""
+
+    message: "type[Message]"
+    # What `explain` says of the view's messages and their fields.
+    docs: ClassVar[Mapping[str, Mapping[str, str]]] = {}
+
+    def from_stored(self, obj: ApiObject) -> ApiObject:
+        """The stored object in the view's form."""
+        raise NotImplementedError
+
+    def to_stored(self, obj: ApiObject) -> ApiObject:
+        """An object of the view's form as it is stored."""
+        raise NotImplementedError
+
+    def stored_selector(self, text: str) -> str:
+        """A field selector of the view, with the paths of the stored kind."""
+        return text
+
+    def violations(self, new: ApiObject, old: ApiObject | None) -> "list[Violation]":
+        """Checks what holds only for writes through the view. Both objects have the stored form."""
+        return []
+
+
+class Resource:
+    """One served form of a stored kind: a resource in one version of one API group.
+
+    view: a View, or the name of the module in `orchestra.objects.views` that has it and loads at first use.
+    """
+
+    def __init__(self, stored: Kind, api_version: str = "", view: View | str | None = None) -> None:
+        self.stored = stored
+        self.api_version = api_version or stored.api_version
+        self.group, _, self.version = self.api_version.rpartition("/")
+        self.is_view = view is not None
+        self._view = view
+        self.kind = stored.kind
+        self.plural = stored.plural
+        self.singular = stored.singular
+        # `deployments.apps`, and `pods` for the core group: the name used in errors.
+        self.resource = f"{self.plural}.{self.group}" if self.group else self.plural
+        self.namespaced = stored.namespaced
+        self.short_names = stored.short_names
+        self.categories = stored.categories
+        self.verbs = stored.verbs
+        self.scalable = stored.scalable
+
+    def __repr__(self) -> str:
+        return f"<Resource {self.api_version} {self.plural}>"
+
+    @cached_property
+    def view(self) -> View | None:
+        """The conversions of a view, None for a kind that is served as it is stored."""
+        if not isinstance(self._view, str):
+            return self._view
+        found: View = import_module(f"orchestra.objects.views.{self._view}").VIEW
+        return found
+
+    @property
+    def message(self) -> "type[Message]":
+        """The class of the objects in this form."""
+        return self.stored.message if self.view is None else self.view.message
+
+    def from_stored(self, obj: ApiObject) -> ApiObject:
+        """A stored object in this form; `obj` itself unless this is a view."""
+        return obj if self.view is None else self.view.from_stored(obj)
+
+    def to_stored(self, obj: ApiObject) -> ApiObject:
+        """An object of this form as it is stored; `obj` itself unless this is a view."""
+        return obj if self.view is None else self.view.to_stored(obj)
+
+    def stored_selector(self, text: str) -> str:
+        """A field selector of this form, with the paths of the stored kind.
+
+        Raises: BadRequest if it is malformed, or names a field that the view does not have.
+        """
+        return text if self.view is None else self.view.stored_selector(text)
+
+
+VIEWS: tuple[Resource, ...] = ()
+
+
+@cache
+def built_in() -> tuple[Resource, ...]:
+    """Every form of the kinds that each cluster has."""
+    return (*map(Resource, KINDS), *VIEWS)
