@@ -132,6 +132,8 @@ class Expired(ApiError):
     """The requested revision has been compacted: list again, and watch from the list's revision."""
 
     reason = "Expired"
+    # After an expired continue token: one that reads the rest of the list at the newest revision.
+    continue_: str = ""
 
 
 class TooManyRequests(ApiError):

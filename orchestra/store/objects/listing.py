@@ -7,8 +7,8 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from orchestra.base.errors import BadRequest, Expired
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Violation
+from orchestra.objects.kinds import REGISTRY, ApiObject, Kind
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, KeyValue, Range, RangeResult, Result, Target
@@ -18,6 +18,9 @@ from orchestra.store.objects.guarded_store import GuardedStore
 # Objects decoded between two turns of the event loop.
 CHUNK_KEYS = 500
 READ_TRIES = 4
+# How long a read waits for a revision that the store has not reached, and how often it looks.
+FUTURE_SECONDS = 3.0
+_FUTURE_LOOKS = 12
 _TOKEN_VERSION = "orchestra/v1"
 
 
@@ -107,12 +110,20 @@ class Lister:
         self._decoder = decoder
 
     async def page(
-        self, wanted: Filter, limit: int = 0, continue_: str = "", after: bytes | None = None
+        self,
+        wanted: Filter,
+        limit: int = 0,
+        continue_: str = "",
+        after: bytes | None = None,
+        *,
+        revision: int = 0,
+        exact: bool = False,
     ) -> RawPage:
         """At most `limit` objects (0: all).
 
         continue_: continues a list at its revision. after: starts after this key, at the newest revision.
-        Raises: BadRequest for an invalid token; Expired when its revision is compacted.
+        revision: the page is not older than this one, or with `exact` of this one.
+        Raises: BadRequest for an invalid token; Expired when the revision is compacted; what `reach` raises.
         """
         if limit < 0:
             raise BadRequest(f"limit must not be negative: {limit}")
@@ -120,6 +131,9 @@ class Lister:
         prefix, end = wanted.keys()
         start = prefix if after is None else after + b"\0"
         if not continue_:
+            await reach(self._store, revision)
+            if exact and revision:
+                return await self._read(wanted, prefix, start, end, revision, limit)
             return await self._read_newest(wanted, prefix, start, end, limit)
         revision, start = read_token(continue_, prefix)
         try:
@@ -200,6 +214,27 @@ class Lister:
                 await asyncio.sleep(0)
             objects.extend(decode(kind, kv) for kv in kvs[first : first + CHUNK_KEYS])
         return objects
+
+
+async def reach(store: GuardedStore, revision: int) -> None:
+    """Returns once the store has reached a revision.
+
+    Raises: DeadlineExceeded after FUTURE_SECONDS, with the cause that makes clients list anew.
+    """
+    if revision <= store.unguarded.revision:
+        return
+    for look in range(_FUTURE_LOOKS + 1):
+        if look:
+            await asyncio.sleep(FUTURE_SECONDS / _FUTURE_LOOKS)
+        newest = (await store.range(Range(REGISTRY.encode(), count_only=True))).revision
+        if revision <= newest:
+            return
+    raise DeadlineExceeded(
+        f"Timeout: Too large resource version: {revision}, current: {newest}",
+        violations=[Violation("", "Too large resource version", "ResourceVersionTooLarge")],
+        retry_after_ms=1000,
+        not_done=True,
+    )
 
 
 def make_token(revision: int, prefix: bytes, start: bytes) -> str:

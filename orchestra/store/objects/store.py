@@ -128,9 +128,16 @@ class ObjectStore:
         fields: FieldSelector | None = None,
         limit: int = 0,
         continue_: str = "",
+        revision: int = 0,
+        exact: bool = False,
     ) -> EncodedPage:
-        """list(), with encoded items, as they are sent. Decodes objects only to match selectors."""
-        found = await self._lister.page(Filter(kind, namespace, labels, fields), limit, continue_)
+        """list(), with encoded items, as they are sent. Decodes objects only to match selectors.
+
+        revision: the list is not older than this one, or with `exact` of this one.
+        Raises: also DeadlineExceeded for a revision that the store does not reach soon.
+        """
+        wanted = Filter(kind, namespace, labels, fields)
+        found = await self._lister.page(wanted, limit, continue_, revision=revision, exact=exact)
         items = [encoded_bytes(kind, kv) for kv in found.kvs]
         return EncodedPage(items, found.revision, found.continue_, found.remaining)
 
@@ -142,13 +149,15 @@ class ObjectStore:
         labels: Selector | None = None,
         fields: FieldSelector | None = None,
         revision: int | None = None,
+        initial: bool | None = None,
     ) -> ObjectWatch:
         """Changes after `revision`; with None or 0, first an ADDED event for each existing object.
 
+        initial: True sends the existing objects first, not older than `revision`; False never does.
         Iterating raises: Expired when the next revision is compacted; Unavailable.
         """
         return ObjectWatch(
-            self._guarded_store, self.decoder, Filter(kind, namespace, labels, fields), revision or 0
+            self._guarded_store, self.decoder, Filter(kind, namespace, labels, fields), revision or 0, initial
         )
 
     async def create(

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Literal, Self
@@ -14,7 +14,7 @@ from orchestra.store.mvcc.model import Event, EventType, KeyValue, Range
 from orchestra.store.objects.encoding import Decoder, name_only, with_revision
 from orchestra.store.objects.errors import mapped
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.listing import CHUNK_KEYS, Filter
+from orchestra.store.objects.listing import CHUNK_KEYS, Filter, reach
 
 ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
 
@@ -26,6 +26,7 @@ class ObjectEvent:
     """One change of one object. `obj` and `previous` decode on access; encoded() never decodes.
 
     deselected: the object exists, but no longer matches the selectors, so the type is DELETED.
+    forms: the encodings that doors have made of the event, each under a key of the door's choice.
     """
 
     __slots__ = (
@@ -37,6 +38,7 @@ class ObjectEvent:
         "_obj",
         "_previous",
         "_value",
+        "forms",
         "revision",
         "type",
     )
@@ -54,6 +56,7 @@ class ObjectEvent:
     ) -> None:
         self.type: ChangeType = type_
         self.revision = revision
+        self.forms: dict[Hashable, bytes] = {}
         self._kind = kind
         self._decoder = decoder
         self._key = key
@@ -110,18 +113,32 @@ class ObjectWatch:
     history.
     """
 
-    def __init__(self, store: GuardedStore, decoder: Decoder, wanted: Filter, revision: int) -> None:
+    def __init__(
+        self,
+        store: GuardedStore,
+        decoder: Decoder,
+        wanted: Filter,
+        revision: int,
+        initial: bool | None = None,
+    ) -> None:
         self._store = store
         self._decoder = decoder
         self._wanted = wanted
         wanted.check()
         self._key, self._end = wanted.keys()
         self._revision = revision
-        self._initial = revision == 0
+        self._initial = revision == 0 if initial is None else initial
+        if not revision and not self._initial:
+            self._revision = store.unguarded.revision
         self._initial_kvs: deque[KeyValue] | None = None
         self._watch: Watch | None = None
         self._skipped = 0
         self._closed = False
+
+    @property
+    def revision(self) -> int:
+        """The revision for a bookmark: every event up to it has been read. 0 during the initial state."""
+        return 0 if self._initial else self._revision
 
     def __aiter__(self) -> Self:
         return self
@@ -135,6 +152,7 @@ class ObjectWatch:
 
     async def _read_initial(self) -> ObjectBatch | None:
         if self._initial_kvs is None:
+            await reach(self._store, self._revision)
             result = await self._store.range(Range(self._key, self._end))
             self._revision = result.revision
             self._initial_kvs = deque(result.kvs)
