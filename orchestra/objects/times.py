@@ -17,6 +17,14 @@ _SECONDS_MAX = 253_402_300_799
 _RFC3339 = re.compile(
     r"(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d{1,9})\d*)?(Z|[+-]\d\d:\d\d)", re.ASCII
 )
+_UNITS = {"ns": 1, "us": 10**3, "µs": 10**3, "ms": 10**6, "s": 10**9, "m": 60 * 10**9, "h": 3600 * 10**9}
+_DURATION_PART = re.compile(r"(?=\.?\d)(\d*+)\.?(\d*+)(ns|us|µs|ms|s|m|h)", re.ASCII)
+_DURATION = re.compile(rf"[+-]?(?:0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
+
+
+def is_unset(time: meta.Time | meta.MicroTime) -> bool:
+    """Whether a time is Go's zero: an empty message, or the first moment of the year 1."""
+    return time.seconds == _SECONDS_MIN or not (time.HasField("seconds") or time.nanos)
 
 
 def parse_rfc3339(text: str) -> tuple[int, int]:
@@ -75,6 +83,35 @@ def format_time(time: meta.Time | meta.MicroTime) -> str:
     if isinstance(time, meta.MicroTime):
         return format_micros(time.seconds, time.nanos)
     return format_seconds(time.seconds)
+
+
+def format_duration(ns: int) -> str:
+    """A length of time as Go writes it: `1h0m5s`, `1.5s`, `20ms`."""
+    sign, ns = "-" * (ns < 0), abs(ns)
+    if 0 < ns < NS_PER_SECOND:
+        unit = next(unit for unit in ("ms", "µs", "ns") if ns >= _UNITS[unit])
+        return f"{sign}{_decimal(ns, _UNITS[unit])}{unit}"
+    minutes, rest = divmod(ns, _UNITS["m"])
+    larger = f"{minutes // 60}h{minutes % 60}m" if minutes >= 60 else f"{minutes}m" if minutes else ""
+    return f"{sign}{larger}{_decimal(rest, NS_PER_SECOND)}s"
+
+
+def _decimal(ns: int, unit: int) -> str:
+    return f"{ns // unit}.{ns % unit:0{len(str(unit)) - 1}d}".rstrip("0").rstrip(".")
+
+
+def parse_duration_ns(text: str) -> int:
+    """Parses a length of time as Go does. Raises: ValueError with a message for the user."""
+    if len(text) > 64 or _DURATION.fullmatch(text) is None:
+        raise ValueError(f'"{text[:64]}" is not a duration: write it as 90s or 1h30m')
+    ns = sum(
+        int(whole + fraction) * _UNITS[unit] // 10 ** len(fraction)
+        for whole, fraction, unit in _DURATION_PART.findall(text)
+    )
+    ns = -ns if text.startswith("-") else ns
+    if not -(2**63) <= ns < 2**63:
+        raise ValueError(f'the duration "{text}" is too long: it may be about 292 years')
+    return int(ns)
 
 
 def time_from_ns(ns: int) -> meta.Time:

@@ -6,7 +6,7 @@ once, with their paths. Rules of single kinds are checked by validation, not her
 """
 
 from orchestra.objects.codec.decode import Decoded, decode, from_json
-from orchestra.objects.codec.encode import to_json
+from orchestra.objects.codec.encode import served_json, to_json
 from orchestra.objects.codec.manifest import decode_manifest, from_manifest, to_manifest, type_meta
 from orchestra.objects.codec.problems import FieldProblem, MapKey, Path, render_path
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
@@ -25,6 +25,7 @@ __all__ = [
     "from_manifest",
     "render_path",
     "schema_of",
+    "served_json",
     "to_json",
     "to_manifest",
     "type_meta",

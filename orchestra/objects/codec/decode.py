@@ -23,7 +23,7 @@ from orchestra.objects.codec.problems import (
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.objects.codec.suggestions import unknown_field
 from orchestra.objects.quantity import canonical
-from orchestra.objects.times import parse_rfc3339
+from orchestra.objects.times import parse_duration_ns, parse_rfc3339
 
 M = TypeVar("M", bound=Message)
 
@@ -328,6 +328,21 @@ def _write_int_or_string(message: Any, value: Any) -> None:
         message.intVal = value
 
 
+def _write_duration(message: Any, value: Any) -> None:
+    if not isinstance(value, str):
+        raise _Wrong(f"expected a duration such as 90s, got {shown(value)}")
+    try:
+        message.duration = parse_duration_ns(value)
+    except ValueError as problem:
+        raise _Wrong(str(problem)) from None
+
+
+def _write_strings(message: Any, value: Any) -> None:
+    if not isinstance(value, list | None) or not all(isinstance(item, str) for item in value or ()):
+        raise _Wrong(f"expected a list of strings, got {shown(value)}")
+    message.items.extend(value or ())
+
+
 def _write_raw(message: Any, value: Any) -> None:
     if not isinstance(value, dict):
         raise _Wrong(f"expected an object, got {shown(value)}")
@@ -343,6 +358,8 @@ _WRITERS: dict[Shape, Callable[[Any, Any], None]] = {
     Shape.MICRO_TIME: _write_micro_time,
     Shape.QUANTITY: _write_quantity,
     Shape.INT_OR_STRING: _write_int_or_string,
+    Shape.DURATION: _write_duration,
+    Shape.STRINGS: _write_strings,
     Shape.RAW: _write_raw,
 }
 _MESSAGES = frozenset((Shape.OBJECT, *_WRITERS))

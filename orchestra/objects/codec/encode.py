@@ -3,62 +3,61 @@
 from base64 import b64encode
 from collections.abc import Callable
 from json import JSONDecodeError, loads
-from typing import Any, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 from google.protobuf.message import Message
 
 from orchestra.objects import intstr
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.objects.quantity import canonical
-from orchestra.objects.times import format_micros, format_seconds
+from orchestra.objects.times import format_duration, format_micros, format_seconds, is_unset
 
-# Converts a value, given whether to fill in required fields. None: the value needs no conversion.
-_Convert: TypeAlias = Callable[[Any, bool], Any] | None
+# None: the value needs no conversion.
+_Convert: TypeAlias = Callable[[Any], Any] | None
+# Which fields the JSON has: those that are set, the required ones too, or those that Kubernetes writes.
+_Form: TypeAlias = Literal["set", "required", "served"]
 
 
 class _Plan:
-    """How to encode each field of one message type, computed once."""
+    """How to encode each field of one message type in one form, computed once."""
 
-    __slots__ = ("fields", "order", "required")
+    __slots__ = ("fields", "filled", "order")
 
     def __init__(self) -> None:
-        # By field number: (name, inline, convert).
-        self.fields: dict[int, tuple[str, bool, _Convert]] = {}
+        # By field number: (name, inline, whether its zero is left out, convert).
+        self.fields: dict[int, tuple[str, bool, bool, _Convert]] = {}
         # The names of all JSON fields, in order.
         self.order: tuple[str, ...] = ()
-        # (name, inline, makes the value to write when unset)
-        self.required: tuple[tuple[str, bool, Callable[[], Any]], ...] = ()
+        # (name, makes the value to write when unset)
+        self.filled: tuple[tuple[str, Callable[[], Any]], ...] = ()
 
-    def encode(self, message: Any, fill: bool) -> dict[str, Any]:
+    def encode(self, message: Any) -> dict[str, Any]:
         out: dict[str, Any] = {}
         fields = self.fields
         for descriptor, value in message.ListFields():
-            name, inline, convert = fields[descriptor.number]
+            name, inline, omits_zero, convert = fields[descriptor.number]
+            if omits_zero and not value:
+                continue
             if convert is None:
                 out[name] = value
                 continue
-            value = convert(value, fill)
+            value = convert(value)
             if inline:
                 out.update(value)
             elif value is not None:
                 out[name] = value
-        return self.fill(out) if fill and self.required else out
+        return self.fill(out) if self.filled else out
 
     def fill(self, out: dict[str, Any]) -> dict[str, Any]:
-        """Adds required fields that are unset, and keeps the fields' order."""
-        missing: dict[str, Any] = {}
-        for name, inline, zero in self.required:
-            if inline:
-                missing.update({key: value for key, value in zero().items() if key not in out})
-            elif name not in out:
-                missing[name] = zero()
+        """Adds the fields that are written although they are unset, and keeps the fields' order."""
+        missing = {name: zero() for name, zero in self.filled if name not in out}
         if not missing:
             return out
         out.update(missing)
         return {name: out[name] for name in self.order if name in out}
 
 
-_plans: dict[str, _Plan] = {}
+_plans: dict[tuple[Schema, _Form], _Plan] = {}
 
 
 def to_json(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
@@ -67,85 +66,90 @@ def to_json(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
     fill_required: also writes unset required fields, as 0, "", [], {} or, for a time, null. Without it,
     from_json() returns an equal message.
     """
-    return _plan_of(obj.DESCRIPTOR.full_name, obj).encode(obj, fill_required)
+    return _plan_of(schema_of(type(obj)), "required" if fill_required else "set").encode(obj)
+
+
+def served_json(obj: Message) -> dict[str, Any]:
+    """to_json() with exactly the fields that Kubernetes' API server writes.
+
+    It has `resources: {}` and `lastProbeTime: null`, and no `workingDir: ""`. Only a required list differs:
+    it is [] when empty and not null, which Kubernetes' Python client would refuse.
+    """
+    return _plan_of(schema_of(type(obj)), "served").encode(obj)
+
+
+def served_zero(field: Field) -> Any:
+    """What served_json() has for a field that is written although it is unset."""
+    return _zero(field, "served")()
 
 
 def value_to_json(shape: Shape, value: Any) -> Any:
     """Converts one value of a scalar field, for selectors and printers."""
     convert = _SPECIAL.get(shape)
-    return value if convert is None else convert(value, True)
+    return value if convert is None else convert(value)
 
 
-def _plan_of(name: str, obj: Message) -> _Plan:
-    plan = _plans.get(name)
-    return plan if plan is not None else _build(schema_of(type(obj)), name)
-
-
-def _build(schema: Schema, name: str) -> _Plan:
-    plan = _plans.get(name)
+def _plan_of(schema: Schema, form: _Form) -> _Plan:
+    plan = _plans.get((schema, form))
     if plan is not None:
         return plan
-    plan = _plans[name] = _Plan()
+    plan = _plans[schema, form] = _Plan()
+    served = form == "served"
     for number, field in schema.direct.items():
-        plan.fields[number] = (field.name, field.inline, _converter(field))
+        omits_zero = served and field.plain and not field.written
+        plan.fields[number] = (field.name, field.inline, omits_zero, _converter(field, form))
     plan.order = tuple(schema.by_name)
-    plan.required = tuple(
-        (field.name, field.inline, _zero(field))
-        for field in schema.direct.values()
-        if field.required or (field.inline and _has_required(field))
+    plan.filled = tuple(
+        (field.name, _zero(field, form))
+        for field in schema
+        if (field.written if served else form == "required" and field.required)
     )
     return plan
 
 
-def _has_required(field: Field) -> bool:
-    return field.schema is not None and bool(field.schema.required)
-
-
-def _converter(field: Field) -> _Convert:
-    single = _single(field)
+def _converter(field: Field, form: _Form) -> _Convert:
+    single = _single(field, form)
     if field.mapping:
         # Sorted: protobuf's own order of maps differs from process to process.
         if single is None:
-            return lambda values, _fill: {key: values[key] for key in sorted(values)}
-        return lambda values, fill: {key: single(values[key], fill) for key in sorted(values)}
+            return lambda values: {key: values[key] for key in sorted(values)}
+        return lambda values: {key: single(values[key]) for key in sorted(values)}
     if field.many:
-        if single is None:
-            return lambda values, _fill: list(values)
-        return lambda values, fill: [single(value, fill) for value in values]
+        return list if single is None else lambda values: [single(value) for value in values]
     return single
 
 
-def _single(field: Field) -> _Convert:
+def _single(field: Field, form: _Form) -> _Convert:
     if field.schema is not None:
-        return _build(field.schema, field.schema.message_type.DESCRIPTOR.full_name).encode
+        return _plan_of(field.schema, form).encode
     if field.enum is not None:
         names = {value.number: value.name for value in field.enum.values}
-        return lambda value, _fill: names.get(value, value)
+        return lambda value: names.get(value, value)
     return _SPECIAL.get(field.shape)
 
 
-def _zero(field: Field) -> Callable[[], Any]:
+def _zero(field: Field, form: _Form) -> Callable[[], Any]:
+    if not field.plain and not field.required:
+        return _nothing
     if field.mapping:
         return dict
     if field.many:
         return list
     if field.schema is not None:
-        empty = field.schema.message_type()
-        plan = _build(field.schema, empty.DESCRIPTOR.full_name)
-        return lambda: plan.encode(empty, True)
+        empty, plan = field.schema.message_type(), _plan_of(field.schema, form)
+        return lambda: plan.encode(empty)
     return _ZEROS[field.shape]
 
 
-def _time(value: Any, _fill: bool) -> str | None:
-    # Kubernetes' protobuf clients write an unset time as an empty message.
-    return format_seconds(value.seconds) if value.seconds or value.nanos else None
+def _time(value: Any) -> str | None:
+    return None if is_unset(value) else format_seconds(value.seconds)
 
 
-def _micro_time(value: Any, _fill: bool) -> str | None:
-    return format_micros(value.seconds, value.nanos) if value.seconds or value.nanos else None
+def _micro_time(value: Any) -> str | None:
+    return None if is_unset(value) else format_micros(value.seconds, value.nanos)
 
 
-def _quantity(value: Any, _fill: bool) -> str:
+def _quantity(value: Any) -> str:
     try:
         return canonical(value.string) if value.string else "0"
     except ValueError:
@@ -153,11 +157,7 @@ def _quantity(value: Any, _fill: bool) -> str:
         return str(value.string)
 
 
-def _int_or_string(value: Any, _fill: bool) -> int | str:
-    return intstr.value_of(value)
-
-
-def _raw(value: Any, _fill: bool) -> Any:
+def _raw(value: Any) -> Any:
     # FieldsV1 and RawExtension have one field, which holds the JSON.
     encoded = getattr(value, value.DESCRIPTOR.fields[0].name)
     try:
@@ -166,15 +166,17 @@ def _raw(value: Any, _fill: bool) -> Any:
         return {}
 
 
-def _bytes(value: Any, _fill: bool) -> str:
+def _bytes(value: Any) -> str:
     return b64encode(value).decode("ascii")
 
 
-_SPECIAL: dict[Shape, Callable[[Any, bool], Any]] = {
+_SPECIAL: dict[Shape, Callable[[Any], Any]] = {
     Shape.TIME: _time,
     Shape.MICRO_TIME: _micro_time,
     Shape.QUANTITY: _quantity,
-    Shape.INT_OR_STRING: _int_or_string,
+    Shape.INT_OR_STRING: intstr.value_of,
+    Shape.DURATION: lambda value: format_duration(value.duration),
+    Shape.STRINGS: lambda value: list(value.items),
     Shape.RAW: _raw,
     Shape.BYTES: _bytes,
 }
@@ -195,5 +197,7 @@ _ZEROS: dict[Shape, Callable[[], Any]] = {
     Shape.MICRO_TIME: _nothing,
     Shape.QUANTITY: lambda: "0",
     Shape.INT_OR_STRING: int,
-    Shape.RAW: dict,
+    Shape.DURATION: lambda: "0s",
+    Shape.STRINGS: list,
+    Shape.RAW: _nothing,
 }

@@ -25,6 +25,8 @@ class Shape(Enum):
     MICRO_TIME = "microtime"
     QUANTITY = "quantity"
     INT_OR_STRING = "int-or-string"
+    DURATION = "duration"
+    STRINGS = "list of strings"
     RAW = "raw JSON"
     OBJECT = "object"
 
@@ -34,6 +36,8 @@ _SPECIAL: Mapping[str, Shape] = {
     meta.MicroTime.DESCRIPTOR.full_name: Shape.MICRO_TIME,
     meta.Quantity.DESCRIPTOR.full_name: Shape.QUANTITY,
     meta.IntOrString.DESCRIPTOR.full_name: Shape.INT_OR_STRING,
+    meta.Duration.DESCRIPTOR.full_name: Shape.DURATION,
+    meta.ExtraValue.DESCRIPTOR.full_name: Shape.STRINGS,
     meta.FieldsV1.DESCRIPTOR.full_name: Shape.RAW,
     meta.RawExtension.DESCRIPTOR.full_name: Shape.RAW,
 }
@@ -53,6 +57,7 @@ class Field:
     many: a list of `shape`. mapping: an object with values of `shape`.
     via: the attributes that lead from the message to the inlined sub-message that has the field.
     schema: of the sub-message, for Shape.OBJECT.
+    written: Kubernetes' JSON has the field even when it is unset.
     required and the names after it are the options of options.proto.
     """
 
@@ -64,6 +69,7 @@ class Field:
     via: tuple[str, ...]
     schema: "Schema | None"
     enum: EnumDescriptor | None
+    written: bool
     required: bool
     inline: bool
     merge_key: str
@@ -73,6 +79,9 @@ class Field:
     map_keys: tuple[str, ...]
     list_set: bool
     sensitive: bool
+    plain: bool
+    atomic: bool
+    key_default: str
 
     def holder(self, message: Any) -> Any:
         """The message or inlined sub-message that has the field as attribute."""
@@ -84,7 +93,7 @@ class Field:
 class Schema:
     """One message type: its direct fields by number, and its JSON fields by name."""
 
-    __slots__ = ("by_name", "direct", "message_type", "name", "required")
+    __slots__ = ("by_name", "direct", "message_type", "name")
 
     def __init__(self, message_type: type[Message], name: str) -> None:
         self.message_type = message_type
@@ -93,7 +102,6 @@ class Schema:
         self.direct: dict[int, Field] = {}
         # JSON's fields, with those of inlined sub-messages.
         self.by_name: dict[str, Field] = {}
-        self.required: tuple[Field, ...] = ()
 
     def __repr__(self) -> str:
         return f"Schema({self.name})"
@@ -116,18 +124,14 @@ def _build(descriptor: Descriptor) -> Schema:
     schema = Schema(message_factory.GetMessageClass(descriptor), descriptor.name)
     # Stored before it is complete, for message types that contain themselves.
     _schemas[descriptor.full_name] = schema
-    required = []
     for field_descriptor in descriptor.fields:
         field = _field(field_descriptor)
         schema.direct[field.number] = field
-        if field.required:
-            required.append(field)
         if field.inline and field.schema is not None:
             for inner in field.schema:
                 schema.by_name[inner.name] = _inlined(inner, field.name)
         else:
             schema.by_name[field.name] = field
-    schema.required = tuple(required)
     return schema
 
 
@@ -138,6 +142,7 @@ def _field(descriptor: Any) -> Field:
     if mapping:
         value = descriptor.message_type.fields_by_name["value"]
     shape = _shape(value)
+    plain_message = options.plain and descriptor.message_type is not None
     return Field(
         name=descriptor.name,
         number=descriptor.number,
@@ -147,6 +152,7 @@ def _field(descriptor: Any) -> Field:
         via=(),
         schema=schema_of(value.message_type) if shape is Shape.OBJECT else None,
         enum=value.enum_type,
+        written=options.always or ((options.required or plain_message) and not options.omitted),
         required=options.required,
         inline=options.inline,
         merge_key=options.merge_key,
@@ -156,6 +162,9 @@ def _field(descriptor: Any) -> Field:
         map_keys=tuple(options.map_keys),
         list_set=options.list_set,
         sensitive=options.sensitive,
+        plain=options.plain or options.inline,
+        atomic=options.atomic,
+        key_default=options.key_default,
     )
 
 

@@ -7,6 +7,7 @@ Pure functions of the objects, used by the store of typed objects. A create runs
 """
 
 from orchestra.base.errors import BadRequest, Conflict, NotFound, Violation, invalid
+from orchestra.objects.codec.zeros import keep_form, same
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.generic.deletion import DeletePlan, check_preconditions, finalizers_done, plan_delete
 from orchestra.objects.kinds import POD, ApiObject, Kind, kind_of
@@ -145,6 +146,8 @@ def _conflict(kind: Kind, name: str, why: str) -> Conflict:
 
 def _status_replaced(kind: Kind, new: ApiObject, old: ApiObject) -> ApiObject:
     updated = copy_of(old)
+    if same(new.status, old.status):
+        return updated
     updated.status.CopyFrom(new.status)
     strategy_of(kind).prepare_status_update(updated, old)
     return updated
@@ -154,6 +157,7 @@ def _part_replaced(kind: Kind, new: ApiObject, old: ApiObject, subresource: str)
     updated = copy_of(old)
     part = strategy_of(kind).subresources[subresource]
     part.copy(updated, new)
+    keep_form(updated, old)
     if part.changes_generation and updated.spec != old.spec:
         updated.metadata.generation = old.metadata.generation + 1
     return updated
@@ -170,6 +174,7 @@ def _content_replaced(kind: Kind, new: ApiObject, old: ApiObject, now_ns: int) -
         copy_field(field, metadata, old.metadata)
     if kind.has_status:
         copy_field("status", updated, old)
+    keep_form(updated, old)
     strategy_of(kind).prepare_update(updated, old, now_ns)
     if _has_generation(kind) and _content_differs(kind, updated, old):
         metadata.generation = old.metadata.generation + 1

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from orchestra.objects.codec.zeros import same
 from orchestra.objects.defaults import set_pod_defaults
 from orchestra.pb import core
 
@@ -13,7 +14,7 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
 
     A request that equals its limit makes no difference: it is the default of a pod.
     """
-    return one == other or _pod(one) == _pod(other)
+    return one == other or same(_pod(one), _pod(other))
 
 
 def _pod(template: core.PodTemplateSpec) -> core.Pod:

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from orchestra.objects import codec
 from orchestra.objects.codec import Field, Schema, Shape, schema_of
 from orchestra.objects.kinds import BY_NAME, KINDS
+from orchestra.objects.times import format_duration
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import apps, autoscaling, core, meta
 
@@ -41,6 +42,8 @@ ONE: dict[Shape, Any] = {
     Shape.MICRO_TIME: meta.MicroTime(seconds=1_767_225_600, nanos=123_456_000),
     Shape.QUANTITY: meta.Quantity(string="1500m"),
     Shape.INT_OR_STRING: meta.IntOrString(type=1, strVal="25%"),
+    Shape.DURATION: meta.Duration(duration=90_500_000_000),
+    Shape.STRINGS: meta.ExtraValue(items=["a", "b"]),
     # Such messages have one field, of bytes.
     Shape.RAW: b'{"f:spec":{"f:replicas":{}}}',
 }
@@ -142,6 +145,10 @@ def scalars(field: Field) -> st.SearchStrategy[Any]:
             return st.integers(-(10**9), 10**9).map(
                 lambda milli: codec.to_json(quantity_holder(milli))["divisor"]
             )
+        case Shape.DURATION:
+            return st.integers(-(2**63), 2**63 - 1).map(format_duration)
+        case Shape.STRINGS:
+            return st.lists(st.text("abc", max_size=2), max_size=2)
         case Shape.INT_OR_STRING:
             return st.integers(-(2**31), 2**31 - 1) | st.text("abc%019", max_size=5)
         case _:

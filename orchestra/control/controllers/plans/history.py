@@ -5,9 +5,10 @@ from itertools import count
 
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.revisions import CHANGE_CAUSE, template_hash
+from orchestra.objects.codec.zeros import same
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, data_of, hash_of, template_in
-from orchestra.pb import apps
+from orchestra.pb import apps, core
 
 _PREFIX_LENGTH_MAX = 223
 
@@ -21,7 +22,7 @@ def present(
     `is_taken` tells whether a name is in use.
     """
     data = data_of(owner.spec.template)
-    found = next((r for r in reversed(history) if r.data == data or _holds(r, data.raw)), None)
+    found = next((r for r in reversed(history) if r.data == data or _holds(r, owner.spec.template)), None)
     revision = apps.ControllerRevision()
     revision.CopyFrom(found if found is not None else _new(owner, is_taken))
     others = max((r.revision for r in history if r is not found), default=0)
@@ -31,10 +32,10 @@ def present(
     return revision
 
 
-def _holds(revision: apps.ControllerRevision, raw: bytes) -> bool:
+def _holds(revision: apps.ControllerRevision, wanted: core.PodTemplateSpec) -> bool:
     """Whether a revision holds this template, even if a client has written its JSON in another format."""
     template = template_in(revision)
-    return template is not None and data_of(template).raw == raw
+    return template is not None and same(template, wanted)
 
 
 def _new(owner: ApiObject, is_taken: Callable[[str], bool]) -> apps.ControllerRevision:
