@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from google.protobuf.message import Message
 
@@ -14,7 +14,22 @@ from orchestra.objects.codec.suggestions import nearest
 
 SELECTOR_LENGTH_MAX: Final = 32_768
 
-_Reader: TypeAlias = Callable[[Any], tuple[str, ...]]
+
+class _Reader(NamedTuple):
+    # Returns the texts which the field's value is equal to.
+    read: Callable[[Any], tuple[str, ...]]
+    # Whether the value is a string that the stored object contains as it is.
+    is_stored: bool = False
+
+
+# What Kubernetes selects by a name that is not the path of one value, by kind and name.
+_DERIVED: Final = {
+    ("Event", "source"): _Reader(lambda event: (event.source.component or event.reportingComponent,)),
+    ("Job", "status.successful"): _Reader(lambda job: (str(job.status.succeeded),)),
+    ("Pod", "spec.host"): _Reader(lambda pod: (pod.spec.nodeName,), is_stored=True),
+    # Kubernetes accepts this name, and gives it no value.
+    ("Pod", "status.podIPs"): _Reader(lambda _: ("",)),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +46,7 @@ class FieldRequirement:
         Raises: BadRequest for a path that its kind does not have.
         """
         kind: Any = type(obj)
-        return (self.value in _reader(kind, self.path)(obj)) is not self.negated
+        return (self.value in _reader(kind, self.path).read(obj)) is not self.negated
 
     def __str__(self) -> str:
         return f"{self.path}{'!=' if self.negated else '='}{_escaped(self.value)}"
@@ -70,6 +85,13 @@ class FieldSelector:
             if one.path == path and not one.negated:
                 return one.value
         return None
+
+    def texts(self, message_type: type[Message]) -> list[str]:
+        """Strings that every matching object has stored. Raises: BadRequest as check() does."""
+        kind: Any = message_type
+        return [
+            one.value for one in self.requirements if _reader(kind, one.path).is_stored and not one.negated
+        ]
 
     def __str__(self) -> str:
         return ",".join(map(str, self.requirements))
@@ -141,7 +163,8 @@ def _escaped(value: str) -> str:
 
 @lru_cache(maxsize=1024)
 def _reader(message_type: type[Message], path: str) -> _Reader:
-    """Returns a function that reads the texts which the field's value is equal to."""
+    if derived := _DERIVED.get((message_type.DESCRIPTOR.name, path)):
+        return derived
     schema = schema_of(message_type)
     steps: list[str] = []
     names = path.split(".")
@@ -187,7 +210,7 @@ def _reading(steps: tuple[str, ...], field: Field) -> _Reader:
             return unset
         return (("true" if value else "false") if isinstance(value, bool) else str(value),)
 
-    return read
+    return _Reader(read, shape is Shape.STRING and steps != ("metadata", "resourceVersion"))
 
 
 def _no_field(message_type: type[Message], path: str, why: str) -> BadRequest:

@@ -224,7 +224,7 @@ class Informer:
         """Watches from the cache's revision, or from a new list."""
         fresh: dict[Key, ApiObject] | None = None if self._resume else {}
         start = self._revision if self._resume else 0
-        with self._objects.watch(self.kind, revision=start) as watch:
+        with self._objects.watch(self.kind, revision=start, shared=False) as watch:
             self._request_progress = watch.request_progress
             try:
                 async for batch in watch:

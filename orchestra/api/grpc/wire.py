@@ -18,6 +18,8 @@ from orchestra.store.objects import ObjectEvent
 _FIRST: Final = b"\x0a"  # field 1, length-delimited: ListResponse.items, WatchResponse.events
 _SECOND: Final = b"\x12"  # field 2: ListResponse.metadata, WatchEvent.object, WatchResponse.resource_version
 _INITIAL_END: Final = b"\x18\x01"  # field 3: true
+# This door's key in ObjectEvent.forms.
+_FORM: Final = "grpc"
 # WatchEvent.type and the tag of WatchEvent.object.
 _EVENT_HEADS: Final = {
     name: bytes((0x08, api.WatchEvent.Type.Value(name))) + _SECOND
@@ -39,16 +41,19 @@ def list_response(kind: Kind, items: Iterable[bytes], metadata: meta.ListMeta) -
 
 
 def watch_event(kind: Kind, event: ObjectEvent) -> bytes:
-    """One entry of api.WatchResponse.events, with its tag."""
+    """One entry of api.WatchResponse.events, with its tag. It is made once for all watches."""
+    if (entry := event.forms.get(_FORM)) is not None:
+        return entry
     encoded = event.encoded()
-    # One join: the object is copied once for each watch.
     tag, length = KIND_TAGS[kind], len(encoded)
     object_length = varint(length)
     length += len(tag) + len(object_length)
     envelope_length = varint(length)
     length += len(envelope_length) + 3
     head = _EVENT_HEADS[event.type]
-    return b"".join((_FIRST, varint(length), head, envelope_length, tag, object_length, encoded))
+    entry = b"".join((_FIRST, varint(length), head, envelope_length, tag, object_length, encoded))
+    event.forms[_FORM] = entry
+    return entry
 
 
 def watch_response(events: Sequence[bytes], revision: int | None, initial_end: bool) -> bytes:

@@ -1,19 +1,18 @@
 """Lists objects, filtered by selectors, in pages of one revision."""
 
 import asyncio
-import base64
-import binascii
-import json
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Violation
-from orchestra.objects.kinds import REGISTRY, ApiObject, Kind
-from orchestra.objects.selectors import FieldSelector, Selector
-from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Compare, KeyValue, Range, RangeResult, Result, Target
+from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
+from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
+from orchestra.store.objects.continuing import NEWEST, TOKEN_SECONDS, Position, read_token
 from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.filters import Filter
 from orchestra.store.objects.guarded_store import GuardedStore
+
+__all__ = ["CHUNK_KEYS", "EncodedPage", "Filter", "Lister", "Page", "newest_revision", "reach"]
 
 # Objects decoded between two turns of the event loop.
 CHUNK_KEYS = 500
@@ -21,7 +20,8 @@ READ_TRIES = 4
 # How long a read waits for a revision that the store has not reached, and how often it looks.
 FUTURE_SECONDS = 3.0
 _FUTURE_LOOKS = 12
-_TOKEN_VERSION = "orchestra/v1"
+# Written, empty, only to give the store a new revision.
+_REVISION_KEY = b"/orchestra/revision"
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,50 +49,6 @@ class EncodedPage:
 
 
 @dataclass(frozen=True, slots=True)
-class Filter:
-    """Which objects of a kind a list or a watch returns."""
-
-    kind: Kind
-    namespace: str = ""
-    labels: Selector | None = None
-    fields: FieldSelector | None = None
-
-    @property
-    def everything(self) -> bool:
-        """Whether the key range alone selects the objects: no selector needs them decoded."""
-        return (self.labels is None or self.labels.everything) and (
-            self.fields is None or self.fields.everything
-        )
-
-    def keys(self) -> tuple[bytes, bytes]:
-        """The range of keys to read; one key if a field selector names the object."""
-        kind, namespace, name = self.kind, self.namespace, None
-        if self.fields is not None:
-            name = self.fields.exact("metadata.name")
-            namespace = namespace or self.fields.exact("metadata.namespace") or ""
-        if name and (namespace or not kind.namespaced):
-            return kind.key(namespace, name).encode(), b""
-        prefix = f"{kind.prefix}{namespace}/" if kind.namespaced and namespace else kind.prefix
-        return prefix.encode(), prefix_end(prefix.encode())
-
-    def unwritten_since(self, revision: int) -> Compare:
-        """Holds while no key of the range has been created or changed after a revision."""
-        start, end = self.keys()
-        return Compare(start, Target.MOD, Result.LESS, revision + 1, end)
-
-    def check(self) -> None:
-        """Raises BadRequest if the field selector names a field that the kind does not have."""
-        if self.fields is not None:
-            self.fields.check(self.kind.message)
-
-    def matches(self, obj: ApiObject) -> bool:
-        """Whether both selectors hold for the object."""
-        if self.labels is not None and not self.labels.matches(obj.metadata.labels):
-            return False
-        return self.fields is None or self.fields.matches(obj)
-
-
-@dataclass(frozen=True, slots=True)
 class RawPage:
     """A page of stored keys."""
 
@@ -108,6 +64,7 @@ class Lister:
     def __init__(self, store: GuardedStore, decoder: Decoder) -> None:
         self._store = store
         self._decoder = decoder
+        self._moved_on_at = 0
 
     async def page(
         self,
@@ -118,53 +75,78 @@ class Lister:
         *,
         revision: int = 0,
         exact: bool = False,
+        now: int = 0,
     ) -> RawPage:
         """At most `limit` objects (0: all).
 
         continue_: continues a list at its revision. after: starts after this key, at the newest revision.
         revision: the page is not older than this one, or with `exact` of this one.
+        now: the wall clock's seconds, if tokens are to expire by their age.
         Raises: BadRequest for an invalid token; Expired when the revision is compacted; what `reach` raises.
         """
         if limit < 0:
             raise BadRequest(f"limit must not be negative: {limit}")
         wanted.check()
-        prefix, end = wanted.keys()
+        prefix, _ = wanted.keys()
+        if continue_:
+            if revision:
+                raise BadRequest("specifying resource version is not allowed when using continue")
+            return await self._continue(wanted, read_token(continue_, prefix), limit, now)
+        await reach(self._store, revision)
         start = prefix if after is None else after + b"\0"
-        if not continue_:
-            await reach(self._store, revision)
-            if exact and revision:
-                return await self._read(wanted, prefix, start, end, revision, limit)
-            return await self._read_newest(wanted, prefix, start, end, limit)
-        revision, start = read_token(continue_, prefix)
+        if not (exact and revision):
+            return await self._read_newest(wanted, Position(prefix, start, NEWEST, now), limit)
         try:
-            return await self._read(wanted, prefix, start, end, revision, limit)
+            return await self._read(wanted, Position(prefix, start, revision, now), limit)
         except Expired as error:
-            raise Expired(
-                "The provided continue parameter is too old to display a consistent list result. "
-                "You can start a new list without the continue parameter."
-            ) from error
+            raise Expired("The resourceVersion for the provided list is too old.") from error
 
     async def current(self, wanted: Filter) -> tuple[list[ApiObject], Compare]:
         """All objects, and a comparison that holds until one is created or changed."""
         page = await self.page(wanted)
         return await self.decoded(wanted.kind, page.kvs), wanted.unwritten_since(page.revision)
 
-    async def _read_newest(
-        self, wanted: Filter, prefix: bytes, start: bytes, end: bytes, limit: int
-    ) -> RawPage:
+    async def _continue(self, wanted: Filter, at: Position, limit: int, now: int) -> RawPage:
+        if at.revision == NEWEST:
+            return await self._read_newest(wanted, replace(at, began=now), limit)
+        if at.is_aged(now) and await self._has_moved_on(at.revision, now):
+            raise at.expired()
+        try:
+            return await self._read(wanted, at, limit)
+        except Expired as error:
+            raise at.expired() from error
+
+    async def _has_moved_on(self, revision: int, now: int) -> bool:
+        """Whether the store is past the revision of an aged token; writes one empty key if nothing else did.
+
+        A client that is told that its revision has expired relies on getting a newer one. Kubernetes keeps
+        that promise by writing a key every five minutes. Here only such a client causes the write, and no
+        more often.
+        """
+        if await newest_revision(self._store) > revision:
+            return True
+        if now - self._moved_on_at < TOKEN_SECONDS:
+            return False
+        self._moved_on_at = now
+        try:
+            return (await self._store.commit((), [Put(_REVISION_KEY, b"")])).succeeded
+        except Unavailable:
+            # The store takes no writes now. It still has the token's revision, so the list can go on.
+            return False
+
+    async def _read_newest(self, wanted: Filter, at: Position, limit: int) -> RawPage:
         """Reads at the newest revision; again at a newer one if it is compacted while a long list is read."""
         for _ in range(READ_TRIES - 1):
             try:
-                return await self._read(wanted, prefix, start, end, 0, limit)
+                return await self._read(wanted, at, limit)
             except Expired:
                 continue
-        return await self._read(wanted, prefix, start, end, 0, limit)
+        return await self._read(wanted, at, limit)
 
-    async def _read(
-        self, wanted: Filter, prefix: bytes, start: bytes, end: bytes, revision: int, limit: int
-    ) -> RawPage:
+    async def _read(self, wanted: Filter, at: Position, limit: int) -> RawPage:
         """Reads a page in chunks, an unlimited list at once: a local store returns references, not copies."""
         taken: list[KeyValue] = []
+        start, end, revision = at.start, wanted.keys()[1], max(at.revision, 0)
         while True:
             keys = 0
             if limit:
@@ -176,7 +158,7 @@ class Lister:
             else:
                 await self._select(wanted, result.kvs, taken, limit)
             if limit and len(taken) >= limit:
-                return self._cut(wanted, taken[:limit], result, revision, prefix)
+                return self._cut(wanted, taken[:limit], result, replace(at, revision=revision))
             if len(result.kvs) == result.count:
                 return RawPage(taken, revision, "", None)
             start = result.kvs[-1].key + b"\0"
@@ -185,9 +167,8 @@ class Lister:
         self, wanted: Filter, kvs: Sequence[KeyValue], taken: list[KeyValue], limit: int
     ) -> None:
         """Adds the matching keys to `taken`, until it has `limit`."""
-        decode = self._decoder.decode
         for position, kv in enumerate(kvs, 1):
-            if wanted.matches(decode(wanted.kind, kv)):
+            if wanted.selects(kv, self._decoder):
                 taken.append(kv)
                 if len(taken) == limit:
                     return
@@ -195,15 +176,13 @@ class Lister:
                 await asyncio.sleep(0)
 
     @staticmethod
-    def _cut(
-        wanted: Filter, taken: list[KeyValue], result: RangeResult, revision: int, prefix: bytes
-    ) -> RawPage:
+    def _cut(wanted: Filter, taken: list[KeyValue], result: RangeResult, at: Position) -> RawPage:
         """A full page, with a continue token unless the range ends with it."""
         last = taken[-1].key
         if len(result.kvs) == result.count and result.kvs[-1].key == last:
-            return RawPage(taken, revision, "", None)
+            return RawPage(taken, at.revision, "", None)
         remaining = result.count - len(result.kvs) if wanted.everything else None
-        return RawPage(taken, revision, make_token(revision, prefix, last + b"\0"), remaining)
+        return RawPage(taken, at.revision, replace(at, start=last + b"\0").token(), remaining)
 
     async def decoded(self, kind: Kind, kvs: Sequence[KeyValue]) -> list[ApiObject]:
         """Decodes the objects of a page, in chunks between which other tasks run."""
@@ -216,6 +195,11 @@ class Lister:
         return objects
 
 
+async def newest_revision(store: GuardedStore) -> int:
+    """The revision of the newest write that any master has acknowledged."""
+    return (await store.range(Range(_REVISION_KEY, count_only=True))).revision
+
+
 async def reach(store: GuardedStore, revision: int) -> None:
     """Returns once the store has reached a revision.
 
@@ -226,7 +210,7 @@ async def reach(store: GuardedStore, revision: int) -> None:
     for look in range(_FUTURE_LOOKS + 1):
         if look:
             await asyncio.sleep(FUTURE_SECONDS / _FUTURE_LOOKS)
-        newest = (await store.range(Range(REGISTRY.encode(), count_only=True))).revision
+        newest = await newest_revision(store)
         if revision <= newest:
             return
     raise DeadlineExceeded(
@@ -235,33 +219,3 @@ async def reach(store: GuardedStore, revision: int) -> None:
         retry_after_ms=1000,
         not_done=True,
     )
-
-
-def make_token(revision: int, prefix: bytes, start: bytes) -> str:
-    """An opaque continue token: the revision and the key to continue at."""
-    fields = {
-        "v": _TOKEN_VERSION,
-        "rv": revision,
-        "of": prefix.decode(),
-        "start": start[len(prefix) :].decode(),
-    }
-    return base64.urlsafe_b64encode(json.dumps(fields, separators=(",", ":")).encode()).decode().rstrip("=")
-
-
-def read_token(token: str, prefix: bytes) -> tuple[int, bytes]:
-    """The revision and the start key of a token for the same list.
-
-    Raises: BadRequest.
-    """
-    try:
-        raw = base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True)
-        fields = json.loads(raw)
-        revision, of, start = fields["rv"], fields["of"], fields["start"].encode()
-        valid = fields["v"] == _TOKEN_VERSION and type(revision) is int and revision > 0 and start != b""
-    except (binascii.Error, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-        raise BadRequest("continue key is not valid: use the token of the page before unchanged") from error
-    if not valid:
-        raise BadRequest("continue key is not valid: use the token of the page before unchanged")
-    if of != prefix.decode():
-        raise BadRequest("continue key is not valid: it belongs to a list of another kind or namespace")
-    return revision, prefix + start

@@ -7,6 +7,7 @@ from typing import Literal
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound, Unavailable, not_found
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import POD, SECRET, SERVICE, ApiObject, Kind, kind_of
@@ -20,6 +21,7 @@ from orchestra.store.objects.claims import Claims
 from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.evicting import BY_API, Cause, Evictor
+from orchestra.store.objects.feeds import Feeds
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import EncodedPage, Filter, Lister, Page
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
@@ -61,6 +63,7 @@ class ObjectStore:
         self._guarded_store = GuardedStore(store, guards)
         self.decoder = decoder or Decoder()
         self._lister = Lister(self._guarded_store, self.decoder)
+        self._feeds = Feeds(store, self.decoder)
         self._writer = Writer(self._guarded_store, self.decoder, clock, self.rng, review)
         self._retrier = Retrier(self._guarded_store, self.decoder, self._writer.pipeline, self.rng)
         self._evictor = Evictor(self._guarded_store, self.decoder, self._writer, clock)
@@ -130,14 +133,17 @@ class ObjectStore:
         continue_: str = "",
         revision: int = 0,
         exact: bool = False,
+        expiring: bool = False,
     ) -> EncodedPage:
         """list(), with encoded items, as they are sent. Decodes objects only to match selectors.
 
         revision: the list is not older than this one, or with `exact` of this one.
+        expiring: continue tokens also expire by their age, as Kubernetes' do.
         Raises: also DeadlineExceeded for a revision that the store does not reach soon.
         """
         wanted = Filter(kind, namespace, labels, fields)
-        found = await self._lister.page(wanted, limit, continue_, revision=revision, exact=exact)
+        now = self.clock.wall_ns() // NS_PER_SECOND if expiring else 0
+        found = await self._lister.page(wanted, limit, continue_, revision=revision, exact=exact, now=now)
         items = [encoded_bytes(kind, kv) for kv in found.kvs]
         return EncodedPage(items, found.revision, found.continue_, found.remaining)
 
@@ -150,15 +156,16 @@ class ObjectStore:
         fields: FieldSelector | None = None,
         revision: int | None = None,
         initial: bool | None = None,
+        shared: bool = True,
     ) -> ObjectWatch:
         """Changes after `revision`; with None or 0, first an ADDED event for each existing object.
 
         initial: True sends the existing objects first, not older than `revision`; False never does.
+        shared: False for a watcher that encodes nothing. It reads the store itself, which is a little sooner.
         Iterating raises: Expired when the next revision is compacted; Unavailable.
         """
-        return ObjectWatch(
-            self._guarded_store, self.decoder, Filter(kind, namespace, labels, fields), revision or 0, initial
-        )
+        wanted, feeds = Filter(kind, namespace, labels, fields), self._feeds if shared else None
+        return ObjectWatch(self._guarded_store, self.decoder, wanted, revision or 0, initial, feeds)
 
     async def create(
         self, obj: ApiObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS

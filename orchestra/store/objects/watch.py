@@ -1,116 +1,31 @@
-"""Watches of typed objects: the Store's events as ADDED, MODIFIED and DELETED, filtered by selectors."""
+"""Watches of typed objects: the existing ones, then the store's history, then a feed."""
 
 import asyncio
 from collections import deque
-from collections.abc import Hashable, Sequence
-from dataclasses import dataclass
 from types import TracebackType
-from typing import Literal, Self
+from typing import Self
 
 from orchestra.base.errors import Expired
-from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.store.kv.contract import Compacted, Watch
-from orchestra.store.mvcc.model import Event, EventType, KeyValue, Range
-from orchestra.store.objects.encoding import Decoder, name_only, with_revision
+from orchestra.store.mvcc.model import Event, KeyValue, Range
+from orchestra.store.objects.changes import BATCH_BYTES, Events, ObjectBatch, ObjectEvent, weight_of
+from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.errors import mapped
+from orchestra.store.objects.feeds import BOOKMARK_EVENTS, Cursor, Feeds
+from orchestra.store.objects.filters import Filter
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.listing import CHUNK_KEYS, Filter, reach
+from orchestra.store.objects.listing import CHUNK_KEYS, newest_revision, reach
 
-ChangeType = Literal["ADDED", "MODIFIED", "DELETED"]
-
-# The number of events without a match after which a watch sends a bookmark.
-BOOKMARK_EVENTS = 500
-
-
-class ObjectEvent:
-    """One change of one object. `obj` and `previous` decode on access; encoded() never decodes.
-
-    deselected: the object exists, but no longer matches the selectors, so the type is DELETED.
-    forms: the encodings that doors have made of the event, each under a key of the door's choice.
-    """
-
-    __slots__ = (
-        "_decoder",
-        "_deselected",
-        "_encoded",
-        "_key",
-        "_kind",
-        "_obj",
-        "_previous",
-        "_value",
-        "forms",
-        "revision",
-        "type",
-    )
-
-    def __init__(
-        self,
-        type_: ChangeType,
-        kind: Kind,
-        decoder: Decoder,
-        key: bytes,
-        value: bytes,
-        revision: int,
-        previous: KeyValue | None,
-        deselected: bool = False,
-    ) -> None:
-        self.type: ChangeType = type_
-        self.revision = revision
-        self.forms: dict[Hashable, bytes] = {}
-        self._kind = kind
-        self._decoder = decoder
-        self._key = key
-        self._value = value
-        self._previous = previous
-        self._deselected = deselected
-        self._obj: ApiObject | None = None
-        self._encoded: bytes | None = None
-
-    @property
-    def obj(self) -> ApiObject:
-        """The object after the change; for DELETED its last state, with the deletion's resourceVersion."""
-        if self._obj is None:
-            if self._deselected:
-                # Not from the cache: there (key, revision) is the new state, which no longer matches the
-                # selector.
-                self._obj = self._kind.message.FromString(self.encoded())
-            else:
-                self._obj = self._decoder.at(self._kind, self._key, self._value, self.revision)
-        return self._obj
-
-    @property
-    def previous(self) -> ApiObject | None:
-        """The object before the change; None if it is new, or its previous revision is compacted."""
-        return None if self._previous is None else self._decoder.decode(self._kind, self._previous)
-
-    def encoded(self) -> bytes:
-        """`obj`, encoded."""
-        if self._encoded is None:
-            self._encoded = with_revision(self._kind, self._key, self._value, self.revision)
-        return self._encoded
-
-    def __repr__(self) -> str:
-        return f"ObjectEvent({self.type} {self._key.decode()} at {self.revision})"
-
-
-@dataclass(frozen=True, slots=True)
-class ObjectBatch:
-    """The events of one or more whole revisions; a bookmark if there are none.
-
-    revision: where to resume. initial_end: this batch completes the initial state.
-    """
-
-    revision: int
-    events: Sequence[ObjectEvent]
-    initial_end: bool = False
+__all__ = ["BOOKMARK_EVENTS", "ObjectBatch", "ObjectEvent", "ObjectWatch"]
 
 
 class ObjectWatch:
     """An open watch of one kind: `async for batch in watch`. Close it when done.
 
+    feeds: serve the watch whenever it is not behind. Without them it always reads the store on its own.
     Iterating raises: Expired when the next revision is compacted; Unavailable.
-    Bound: one batch, and references to the rest of the initial state. Unread events stay in the store's
-    history.
+    A read that is cancelled loses nothing.
+    Bound: one batch, and references to the rest of the initial state or of the store's last batch.
     """
 
     def __init__(
@@ -120,24 +35,33 @@ class ObjectWatch:
         wanted: Filter,
         revision: int,
         initial: bool | None = None,
+        feeds: Feeds | None = None,
     ) -> None:
-        self._store = store
-        self._decoder = decoder
-        self._wanted = wanted
         wanted.check()
-        self._key, self._end = wanted.keys()
-        self._revision = revision
+        self._store = store
+        self._wanted = wanted
+        self._feeds = feeds
+        self._events = Events(decoder) if feeds is None else feeds.events
         self._initial = revision == 0 if initial is None else initial
-        if not revision and not self._initial:
-            self._revision = store.unguarded.revision
-        self._initial_kvs: deque[KeyValue] | None = None
+        self._revision = revision if revision or self._initial else store.unguarded.revision
+        self._existing: deque[KeyValue] | None = None
+        # A watch has a cursor or a watch of the store, never both.
+        self._cursor: Cursor | None = None
         self._watch: Watch | None = None
+        # What is left of the store's last batch, and that batch's revision.
+        self._changes: deque[Event] = deque()
+        self._changes_end = 0
+        self._may_join = True
+        self._behind = False
+        self._progress_requested = False
         self._skipped = 0
         self._closed = False
 
     @property
     def revision(self) -> int:
         """The revision for a bookmark: every event up to it has been read. 0 during the initial state."""
+        if self._cursor is not None:
+            return self._cursor.revision
         return 0 if self._initial else self._revision
 
     def __aiter__(self) -> Self:
@@ -145,36 +69,63 @@ class ObjectWatch:
 
     async def __anext__(self) -> ObjectBatch:
         while not self._closed:
-            batch = await (self._read_initial() if self._initial else self._read_live())
+            batch, cursor = None, self._cursor
+            if self._behind:
+                await (asyncio.sleep(0) if self._feeds is None else self._feeds.turn())
+                self._behind = False
+            elif cursor is None:
+                batch = await (self._read_existing() if self._initial else self._read_history())
+            elif cursor.dropped:
+                self._revision, self._cursor = cursor.revision, None
+                self._may_join, self._behind = False, True
+            else:
+                batch = cursor.take()
+                self._behind = cursor.unread > 0
+                if batch is None and not self._behind:
+                    await cursor.changed()
             if batch is not None:
+                self._progress_requested = False
                 return batch
         raise StopAsyncIteration
 
-    async def _read_initial(self) -> ObjectBatch | None:
-        if self._initial_kvs is None:
+    async def _read_existing(self) -> ObjectBatch | None:
+        wanted, kvs = self._wanted, self._existing
+        if kvs is None:
             await reach(self._store, self._revision)
-            result = await self._store.range(Range(self._key, self._end))
-            self._revision = result.revision
-            self._initial_kvs = deque(result.kvs)
-        else:
-            await asyncio.sleep(0)
-        some = [self._initial_kvs.popleft() for _ in range(min(CHUNK_KEYS, len(self._initial_kvs)))]
-        self._initial = bool(self._initial_kvs)
-        events = [
-            self._event("ADDED", kv.key, kv.value, kv.mod_revision, None) for kv in some if self._matches(kv)
-        ]
-        if self._initial and not events:
+            await self._turn()
+            result = await self._store.range(Range(*wanted.keys()))
+            self._revision, self._existing = result.revision, deque(result.kvs)
+            self._behind = self._feeds is not None
             return None
-        return ObjectBatch(self._revision, events, initial_end=not self._initial)
+        events, weight = [], 0
+        for _ in range(min(CHUNK_KEYS, len(kvs))):
+            if wanted.selects(kv := kvs.popleft(), self._events.decoder):
+                events.append(self._events.existing(wanted.kind, kv))
+                if (weight := weight + len(kv.value)) >= BATCH_BYTES:
+                    break
+        self._initial = self._behind = bool(kvs)
+        return ObjectBatch(self._revision, events, initial_end=not kvs) if events or not kvs else None
 
-    async def _read_live(self) -> ObjectBatch | None:
+    async def _turn(self) -> None:
+        if self._feeds is not None:
+            await self._feeds.turn()
+
+    async def _read_history(self) -> ObjectBatch | None:
+        if self._changes:
+            return self._next_changes()
         if self._watch is None:
             await self._check_not_future()
-            if self._closed:
-                return None
+        if self._feeds is not None and self._may_join:
+            await self._turn()
+        if self._closed or self._joined():
+            return None
+        if self._watch is None:
+            key, end = self._wanted.keys()
             self._watch = self._store.unguarded.watch(
-                self._key, self._end, start_revision=self._revision + 1, prev_kv=True
+                key, end, start_revision=self._revision + 1, prev_kv=True
             )
+            if self._progress_requested:
+                self._watch.request_progress()
         try:
             with mapped():
                 batch = await anext(self._watch)
@@ -186,16 +137,46 @@ class ObjectWatch:
         except StopAsyncIteration:
             self._closed = True
             return None
-        self._revision = batch.revision
-        if self._wanted.everything:
-            events = [self._plain(event) for event in batch.events]
-        else:
-            events = [made for event in batch.events if (made := self._selected(event)) is not None]
-        self._skipped += len(batch.events) - len(events)
-        if not events and batch.events and self._skipped < BOOKMARK_EVENTS:
+        self._may_join = True
+        if not batch.events:
+            self._revision = batch.revision
+            return ObjectBatch(batch.revision, [])
+        self._changes.extend(batch.events)
+        self._changes_end = batch.revision
+        return self._next_changes()
+
+    def _joined(self) -> bool:
+        """Goes over to the kind's feed, if that has all events that the watch has not read."""
+        if self._feeds is None or not self._may_join:
+            return False
+        self._cursor = self._feeds.join(self._wanted, self._revision)
+        if self._cursor is None:
+            return False
+        if self._watch is not None:
+            self._watch.close()
+            self._watch = None
+        if self._progress_requested:
+            self._cursor.request_progress()
+        return True
+
+    def _next_changes(self) -> ObjectBatch | None:
+        """The next whole revisions of the store's last batch."""
+        changes, events, weight = self._changes, [], 0
+        while changes and (weight < BATCH_BYTES or changes[0].kv.mod_revision == self._revision):
+            change = changes.popleft()
+            self._revision = change.kv.mod_revision
+            weight += weight_of(change)
+            if (event := self._events.of(change, self._wanted)) is not None:
+                events.append(event)
+            else:
+                self._skipped += 1
+        self._behind = bool(changes)
+        if not changes:
+            self._revision = self._changes_end
+        if not events and self._skipped < BOOKMARK_EVENTS and (changes or not self._progress_requested):
             return None
         self._skipped = 0
-        return ObjectBatch(batch.revision, events)
+        return ObjectBatch(self._revision, events)
 
     async def _check_not_future(self) -> None:
         """Refuses a revision that the store has not reached, for instance after a backup was restored.
@@ -204,68 +185,25 @@ class ObjectWatch:
         """
         if self._revision <= self._store.unguarded.revision:
             return
-        newest = (await self._store.range(Range(self._key, self._end, count_only=True))).revision
+        newest = await newest_revision(self._store)
         if self._revision > newest:
             raise Expired(
                 f"too large resource version: {self._revision}, the newest is {newest}: list again, then "
                 "watch from there"
             )
 
-    def _matches(self, kv: KeyValue) -> bool:
-        if self._wanted.everything:
-            return True
-        return self._wanted.matches(self._decoder.decode(self._wanted.kind, kv))
-
-    def _plain(self, event: Event) -> ObjectEvent:
-        kv, before = event.kv, event.prev_kv
-        if event.type == EventType.DELETE:
-            return self._deleted(event)
-        kind: ChangeType = "ADDED" if kv.create_revision == kv.mod_revision else "MODIFIED"
-        return self._event(kind, kv.key, kv.value, kv.mod_revision, before)
-
-    def _selected(self, event: Event) -> ObjectEvent | None:
-        """The event through the selectors: ADDED when an object begins to match, DELETED when it stops."""
-        kv, before = event.kv, event.prev_kv
-        known = before is not None
-        was = before is not None and self._matches(before)
-        if event.type == EventType.DELETE:
-            return self._deleted(event) if was or not known else None
-        created = kv.create_revision == kv.mod_revision
-        if self._matches(kv):
-            kind: ChangeType = "MODIFIED" if was or not (known or created) else "ADDED"
-            return self._event(kind, kv.key, kv.value, kv.mod_revision, before)
-        return self._deleted(event) if was or not (known or created) else None
-
-    def _deleted(self, event: Event) -> ObjectEvent:
-        kv, before = event.kv, event.prev_kv
-        value = before.value if before is not None else self._name_only(kv.key)
-        deselected = event.type != EventType.DELETE
-        return self._event("DELETED", kv.key, value, kv.mod_revision, before, deselected)
-
-    def _name_only(self, key: bytes) -> bytes:
-        """An object with name and namespace only: its last state has been compacted."""
-        data: bytes = name_only(self._wanted.kind, key).SerializeToString()
-        return data
-
-    def _event(
-        self,
-        kind: ChangeType,
-        key: bytes,
-        value: bytes,
-        revision: int,
-        before: KeyValue | None,
-        deselected: bool = False,
-    ) -> ObjectEvent:
-        return ObjectEvent(kind, self._wanted.kind, self._decoder, key, value, revision, before, deselected)
-
     def request_progress(self) -> None:
         """Requests a batch soon, a bookmark if there are no events."""
-        if self._watch is not None:
-            self._watch.request_progress()
+        self._progress_requested = True
+        if (source := self._cursor or self._watch) is not None:
+            source.request_progress()
 
     def close(self) -> None:
         """Ends the watch and a waiting iteration. Safe to call twice."""
         self._closed = True
+        if self._cursor is not None:
+            self._cursor.drop()
+            self._cursor.wake()
         if self._watch is not None:
             self._watch.close()
 

@@ -1,0 +1,71 @@
+"""Continue tokens: where and at which revision the next page of a list begins."""
+
+import base64
+import binascii
+import json
+from dataclasses import dataclass, replace
+from typing import Final
+
+from orchestra.base.errors import BadRequest, Expired
+
+# How long after a list's first page an expiring token holds. Kubernetes compacts its history this often.
+TOKEN_SECONDS: Final = 300
+# The revision of a token that continues at the newest one.
+NEWEST: Final = -1
+_VERSION: Final = "orchestra/v1"
+_NOT_VALID: Final = "continue key is not valid: use the token of the page before unchanged"
+
+
+@dataclass(frozen=True, slots=True)
+class Position:
+    """The rest of a list: the keys below `prefix` from `start` on, at a revision or at NEWEST.
+
+    began: when the first page was read, in seconds of the wall clock; 0 if the token does not expire by age.
+    """
+
+    prefix: bytes
+    start: bytes
+    revision: int
+    began: int = 0
+
+    def token(self) -> str:
+        """The opaque text that a client sends back."""
+        start = self.start[len(self.prefix) :].decode()
+        fields = {"v": _VERSION, "rv": self.revision, "of": self.prefix.decode(), "start": start}
+        if self.began:
+            fields["at"] = self.began
+        return (
+            base64.urlsafe_b64encode(json.dumps(fields, separators=(",", ":")).encode()).decode().rstrip("=")
+        )
+
+    def is_aged(self, now: int) -> bool:
+        """Whether the token has expired by its age."""
+        return bool(self.began) and now - self.began > TOKEN_SECONDS
+
+    def expired(self) -> Expired:
+        """The error for a token that no longer holds, with one that goes on at the newest revision."""
+        error = Expired(
+            "The provided continue parameter is too old to display a consistent list result. You can start a "
+            "new list without the continue parameter, or use the continue token in this response to retrieve "
+            "the remainder of the results. Continuing with the provided token results in an inconsistent "
+            "list - objects that were created, modified, or deleted between the time the first chunk was "
+            "returned and now may show up in the list."
+        )
+        error.continue_ = replace(self, revision=NEWEST, began=0).token()
+        return error
+
+
+def read_token(token: str, prefix: bytes) -> Position:
+    """The position of a token for the same list. Raises: BadRequest."""
+    try:
+        fields = json.loads(base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True))
+        version, of, start = fields["v"], fields["of"], fields["start"].encode()
+        revision, began = fields["rv"], fields.get("at", 0)
+    except (binascii.Error, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        raise BadRequest(_NOT_VALID) from error
+    numbers = type(revision) is int and type(began) is int and (0 < revision < 1 << 63 or revision == NEWEST)
+    if version != _VERSION or not numbers or not start:
+        raise BadRequest(_NOT_VALID)
+    if of != prefix.decode():
+        raise BadRequest("continue key is not valid: it belongs to a list of another kind or namespace")
+    return Position(prefix, prefix + start, revision, began)

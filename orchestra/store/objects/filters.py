@@ -1,0 +1,81 @@
+"""Which objects of a kind a list or a watch returns."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from orchestra.base.varint import varint
+from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.selectors import FieldSelector, Selector
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, KeyValue, Result, Target
+from orchestra.store.objects.encoding import Decoder
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """A kind, a namespace ("": all) and selectors."""
+
+    kind: Kind
+    namespace: str = ""
+    labels: Selector | None = None
+    fields: FieldSelector | None = None
+    # Whether the key range alone selects the objects: no selector needs them decoded.
+    everything: bool = field(init=False, compare=False)
+    # Strings, as they are encoded, that every matching object contains.
+    _strings: tuple[bytes, ...] = field(init=False, compare=False)
+
+    def __post_init__(self) -> None:
+        labels, fields = self.labels, self.fields
+        everything = (labels is None or labels.everything) and (fields is None or fields.everything)
+        object.__setattr__(self, "everything", everything)
+        texts = () if everything else (text.encode(errors="replace") for text in self._texts() if text)
+        object.__setattr__(self, "_strings", tuple(varint(len(text)) + text for text in texts))
+
+    def _texts(self) -> Iterator[str]:
+        if self.fields is not None:
+            yield from self.fields.texts(self.kind.message)
+        if self.labels is not None:
+            for key, value in self.labels.exact().items():
+                yield from (value, key)
+
+    def exact(self, path: str) -> str | None:
+        """The value that a field must have, None if it can have several."""
+        return None if self.fields is None else self.fields.exact(path)
+
+    @property
+    def scope(self) -> str:
+        """The one namespace in which objects can match; "" if there is no such."""
+        return (self.namespace or self.exact("metadata.namespace") or "") if self.kind.namespaced else ""
+
+    def keys(self) -> tuple[bytes, bytes]:
+        """The range of keys to read; one key if a field selector names the object."""
+        kind, namespace, name = self.kind, self.scope, self.exact("metadata.name")
+        if name and (namespace or not kind.namespaced):
+            return kind.key(namespace, name).encode(), b""
+        prefix = (f"{kind.prefix}{namespace}/" if namespace else kind.prefix).encode()
+        return prefix, prefix_end(prefix)
+
+    def unwritten_since(self, revision: int) -> Compare:
+        """Holds while no key of the range has been created or changed after a revision."""
+        start, end = self.keys()
+        return Compare(start, Target.MOD, Result.LESS, revision + 1, end)
+
+    def check(self) -> None:
+        """Raises BadRequest if the field selector names a field that the kind does not have."""
+        if self.fields is not None:
+            self.fields.check(self.kind.message)
+
+    def matches(self, obj: ApiObject) -> bool:
+        """Whether both selectors hold for the object."""
+        if self.labels is not None and not self.labels.matches(obj.metadata.labels):
+            return False
+        return self.fields is None or self.fields.matches(obj)
+
+    def selects(self, kv: KeyValue, decoder: Decoder) -> bool:
+        """matches(), for a stored object. One that lacks a string which a selector demands is not decoded."""
+        if self.everything:
+            return True
+        for string in self._strings:
+            if string not in kv.value:
+                return False
+        return self.matches(decoder.decode(self.kind, kv))
