@@ -12,6 +12,7 @@ from orchestra.objects.kinds import CONFIG_MAP, POD
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.pb import core, meta
 from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.kv.watch_hub import BOOKMARK_REVISIONS
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import ObjectStore, feeds
 from orchestra.store.objects.audiences import Audiences
@@ -161,7 +162,7 @@ async def test_a_watch_that_nothing_matches_stays_current(objects: ObjectStore, 
     for _ in range(3):
         await objects.create(pod(f"p{store.revision}"))
         await _settle()
-        await _write_elsewhere(store, 1100)
+        await _write_elsewhere(store, 2 * BOOKMARK_REVISIONS)
         await asyncio.sleep(feeds.BOOKMARK_SECONDS + 1)
         await store.compact(store.revision)
     assert len(reader.bookmarks) == 3
