@@ -35,7 +35,7 @@ def parse_rfc3339(text: str) -> tuple[int, int]:
     found = _RFC3339.fullmatch(text)
     if found is None:
         raise ValueError(f'"{text[:64]}" is not a time: write it as 2026-01-31T12:00:00Z')
-    year, month, day, hour, minute, second = (int(part) for part in found.groups()[:6])
+    year, month, day, hour, minute, second = map(int, found.groups()[:6])
     zone = found[8]
     try:
         moment = datetime(year, month, day, hour, minute, second, tzinfo=UTC)

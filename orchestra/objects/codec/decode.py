@@ -3,7 +3,7 @@
 from base64 import b64decode
 from collections.abc import Callable
 from dataclasses import dataclass
-from json import dumps
+from json import JSONEncoder
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
@@ -32,6 +32,7 @@ _SURROGATE = "expected a string of Unicode characters, got half of a surrogate p
 # Later unknown fields get no "did you mean": looking for similar names takes time.
 SUGGESTIONS_MAX = 100
 
+_dumps = JSONEncoder(separators=(",", ":"), allow_nan=False, check_circular=False).encode
 _LINE_ENDS = dict.fromkeys(map(ord, "\r\n"))
 _ZEROS: dict[Shape, str] = {Shape.STRING: "", Shape.BYTES: "", Shape.QUANTITY: "0"}
 
@@ -97,12 +98,26 @@ class _Decoder:
         self.add(path, f"expected {expected}, got {shown(value)}")
 
     def fill(self, schema: Schema, message: Any, data: dict[Any, Any], path: _PathLink) -> None:
-        fields = schema.by_name
+        fields, scalars = schema.by_name, schema.scalars
         for key, value in data.items():
+            if type(value) is scalars.get(key):
+                try:
+                    setattr(message, key, value)
+                    continue
+                except ValueError:
+                    pass  # Out of range, or no Unicode: the long way says which.
             field = fields.get(key)
             if field is None:
                 if (schema.name, key, value) not in _TYPE_OF_CLAIM:
                     self.unknown(schema, key, path)
+            elif (
+                field.schema is not None
+                and type(value) is dict
+                and not (field.many or field.mapping or field.via or field.sensitive)
+            ):
+                inner = getattr(message, key)
+                inner.SetInParent()
+                self.fill(field.schema, inner, value, (path, key))
             elif value is not None:
                 first = len(self.problems)
                 self.fill_field(field, field.holder(message) if field.via else message, value, (path, key))
@@ -296,7 +311,9 @@ def _parsed_time(value: Any) -> tuple[int, int]:
 
 
 def _write_time(message: Any, value: Any) -> None:
-    message.seconds = _parsed_time(value)[0]
+    # Only a map passes null on: it stands for Go's zero time there.
+    if value is not None:
+        message.seconds = _parsed_time(value)[0]
 
 
 def _write_micro_time(message: Any, value: Any) -> None:
@@ -347,7 +364,7 @@ def _write_raw(message: Any, value: Any) -> None:
     if not isinstance(value, dict):
         raise _Wrong(f"expected an object, got {shown(value)}")
     try:
-        encoded = dumps(value, separators=(",", ":"), allow_nan=False).encode()
+        encoded = _dumps(value).encode()
     except (TypeError, ValueError, RecursionError) as problem:
         raise _Wrong(f"expected an object that is JSON: {problem}") from None
     setattr(message, message.DESCRIPTOR.fields[0].name, encoded)

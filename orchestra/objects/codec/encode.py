@@ -2,7 +2,9 @@
 
 from base64 import b64encode
 from collections.abc import Callable
-from json import JSONDecodeError, loads
+from functools import cache
+from json import loads
+from math import isfinite
 from typing import Any, Literal, TypeAlias
 
 from google.protobuf.message import Message
@@ -76,6 +78,12 @@ def served_json(obj: Message) -> dict[str, Any]:
     it is [] when empty and not null, which Kubernetes' Python client would refuse.
     """
     return _plan_of(schema_of(type(obj)), "served").encode(obj)
+
+
+@cache
+def served_converter(field: Field) -> Callable[[Any], Any]:
+    """Converts the value of a field that is set as served_json() does."""
+    return _converter(field, "served") or (lambda value: value)
 
 
 def served_zero(field: Field) -> Any:
@@ -161,9 +169,15 @@ def _raw(value: Any) -> Any:
     # FieldsV1 and RawExtension have one field, which holds the JSON.
     encoded = getattr(value, value.DESCRIPTOR.fields[0].name)
     try:
-        return loads(encoded) if encoded else {}
-    except (JSONDecodeError, UnicodeDecodeError, RecursionError):
+        return loads(encoded, parse_constant=_finite, parse_float=_finite) if encoded else None
+    except (ValueError, RecursionError):
         return {}
+
+
+def _finite(text: str) -> float:
+    if not isfinite(number := float(text)):
+        raise ValueError(f"JSON has no number {text}")
+    return number
 
 
 def _bytes(value: Any) -> str:

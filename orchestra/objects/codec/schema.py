@@ -30,6 +30,9 @@ class Shape(Enum):
     RAW = "raw JSON"
     OBJECT = "object"
 
+    # Enum's own hash is written in Python, and the codec looks up a shape for each value.
+    __hash__ = object.__hash__
+
 
 _SPECIAL: Mapping[str, Shape] = {
     meta.Time.DESCRIPTOR.full_name: Shape.TIME,
@@ -48,6 +51,7 @@ _SCALAR: Mapping[int, Shape] = {
     FieldDescriptor.CPPTYPE_BOOL: Shape.BOOL,
     FieldDescriptor.CPPTYPE_ENUM: Shape.ENUM,
 }
+_AS_IT_IS: Mapping[Shape, type] = {Shape.STRING: str, Shape.INT32: int, Shape.INT64: int, Shape.BOOL: bool}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -93,7 +97,7 @@ class Field:
 class Schema:
     """One message type: its direct fields by number, and its JSON fields by name."""
 
-    __slots__ = ("by_name", "direct", "message_type", "name")
+    __slots__ = ("by_name", "direct", "message_type", "name", "scalars")
 
     def __init__(self, message_type: type[Message], name: str) -> None:
         self.message_type = message_type
@@ -102,12 +106,23 @@ class Schema:
         self.direct: dict[int, Field] = {}
         # JSON's fields, with those of inlined sub-messages.
         self.by_name: dict[str, Field] = {}
+        # The Python types of the direct fields that take a JSON value as it is.
+        self.scalars: dict[str, type] = {}
 
     def __repr__(self) -> str:
         return f"Schema({self.name})"
 
     def __iter__(self) -> Iterator[Field]:
         return iter(self.by_name.values())
+
+    def parts(self) -> "list[Schema]":
+        """This schema and those of all JSON objects that it can contain, each once."""
+        found = [self]
+        for part in found:
+            for field in part:
+                if field.schema is not None and field.schema not in found:
+                    found.append(field.schema)
+        return found
 
 
 _schemas: dict[str, Schema] = {}
@@ -127,6 +142,8 @@ def _build(descriptor: Descriptor) -> Schema:
     for field_descriptor in descriptor.fields:
         field = _field(field_descriptor)
         schema.direct[field.number] = field
+        if field.shape in _AS_IT_IS and not field.many and not field.mapping:
+            schema.scalars[field.name] = _AS_IT_IS[field.shape]
         if field.inline and field.schema is not None:
             for inner in field.schema:
                 schema.by_name[inner.name] = _inlined(inner, field.name)

@@ -1,14 +1,203 @@
-"""Turns encoded messages into JSON text."""
+"""Turns encoded messages into JSON text without decoding them, for lists and watches of many similar objects.
 
-from json import dumps
+Pods share most of their parts. So each field remembers the text of the encoded values that it has seen, and
+each message type remembers where the fields begin in a message of a given length. A message then takes one
+call to cut it and one look-up for each field. Both memories are guesses that are checked: a field refuses
+bytes that are not wholly its own, and whatever is unusual goes to the plain encoder.
+"""
 
-from google.protobuf.message import Message
+from collections.abc import Callable
+from functools import cache
+from json import JSONEncoder
+from json.encoder import encode_basestring
+from operator import getitem
+from struct import Struct
+from typing import Any, TypeAlias
 
-from orchestra.objects.codec.encode import served_json
+from google.protobuf.message import DecodeError, Message
+
+from orchestra.base.varint import read_varint, varint
+from orchestra.objects.codec.encode import served_converter, served_json, served_zero
+from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
+
+# When more than this is remembered, all is forgotten. What is common comes back with the next object.
+MEMORY_BYTES_MAX = 1 << 20
+# Longer encoded values are not remembered.
+VALUE_BYTES_MAX = 8 << 10
+# What an entry costs beside its key and text: their headers, and a place in a dict.
+_ENTRY_BYTES = 150
+
+_dumps = JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 
 
 def json_of(message_type: type[Message], encoded: bytes) -> bytes:
-    """An encoded message as compact JSON, without apiVersion and kind. It has what `served_json` has."""
-    return dumps(
-        served_json(message_type.FromString(encoded)), separators=(",", ":"), ensure_ascii=False
-    ).encode()
+    """An encoded message as compact JSON on one line, without apiVersion and kind: what `served_json` gives.
+
+    Nothing is remembered of a type that has a sensitive field, such as Secret. Raises: DecodeError.
+    """
+    writer = _writer_for(schema_of(message_type))
+    try:
+        text = "" if writer is None else f"{{{writer.members(encoded)[1:]}}}"
+    except (_Unusual, UnicodeDecodeError, RecursionError):
+        text = ""
+    # Raw JSON may hold half of a surrogate pair, which this writes as JSON's escape for it.
+    return (text or _dumps(served_json(message_type.FromString(encoded)))).encode(errors="backslashreplace")
+
+
+class _Mismatch(Exception):
+    """Bytes are not what a guess took them for."""
+
+
+class _Unusual(Exception):
+    """A message is damaged, has unknown fields, or has a field in several places."""
+
+
+_WRONG_CUT = (_Mismatch, IndexError, DecodeError)
+
+
+class _Memory:
+    """Keeps all that is remembered below MEMORY_BYTES_MAX."""
+
+    def __init__(self) -> None:
+        self.size = 0
+        self._tables: list[dict[Any, Any]] = []
+
+    def keep(self, table: dict[Any, Any], key: Any, value: Any, size: int) -> None:
+        self.size += size + _ENTRY_BYTES
+        if self.size > MEMORY_BYTES_MAX:
+            for each in self._tables:
+                each.clear()
+            self._tables, self.size = [], size + _ENTRY_BYTES
+        if not table:
+            self._tables.append(table)
+        table[key] = value
+
+
+_memory = _Memory()
+
+
+class _Texts(dict[bytes, str]):
+    """The text `,"name":value` of one field, by all its bytes in a message, with tags and lengths."""
+
+    __slots__ = ("_field", "_head", "_holder", "_omits_zero", "_tag", "_write")
+
+    def __init__(self, holder: Schema, field: Field) -> None:
+        self._holder, self._field = holder, field
+        self._tag, self._head = varint(field.number << 3 | 2), f',"{field.name}":'
+        self._omits_zero = field.plain and not field.written
+        self._write: Callable[[bytes], str] = self._any
+        if field.schema is not None and not field.mapping:
+            self._write = self._messages if field.many else self._message
+        elif field.shape is Shape.STRING and not field.many and not field.mapping:
+            self._write = self._string
+
+    def __missing__(self, data: bytes) -> str:
+        text = self._write(data)
+        if len(data) <= VALUE_BYTES_MAX:
+            _memory.keep(self, data, text, len(data) + len(text))
+        return text
+
+    def _value(self, data: bytes) -> bytes:
+        """The content of a field that is there once."""
+        at = len(self._tag)
+        size, at = (data[at], at + 1) if data[at] < 0x80 else read_varint(data, at)
+        if at + size != len(data) or not data.startswith(self._tag):
+            raise _Mismatch
+        return data[at:]
+
+    def _string(self, data: bytes) -> str:
+        value = self._value(data)
+        return self._head + encode_basestring(value.decode()) if value or not self._omits_zero else ""
+
+    def _message(self, data: bytes) -> str:
+        members = _writer_of(self._field.schema).members(self._value(data))
+        return members if self._field.inline else f"{self._head}{{{members[1:]}}}"
+
+    def _messages(self, data: bytes) -> str:
+        members, tag, items, at = _writer_of(self._field.schema).members, self._tag, [], 0
+        while at < len(data):
+            if not data.startswith(tag, at):
+                raise _Mismatch
+            size, start = read_varint(data, at + len(tag))
+            at = start + size
+            if at > len(data):
+                raise _Mismatch
+            items.append(members(data[start:at])[1:])
+        return f"{self._head}[{{{'},{'.join(items)}}}]"
+
+    def _any(self, data: bytes) -> str:
+        field, found = self._field, self._holder.message_type.FromString(data).ListFields()
+        if len(found) != 1 or found[0][0].number != field.number:
+            raise _Mismatch
+        value = found[0][1]
+        if self._omits_zero and not value:
+            return ""
+        value = served_converter(field)(value)
+        return self._head + _dumps(value) if value is not None or field.written else ""
+
+
+# What cuts a message into its fields, their texts, and the text of the unset fields that JSON has.
+_Layout: TypeAlias = tuple[Callable[[bytes], tuple[bytes, ...]], tuple[_Texts, ...], str]
+
+
+class _Writer:
+    """Writes the messages of one type."""
+
+    __slots__ = ("_layouts", "_texts", "_unset")
+
+    def __init__(self, schema: Schema) -> None:
+        self._texts = {number: _Texts(schema, field) for number, field in schema.direct.items()}
+        self._unset = {number: text for number, field in schema.direct.items() if (text := _unset(field))}
+        self._layouts: dict[int, _Layout] = {}
+
+    def members(self, data: bytes) -> str:
+        """The fields of a message, each with a comma in front."""
+        layout = self._layouts.get(len(data))
+        if layout is not None:
+            cut, texts, unset = layout
+            try:
+                return "".join(map(getitem, texts, cut(data))) + unset
+            except _WRONG_CUT:
+                pass  # Another message of this length had other fields.
+        try:
+            cut, texts, unset = layout = self._layout_of(data)
+            _memory.keep(self._layouts, len(data), layout, 300 + 50 * len(texts) + len(unset))
+            return "".join(map(getitem, texts, cut(data))) + unset
+        except _WRONG_CUT:
+            raise _Unusual from None
+
+    def _layout_of(self, data: bytes) -> _Layout:
+        sizes: dict[int, int] = {}
+        at = last = 0
+        while at < len(data):
+            tag, end = read_varint(data, at)
+            value, end = read_varint(data, end)
+            number, wire_type = tag >> 3, tag & 7
+            if wire_type not in (0, 2) or number not in self._texts or (number != last and number in sizes):
+                raise _Mismatch
+            end += value if wire_type else 0
+            sizes[number] = sizes.get(number, 0) + end - at
+            at, last = end, number
+        if at != len(data):
+            raise _Mismatch
+        return (
+            Struct("".join([f"{size}s" for size in sizes.values()])).unpack,
+            tuple([self._texts[number] for number in sizes]),
+            "".join([text for number, text in self._unset.items() if number not in sizes]),
+        )
+
+
+def _unset(field: Field) -> str:
+    """The text of a field that a message does not have."""
+    if field.inline:
+        return _writer_of(field.schema).members(b"")
+    return f',"{field.name}":{_dumps(served_zero(field))}' if field.written else ""
+
+
+_writer_of = cache(_Writer)
+
+
+@cache
+def _writer_for(schema: Schema) -> _Writer | None:
+    """The writer of a whole message; None if it may hold a secret."""
+    return None if any(field.sensitive for part in schema.parts() for field in part) else _writer_of(schema)

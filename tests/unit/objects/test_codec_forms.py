@@ -1,0 +1,252 @@
+"""What Go's clients send and expect: zeros, JSON as kube-apiserver writes it, and the fast encoder."""
+
+import json
+import random
+import tracemalloc
+from typing import Any
+
+import pytest
+from google.protobuf.message import DecodeError
+
+from orchestra.base.errors import BadRequest
+from orchestra.objects import intstr
+from orchestra.objects.codec import Shape, from_json, schema_of, served_json, text, wire
+from orchestra.objects.codec.text import json_of
+from orchestra.objects.codec.wire import from_wire
+from orchestra.objects.codec.zeros import clear_zeros, keep_form, same
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
+from orchestra.objects.kinds import KINDS, Kind
+from orchestra.objects.times import format_duration, parse_duration_ns
+from orchestra.objects.workloads.templates import same_template
+from orchestra.pb import apps, core, meta
+from tests.unit.objects.test_any_object import fill
+from tests.unit.store import samples
+
+each_kind = pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.kind)
+
+
+def with_zeros(original: Any) -> Any:
+    """The message as a Go program encodes it: with every plain field."""
+    copy = copy_of(original)
+    _add_zeros(copy)
+    return copy
+
+
+def _add_zeros(message: Any) -> None:
+    for field in schema_of(type(message)).direct.values():
+        value = getattr(message, field.name)
+        if field.many or field.mapping:
+            for item in (value.values() if field.mapping else value) if field.schema else ():
+                _add_zeros(item)
+        elif not field.plain and not message.HasField(field.name):
+            continue
+        elif isinstance(value, str | bytes | int):
+            setattr(message, field.name, value)
+        else:
+            value.SetInParent()
+            if field.schema is not None:
+                _add_zeros(value)
+            elif field.shape is Shape.INT_OR_STRING:
+                value.type, value.intVal, value.strVal = (
+                    int(intstr.is_string(value)),
+                    value.intVal,
+                    value.strVal,
+                )
+            elif field.shape is Shape.QUANTITY:
+                value.string = value.string or "0"
+
+
+def random_object(kind: Kind, rng: random.Random) -> Any:
+    obj = kind.new()
+    fill(obj, rng)
+    return obj
+
+
+def stored_sample(kind: Kind) -> Any:
+    obj = samples.sample(kind, "web")
+    set_defaults(obj)
+    return prepare_create(obj, now_ns=10**18, uid="u", name_suffix="")
+
+
+@each_kind
+@pytest.mark.parametrize("stored_with_zeros", [False, True])
+def test_an_object_written_back_is_no_change(kind: Kind, stored_with_zeros: bool) -> None:
+    old = with_zeros(stored_sample(kind)) if stored_with_zeros else stored_sample(kind)
+    as_json, problems = from_json(kind.message, json.loads(json_of(kind.message, old.SerializeToString())))
+    assert problems == []
+    for body in (with_zeros(old), as_json):
+        clear_zeros(body)
+        set_defaults(body)
+        for subresource in ("", "status") if kind.has_status else ("",):
+            assert prepare_update(body, old, subresource=subresource, now_ns=2 * 10**18) == old
+
+
+def test_a_new_label_leaves_the_stored_spec_and_generation() -> None:
+    old = stored_sample(next(kind for kind in KINDS if kind.message is apps.Deployment))
+    container = old.spec.template.spec.containers[0]
+    container.workingDir = ""
+    container.resources.limits["cpu"].string = "0.5"
+    new = with_zeros(old)
+    clear_zeros(new)
+    assert new.spec != old.spec
+    assert same_template(new.spec.template, old.spec.template)
+    new.metadata.labels["tier"] = "front"
+    updated = prepare_update(new, old, subresource="", now_ns=0)
+    assert (updated.spec, updated.metadata.generation) == (old.spec, 1)
+    assert updated.metadata.labels["tier"] == "front"
+
+
+def test_the_zeros_of_pointers_stay() -> None:
+    spec = apps.DeploymentSpec(replicas=0, paused=False)
+    spec.template.spec.volumes.add(name="v").volumeSource.emptyDir.medium = ""
+    spec.template.spec.securityContext.runAsUser = 0
+    before = copy_of(spec)
+    clear_zeros(spec)
+    assert spec.HasField("replicas")
+    assert not spec.HasField("paused")
+    assert spec.template.spec.securityContext.HasField("runAsUser")
+    assert spec.template.spec.volumes[0].volumeSource == core.VolumeSource(emptyDir={})
+    assert same(spec, before)
+    spec.ClearField("replicas")
+    assert not same(spec, before)
+
+
+@each_kind
+def test_forms_never_change_the_meaning(kind: Kind) -> None:
+    rng = random.Random(kind.number)
+    for _ in range(4):
+        one, other = random_object(kind, rng), random_object(kind, rng)
+        meaning, go = served_json(one), with_zeros(one)
+        assert served_json(go) == meaning
+        assert same(go, one)
+        assert same(one, other) == (meaning == served_json(other))
+        keep_form(go, one)
+        assert go == one
+        keep_form(one, other)
+        assert served_json(one) == meaning
+
+
+def test_values_are_taken_as_kubernetes_takes_them() -> None:
+    unknown = b"\xf8\x3f\x01"
+    pod = core.Pod(metadata=meta.ObjectMeta.FromString(unknown))
+    pod.metadata.creationTimestamp.CopyFrom(meta.Time(seconds=5, nanos=7))
+    pod.metadata.deletionTimestamp.SetInParent()
+    pod.spec.overhead["memory"].string = "1024Mi"
+    clear_zeros(pod)
+    assert pod == core.Pod(
+        metadata={"creationTimestamp": {"seconds": 5}}, spec={"overhead": {"memory": {"string": "1Gi"}}}
+    )
+    pod.spec.overhead["cpu"].string = "1 core"
+    with pytest.raises(BadRequest, match='"1 core" is not a quantity'):
+        clear_zeros(pod)
+
+
+def test_json_has_what_kube_apiserver_always_writes() -> None:
+    pod = core.Pod(metadata={"name": "a", "creationTimestamp": {}})
+    pod.spec.containers.add(name="c", workingDir="", tty=False)
+    pod.status.conditions.add(type="Ready")
+    pod.status.containerStatuses.add(name="c")
+    nothing = {"state": {}, "lastState": {}, "ready": False, "restartCount": 0, "image": "", "imageID": ""}
+    assert json.loads(json_of(core.Pod, pod.SerializeToString())) == {
+        "metadata": {"name": "a"},
+        "spec": {"containers": [{"name": "c", "resources": {}}]},
+        "status": {
+            "conditions": [
+                {"type": "Ready", "status": "", "lastProbeTime": None, "lastTransitionTime": None}
+            ],
+            "containerStatuses": [{"name": "c", **nothing}],
+        },
+    }
+
+
+def outcome(encode: Any, *arguments: Any) -> Any:
+    try:
+        return encode(*arguments)
+    except DecodeError:
+        return "damaged"
+
+
+@each_kind
+def test_the_fast_encoder_agrees_with_the_plain_one(kind: Kind) -> None:
+    rng = random.Random(kind.number)
+    for _ in range(6):
+        data = random_object(kind, rng).SerializeToString()
+        # Damaged copies have the length of what was just remembered.
+        variants = [data, data, data + data, data[: len(data) // 2]]
+        for at in rng.choices(range(len(data)), k=6) if data else ():
+            variants.append(data[:at] + bytes([rng.randrange(256)]) + data[at + 1 :])
+        for each in variants:
+            fast = outcome(lambda data: json.loads(json_of(kind.message, data)), each)
+            assert fast == outcome(lambda data: served_json(kind.message.FromString(data)), each)
+
+
+def test_messages_of_one_length_with_other_fields() -> None:
+    for fields in (
+        {"name": "ab", "uid": "c"},
+        {"name": "a", "uid": "bc"},
+        {"finalizers": ["a", "bc"]},
+        {"finalizers": ["a"], "uid": "bc"},
+        {"name": "a\x2a\x01bc"},
+    ):
+        assert json.loads(json_of(meta.ObjectMeta, meta.ObjectMeta(**fields).SerializeToString())) == fields
+
+
+@pytest.mark.parametrize(
+    "raw", [b'{\n"a": "\\ud800"}', b'{"a": NaN}', b'{"a": 1e999}', b"\xff", b'{}, "b": 1']
+)
+def test_raw_json_cannot_break_the_text(raw: bytes) -> None:
+    written = json_of(apps.ControllerRevision, apps.ControllerRevision(data={"raw": raw}).SerializeToString())
+    assert b"\n" not in written
+    assert json.loads(written.decode())["data"] == ({"a": "\ud800"} if b"ud800" in raw else {})
+
+
+def kept_bytes(objects: list[Any]) -> int:
+    """How much more memory is in use after the objects were encoded."""
+    encoded = [obj.SerializeToString() for obj in objects]
+    json_of(type(objects[0]), b"")
+    tracemalloc.start()
+    try:
+        for data in encoded:
+            json_of(type(objects[0]), data)
+        return tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+
+
+def test_the_memory_is_bounded_and_holds_nothing_of_secrets() -> None:
+    texts = [{"annotations": {"last-applied": f"{number}" * 1000}} for number in range(1000, 1400)]
+    assert kept_bytes([core.ConfigMap(metadata=each) for each in texts]) < 1.2 * text.MEMORY_BYTES_MAX
+    assert kept_bytes([core.ConfigMap(metadata=texts[0])]) > 4000
+    assert kept_bytes([core.Secret(metadata=each) for each in texts[:5]]) < 4000
+
+
+def test_a_text_cut_in_the_middle_of_a_character_is_accepted() -> None:
+    event = core.Event(metadata={"labels": {"a": "é!"}}, message="é!", count=300)
+    data = event.SerializeToString().replace("é!".encode(), "xé".encode()[:2] + b"!")
+    mended = core.Event(metadata={"labels": {"a": "x\ufffd!"}}, message="x\ufffd!", count=300)
+    assert from_wire(core.Event, data) == mended
+    with pytest.raises(DecodeError):
+        from_wire(core.Event, data + b"\x38\x00" * wire.FIELDS_MAX)
+
+
+def test_damaged_bodies_only_raise_decode_errors() -> None:
+    rng, data = random.Random(1), with_zeros(samples.deployment("web")).SerializeToString()
+    outcomes = set()
+    for _ in range(1500):
+        damaged = bytearray(data[: rng.choice((len(data), rng.randrange(1, len(data))))])
+        damaged[rng.randrange(len(damaged))] = rng.randrange(256)
+        outcomes.add(type(outcome(from_wire, apps.Deployment, bytes(damaged))))
+    assert outcomes == {apps.Deployment, str}
+
+
+@pytest.mark.parametrize(
+    ("ns", "written"),
+    [(0, "0s"), (1500, "1.5µs"), (20 * 10**6, "20ms"), (10**10, "10s"), (-3605 * 10**9, "-1h0m5s")],
+)
+def test_durations(ns: int, written: str) -> None:
+    assert format_duration(ns) == written
+    assert parse_duration_ns(written) == ns
+    with pytest.raises(ValueError, match="is not a duration"):
+        parse_duration_ns(written + "x")
