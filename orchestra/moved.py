@@ -110,6 +110,8 @@ MOVED = {
     "store.etcd_access": "store.kv.etcd_access",
     "store.lessor": "store.kv.lessor",
     "store.local": "store.kv.local",
+    "store.objects.namespaces": "store.objects.admission.namespaces",
+    "store.objects.policies": "store.objects.admission.policies",
     "store.memory": "store.kv.memory",
     "store.watch_hub": "store.kv.watch_hub",
 }

@@ -116,6 +116,10 @@ class BadRequest(ApiError):
     reason = "BadRequest"
 
 
+class TooLarge(BadRequest):
+    """An object or a patch is above a limit. REST answers 413, and gRPC as for any BadRequest."""
+
+
 class Forbidden(ApiError):
     """The caller may not do this, or the current state forbids it, as in a terminating namespace."""
 

@@ -22,7 +22,7 @@ from orchestra.security.access.keys import MasterKeys
 from orchestra.security.access.policy import Policy
 from orchestra.security.access.records import Records
 from orchestra.security.access.sealed_store import SealedStore
-from orchestra.security.access.write_review import WriteReview
+from orchestra.security.access.write_review import caller_plugins
 from orchestra.security.pki.keys import derived_key, key_id
 from orchestra.store.objects import ObjectStore
 from orchestra.store.replication.datadir import WAL
@@ -86,7 +86,7 @@ async def start_access(
     """
     gate, keys = backend.gate, backend.gate.keys
     sealed = SealedStore(backend.store, keys)
-    objects = ObjectStore(sealed, clock=clock, rng=random.Random(), review=WriteReview(gate, sealed))
+    objects = ObjectStore(sealed, clock=clock, rng=random.Random(), plugins=caller_plugins(gate, sealed))
     records, policy = Records(backend.store, keys, clock, backend.names), Policy(objects)
     await records.load()
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:

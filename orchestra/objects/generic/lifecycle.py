@@ -6,6 +6,8 @@ Pure functions of the objects, used by the store of typed objects. A create runs
 (`orchestra.objects.strategies`). No function here changes the object that it is given.
 """
 
+from collections.abc import Callable
+
 from orchestra.base.errors import BadRequest, Conflict, NotFound, Violation, invalid
 from orchestra.objects.codec.zeros import keep_form, same
 from orchestra.objects.copying import copy_field, copy_of
@@ -19,6 +21,7 @@ __all__ = [
     "DeletePlan",
     "check_has",
     "check_preconditions",
+    "check_same_object",
     "finalizers_done",
     "generate_name",
     "has_spec",
@@ -27,6 +30,7 @@ __all__ = [
     "prepare_binding",
     "prepare_create",
     "prepare_update",
+    "random_suffix",
 ]
 
 NAMESPACE_DEFAULT = "default"
@@ -64,6 +68,11 @@ def has_spec(kind: Kind) -> bool:
 def generate_name(base: str, suffix: str) -> str:
     """The name for `generateName: base`: the base, cut so that the name fits a DNS label, and the suffix."""
     return base[: GENERATED_NAME_LENGTH_MAX - len(suffix)] + suffix
+
+
+def random_suffix(choices: Callable[..., list[str]]) -> str:
+    """The end of a generated name. `choices` is that method of a `random.Random`."""
+    return "".join(choices(SUFFIX_ALPHABET, k=GENERATED_SUFFIX_LENGTH))
 
 
 def prepare_create(obj: ApiObject, *, now_ns: int, uid: str, name_suffix: str) -> ApiObject:
@@ -110,7 +119,7 @@ def prepare_update(new: ApiObject, old: ApiObject, *, subresource: str, now_ns: 
     such subresource.
     """
     kind = kind_of(old)
-    _check_same_object(kind, new.metadata, old.metadata)
+    check_same_object(kind, old.metadata, new.metadata.uid, new.metadata.resourceVersion)
     check_has(kind, subresource, old.metadata.name)
     if subresource == "status":
         return _status_replaced(kind, new, old)
@@ -127,10 +136,11 @@ def check_has(kind: Kind, subresource: str, name: str) -> None:
         raise NotFound(f'{kind.resource} have no subresource "{subresource}"', kind=kind.resource, name=name)
 
 
-def _check_same_object(kind: Kind, new: meta.ObjectMeta, old: meta.ObjectMeta) -> None:
-    if new.uid and new.uid != old.uid:
-        raise _conflict(kind, old.name, f"uid in precondition: {new.uid}, uid in object: {old.uid}")
-    if new.resourceVersion and old.resourceVersion and new.resourceVersion != old.resourceVersion:
+def check_same_object(kind: Kind, old: meta.ObjectMeta, uid: str, resource_version: str = "") -> None:
+    """Raises Conflict if a write names another uid or resourceVersion than the stored object has."""
+    if uid and uid != old.uid:
+        raise _conflict(kind, old.name, f"uid in precondition: {uid}, uid in object: {old.uid}")
+    if resource_version and old.resourceVersion and resource_version != old.resourceVersion:
         raise _conflict(
             kind,
             old.name,
@@ -198,7 +208,7 @@ def _content_differs(kind: Kind, new: ApiObject, old: ApiObject) -> bool:
 def prepare_binding(pod: core.Pod, node_name: str, *, now_ns: int) -> core.Pod:
     """The pod placed on a node, with its condition PodScheduled true.
 
-    Raises: Conflict when the pod already has a node or is being deleted; BadRequest without a node name.
+    Raises: Conflict when the pod has a node or gates, or is being deleted; BadRequest without a node name.
     """
     if not node_name:
         raise BadRequest("a binding needs the name of a node: set target.name")
@@ -207,6 +217,8 @@ def prepare_binding(pod: core.Pod, node_name: str, *, now_ns: int) -> core.Pod:
         raise _conflict(POD, name, f"pod {name} is being deleted, cannot be assigned to a node")
     if pod.spec.nodeName:
         raise _conflict(POD, name, f'pod {name} is already assigned to node "{pod.spec.nodeName}"')
+    if pod.spec.schedulingGates:
+        raise _conflict(POD, name, f"pod {name} has non-empty .spec.schedulingGates")
     bound: core.Pod = copy_of(pod)
     bound.spec.nodeName = node_name
     bound.status.ClearField("nominatedNodeName")

@@ -3,7 +3,7 @@
 import re
 from typing import Any, Final
 
-from orchestra.base.errors import BadRequest, Invalid
+from orchestra.base.errors import BadRequest, Invalid, TooLarge
 from orchestra.objects.patches.values import PATCH_BYTES_MAX, check_size, clone, json_size, same
 
 OPERATIONS_MAX: Final = 10_000
@@ -29,7 +29,7 @@ def json_patch(target: Any, ops: Any) -> Any:
     if not isinstance(ops, list):
         raise BadRequest("a JSON patch is a list of operations")
     if len(ops) > OPERATIONS_MAX:
-        raise BadRequest(f"the patch has {len(ops)} operations; at most {OPERATIONS_MAX} are accepted")
+        raise TooLarge(f"the patch has {len(ops)} operations; at most {OPERATIONS_MAX} are accepted")
     check_size(ops)
     patched = _Patched(clone(target))
     for number, op in enumerate(ops):

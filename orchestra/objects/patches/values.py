@@ -1,21 +1,24 @@
 """Copies and compares JSON values, and limits their size."""
 
 import json
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from typing import Any, Final, NoReturn
 
-from orchestra.base.errors import BadRequest
+from orchestra.base.errors import BadRequest, TooLarge
 
 PATCH_BYTES_MAX: Final = 3 * 1024 * 1024
 DEPTH_MAX: Final = 64
 
 
-def load_patch(data: bytes) -> Any:
-    """Parses a patch. Raises: BadRequest if it is not JSON. Bound: PATCH_BYTES_MAX, DEPTH_MAX."""
+def load_patch(data: bytes, gather: Callable[[list[tuple[str, Any]]], Any] | None = None) -> Any:
+    """Parses a patch. `gather` makes each of its objects from their keys and values.
+
+    Raises: BadRequest if it is not JSON. Bound: PATCH_BYTES_MAX, DEPTH_MAX.
+    """
     if len(data) > PATCH_BYTES_MAX:
-        raise BadRequest(f"the patch has {len(data)} bytes; at most {PATCH_BYTES_MAX} are accepted")
+        raise TooLarge(f"the patch has {len(data)} bytes; at most {PATCH_BYTES_MAX} are accepted")
     try:
-        patch = json.loads(data, parse_constant=_no_constant)
+        patch = json.loads(data, parse_constant=_no_constant, object_pairs_hook=gather)
     except (ValueError, RecursionError) as problem:
         raise BadRequest(f"the patch is not JSON: {problem}") from None
     check_size(patch)

@@ -9,7 +9,7 @@ from orchestra.objects.copying import copy_field
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, duration
 from orchestra.objects.printers.description import Description, moment
-from orchestra.objects.strategies.strategy import Strategy, Subresource
+from orchestra.objects.strategies.strategy import WRITERS_METADATA, Strategy, Subresource
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.findings import Findings
 from orchestra.pb.certificates import CertificateSigningRequest as Request
@@ -105,6 +105,8 @@ def _visible(texts: Iterable[str]) -> list[str]:
 
 class Approval(Subresource[Request]):
     """The subresource `approval`, through which an approver writes the request's conditions."""
+
+    metadata = WRITERS_METADATA
 
     def copy(self, target: Request, source: Request) -> None:
         target.status.ClearField("conditions")

@@ -19,6 +19,7 @@ DOCS = {
 class ClusterRoleStrategy(role.RoleStrategy):
     """A Role that may name paths, and collect the rules of others."""
 
+    update_creates = True
     docs = DOCS
 
     def validate(self, found: Findings, obj: rbac.ClusterRole) -> None:

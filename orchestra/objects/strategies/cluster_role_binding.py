@@ -15,6 +15,7 @@ DOCS = {
 class ClusterRoleBindingStrategy(role_binding.RoleBindingStrategy):
     """A RoleBinding without a namespace."""
 
+    update_creates = True
     docs = DOCS
 
 

@@ -23,6 +23,7 @@ DOCS = {
 class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
     """The rules of ClusterTrustBundles. If a bundle has a signer, its name must begin with the signer's."""
 
+    update_needs_version = True
     name_syntax = "path_segment"
     columns = ("NAME", "SIGNERNAME")
     docs = DOCS

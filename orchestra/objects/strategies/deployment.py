@@ -66,6 +66,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
     Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec.
     """
 
+    status_metadata = ("annotations", "finalizers", "ownerReferences")
     columns = ("NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")
     docs = DOCS

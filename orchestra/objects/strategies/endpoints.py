@@ -44,6 +44,7 @@ DOCS = {
 class EndpointsStrategy(Strategy[core.Endpoints]):
     """The rules of Endpoints. They are as strict as those of the EndpointSlices that mirror them."""
 
+    update_creates = True
     columns = ("NAME", "ENDPOINTS", "AGE")
     docs = DOCS
 

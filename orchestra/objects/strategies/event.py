@@ -35,6 +35,8 @@ _CLUSTER_NAMESPACES = ("default", "kube-system")
 class EventStrategy(Strategy[core.Event]):
     """An event is in the namespace of the object that it is about."""
 
+    expires = True
+    update_creates = True
     columns = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
     wide_columns = ("SUBOBJECT", "SOURCE", "FIRST SEEN", "COUNT", "NAME")
     describes_events = "never"

@@ -44,6 +44,7 @@ _NO_LIMIT = 2**31 - 1
 class JobStrategy(WorkloadStrategy[batch.Job]):
     """Rules of Jobs."""
 
+    orphans_by_default = True
     docs = DOCS
     columns = ("NAME", "STATUS", "COMPLETIONS", "DURATION", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")

@@ -27,6 +27,8 @@ DOCS = {
 class LeaseStrategy(Strategy[coordination.Lease]):
     """The server stores leases. Only the clients that compete for them act on their times."""
 
+    update_creates = True
+    update_needs_version = True
     has_generation = False
     columns = ("NAME", "HOLDER", "AGE")
     docs = DOCS

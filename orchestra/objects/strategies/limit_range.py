@@ -41,6 +41,7 @@ _TITLES = {
 class LimitRangeStrategy(Strategy[core.LimitRange]):
     """Rules of LimitRanges."""
 
+    update_creates = True
     columns = ("NAME", "CREATED AT")
     describes_events = "if any"
     docs = DOCS

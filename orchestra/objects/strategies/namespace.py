@@ -7,7 +7,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.security_levels import LABEL_PREFIX, LEVELS, MODES
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description, moment
-from orchestra.objects.strategies.strategy import Strategy, Subresource
+from orchestra.objects.strategies.strategy import WRITERS_METADATA, Strategy, Subresource
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_finalizers
 from orchestra.pb import core
@@ -32,6 +32,7 @@ _PHASES = ("Active", "Terminating")
 class Finalize(Subresource[core.Namespace]):
     """`finalize` writes spec.finalizers."""
 
+    metadata = WRITERS_METADATA
     changes_generation = False
 
     def copy(self, target: core.Namespace, source: core.Namespace) -> None:

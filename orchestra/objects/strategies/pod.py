@@ -69,6 +69,7 @@ SUBRESOURCES = {"resize": Resize(), "ephemeralcontainers": EphemeralContainers()
 class PodStrategy(Strategy[core.Pod]):
     """Pod specs are also part of templates: their defaults, rules and docs are in modules of their own."""
 
+    status_metadata = ("labels", "annotations", "finalizers")
     subresources = SUBRESOURCES
     columns = ("NAME", "READY", "STATUS", "RESTARTS", "AGE")
     wide_columns = ("IP", "NODE", "NOMINATED NODE", "READINESS GATES")

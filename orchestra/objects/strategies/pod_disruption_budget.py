@@ -49,6 +49,7 @@ _COUNTS = {
 class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     """Rules of PodDisruptionBudgets."""
 
+    update_needs_version = True
     columns = ("NAME", "MIN AVAILABLE", "MAX UNAVAILABLE", "ALLOWED DISRUPTIONS", "AGE")
     docs = DOCS
 

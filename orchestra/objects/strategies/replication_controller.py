@@ -26,6 +26,7 @@ DOCS = {
 class ReplicationControllerStrategy(ReplicasStrategy[core.ReplicationController]):
     """Selector and labels default to the template's labels."""
 
+    orphans_by_default = True
     docs = DOCS
 
     def set_defaults(self, obj: core.ReplicationController) -> None:

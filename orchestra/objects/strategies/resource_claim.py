@@ -28,6 +28,7 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
     Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate.
     """
 
+    status_metadata = ()
     has_generation = False
     columns = ("NAME", "STATE", "AGE")
     docs = DOCS

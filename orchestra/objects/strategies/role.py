@@ -45,6 +45,7 @@ def rule_rows(rules: Iterable[rbac.PolicyRule]) -> list[list[str]]:
 class RoleStrategy(Strategy[ApiObject]):
     """Also the base of ClusterRole's."""
 
+    update_creates = True
     name_syntax = "path_segment"
     columns = ("NAME", "CREATED AT")
     describes_events = "never"

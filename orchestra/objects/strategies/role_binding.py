@@ -36,6 +36,7 @@ DOCS = {
 class RoleBindingStrategy(Strategy[ApiObject]):
     """Also the base of ClusterRoleBinding's."""
 
+    update_creates = True
     name_syntax = "path_segment"
     columns = ("NAME", "ROLE", "AGE")
     wide_columns = ("USERS", "GROUPS", "SERVICEACCOUNTS")

@@ -28,6 +28,8 @@ DOCS = {
 class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
     """A class keeps its handler."""
 
+    update_creates = True
+    update_needs_version = True
     columns = ("NAME", "HANDLER", "AGE")
     docs = DOCS
 

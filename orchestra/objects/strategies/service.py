@@ -77,6 +77,7 @@ _DISTRIBUTIONS = ("PreferClose", "PreferSameNode", "PreferSameZone")
 class ServiceStrategy(Strategy[core.Service]):
     """The store's writer allocates addresses and node ports. An update that leaves them out keeps them."""
 
+    update_creates = True
     name_syntax = "dns_1035_label"
     columns = ("NAME", "TYPE", "CLUSTER-IP", "EXTERNAL-IP", "PORT(S)", "AGE")
     wide_columns = ("SELECTOR",)

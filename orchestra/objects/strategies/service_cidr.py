@@ -28,6 +28,7 @@ _ANNOTATIONS: dict[str, Callable[[str], object]] = {
 class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
     """The rules of ServiceCIDRs. Only the default one may change its ranges, since it cannot be deleted."""
 
+    status_metadata = ()
     columns = ("NAME", "CIDRS", "AGE")
     docs = DOCS
 

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from orchestra.pb import core, meta
 
 T = TypeVar("T")
+# The metadata that writers set themselves.
+WRITERS_METADATA = ("labels", "annotations", "finalizers", "ownerReferences")
 
 
 class Related(NamedTuple):
@@ -35,6 +37,8 @@ class Subresource(Generic[T]):
 
     # Whether a change of the spec through the subresource raises metadata.generation.
     changes_generation = True
+    # The metadata that a strict write of the subresource also changes.
+    metadata: tuple[str, ...] = ()
 
     def copy(self, target: T, source: T) -> None:
         """Copies the part from the written object to a copy of the stored one."""
@@ -58,6 +62,17 @@ class Strategy(Generic[T]):
     has_generation: bool | None = None
     # Parts of the spec that are written on their own, by name.
     subresources: ClassVar[Mapping[str, Subresource[Any]]] = {}
+    # Whether the store drops an object after a while, and whether it holds it encrypted.
+    expires = False
+    is_encrypted = False
+
+    # The following hold for strict writes. The metadata that a write of the status also changes:
+    status_metadata: tuple[str, ...] = WRITERS_METADATA
+    # Whether an update of a missing object creates it, and whether an update must name a resourceVersion.
+    update_creates = False
+    update_needs_version = False
+    # Whether a delete that names no propagation policy leaves the object's dependents.
+    orphans_by_default = False
 
     # Columns of `get`, and those that `-o wide` adds.
     columns: tuple[str, ...] = ("NAME", "AGE")

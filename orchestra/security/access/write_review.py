@@ -1,11 +1,11 @@
-"""Checks of a write that depend on its caller: no escalation, bounded counts, and warnings."""
+"""The plugins of admission that depend on the caller: no escalation, bounded counts, and warnings."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from ipaddress import ip_address
 from itertools import islice
 from time import perf_counter
-from typing import Final
+from typing import ClassVar, Final
 
 from orchestra.base.errors import Forbidden, forbidden, not_found
 from orchestra.objects.codec import to_manifest
@@ -39,6 +39,7 @@ from orchestra.security.auth.rules import allows, rights_of
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
+from orchestra.store.objects.admission.contract import CREATE, UPDATE, Operation, Plugin, Request
 
 # The single rights that one role of somebody who is no cluster-admin may have. `admin` has about 400.
 _RIGHTS_MAX: Final = 5000
@@ -46,49 +47,61 @@ _SHOWN_MAX: Final = 10
 _TURN_SECONDS: Final = 0.002
 
 
-class WriteReview:
-    """The Review of the API's ObjectStore. Controllers write past it."""
+def caller_plugins(gate: Gate, store: Store) -> tuple[Plugin, ...]:
+    """The plugins that the API's ObjectStore has beside the built-in ones, in their order."""
+    return (
+        AuditedObject(gate, store),
+        RightToCreate(gate, store),
+        CallerObjects(gate, store),
+        NoEscalation(gate, store),
+        TrustBundleAttest(gate, store),
+        SigningRequests(gate, store),
+        PodSecurityWarnings(gate, store),
+        ForeignAddressWarning(gate, store),
+    )
+
+
+class _CallerPlugin(Plugin):
+    operations: ClassVar[Collection[Operation]] = (CREATE, UPDATE)
+    needs_caller = True
 
     def __init__(self, gate: Gate, store: Store) -> None:
         self._gate = gate
         self._store = store
 
-    async def __call__(self, kind: Kind, new: ApiObject, old: ApiObject | None) -> None:
-        caller, metadata = CALLER.get(), new.metadata
-        user = caller.user
-        if self._gate.audit.level == REQUEST and kind is not SECRET:
-            caller.annotate("requestObject", to_manifest(new))
-        if not user.is_superuser:
-            if old is None:
-                # An apply has only asked for the right to patch.
-                await caller.require(Attributes("create", kind.group, kind.plural, metadata.namespace))
-            await self._check_count(user, kind, new, old)
-            if kind in (ROLE, CLUSTER_ROLE):
-                await self._check_role(user, kind, new, old)
-            elif kind in (ROLE_BINDING, CLUSTER_ROLE_BINDING):
-                await self._check_binding(user, kind, new)
-            elif kind is CLUSTER_TRUST_BUNDLE and new.spec.signerName:
-                await require_for_signer("attest", new.spec.signerName)
-        if kind is CERTIFICATE_SIGNING_REQUEST and (why := await review_request(new, old)):
-            raise _forbidden(kind, new, why)
-        await self._warn(kind, new, old)
-        if kind is SERVICE:
-            await self._warn_of_addresses(new, old)
 
-    async def _warn_of_addresses(self, new: ApiObject, old: ApiObject | None) -> None:
-        for address in (each for each in addresses_of(new) if each not in addresses_of(old)):
-            cidrs = self._gate.policy.cache(SERVICE_CIDR)
-            await cidrs.wait_revision(self._store.revision)
-            networks = service_networks(cidrs.list())
-            if networks and not any(ip_address(address) in each for each in networks):
-                CALLER.get().warn(
-                    f"the cluster IP {address} is outside of the service range {joined(networks)}: "
-                    "it hides any machine with that address from pods and nodes"
-                )
+class AuditedObject(_CallerPlugin):
+    """Adds the written object to the call's record, if the audit log wants requests."""
 
-    async def _check_count(self, user: User, kind: Kind, new: ApiObject, old: ApiObject | None) -> None:
-        limit, wrong = self._gate.limits.objects, ""
-        if not limit:
+    def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
+        is_routine = subresource == "status" and kind is not CERTIFICATE_SIGNING_REQUEST
+        return operation in self.operations and kind is not SECRET and not is_routine
+
+    async def admit(self, request: Request) -> None:
+        if self._gate.audit.level == REQUEST:
+            CALLER.get().annotate("requestObject", to_manifest(request.obj))
+
+
+class RightToCreate(_CallerPlugin):
+    """Demands the right to create, which an apply or an update that creates has not asked for."""
+
+    operations = (CREATE,)
+
+    async def admit(self, request: Request) -> None:
+        caller, form = CALLER.get(), request.how.view or request.kind
+        if not caller.user.is_superuser:
+            await caller.require(Attributes("create", form.group, form.plural, request.namespace))
+
+
+class CallerObjects(_CallerPlugin):
+    """Holds callers who are no cluster-admin to the master's --caller-objects."""
+
+    subresources = ("", "scale")
+
+    async def admit(self, request: Request) -> None:
+        kind, new, old = request.kind, request.obj, request.old
+        user, limit, wrong = CALLER.get().user, self._gate.limits.objects, ""
+        if not limit or user.is_superuser:
             return
         if kind.scalable and new.spec.replicas > max(limit, 0 if old is None else old.spec.replicas):
             wrong = f"it asks for more than {limit} replicas"
@@ -103,6 +116,21 @@ class WriteReview:
             raise _forbidden(
                 kind, new, f"exceeded quota: {wrong}, the limit of the master's --caller-objects"
             )
+
+
+class NoEscalation(_CallerPlugin):
+    """Lets a role or a binding grant only rights that its writer has, unless it may escalate or bind."""
+
+    kinds = (ROLE, CLUSTER_ROLE, ROLE_BINDING, CLUSTER_ROLE_BINDING)
+
+    async def admit(self, request: Request) -> None:
+        user = CALLER.get().user
+        if user.is_superuser:
+            return
+        if request.kind in (ROLE, CLUSTER_ROLE):
+            await self._check_role(user, request.kind, request.obj, request.old)
+        else:
+            await self._check_binding(user, request.kind, request.obj)
 
     async def _check_role(self, user: User, kind: Kind, new: ApiObject, old: ApiObject | None) -> None:
         if await self._gate.allows(
@@ -151,7 +179,39 @@ class WriteReview:
                 f'user "{user.name}" is attempting to grant RBAC permissions not currently held: {shown}',
             )
 
-    async def _warn(self, kind: Kind, new: ApiObject, old: ApiObject | None) -> None:
+
+class TrustBundleAttest(_CallerPlugin):
+    """Demands the right to attest for the signer that a ClusterTrustBundle names."""
+
+    kinds = (CLUSTER_TRUST_BUNDLE,)
+
+    async def admit(self, request: Request) -> None:
+        if request.obj.spec.signerName and not CALLER.get().user.is_superuser:
+            await require_for_signer("attest", request.obj.spec.signerName)
+
+
+class SigningRequests(_CallerPlugin):
+    """Records who asks for a certificate, and demands the rights to approve and to sign."""
+
+    kinds = (CERTIFICATE_SIGNING_REQUEST,)
+    subresources = None
+
+    async def admit(self, request: Request) -> None:
+        if why := await review_request(request.obj, request.old):
+            raise request.forbidden(why)
+
+
+class PodSecurityWarnings(_CallerPlugin):
+    """Warns and audits where a pod or a template violates the levels `warn` and `audit` of its namespace."""
+
+    subresources = ("", "ephemeralcontainers")
+
+    def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
+        has_pods = kind is POD or strategy_of(kind).pod_template(kind.new()) is not None
+        return has_pods and super().wants(kind, operation, subresource)
+
+    async def admit(self, request: Request) -> None:
+        kind, new, old = request.kind, request.obj, request.old
         pod = new if kind is POD else strategy_of(kind).pod_template(new)
         if pod is None or (kind is POD and old is not None and old.spec == new.spec):
             return
@@ -165,6 +225,24 @@ class WriteReview:
             CALLER.get().annotate(
                 "annotations", {f"{LABEL_PREFIX}audit-violations": f"would violate {wrong}"}
             )
+
+
+class ForeignAddressWarning(_CallerPlugin):
+    """Warns of a cluster IP outside of the service range."""
+
+    kinds = (SERVICE,)
+
+    async def admit(self, request: Request) -> None:
+        new, old = request.obj, request.old
+        for address in (each for each in addresses_of(new) if each not in addresses_of(old)):
+            cidrs = self._gate.policy.cache(SERVICE_CIDR)
+            await cidrs.wait_revision(self._store.revision)
+            networks = service_networks(cidrs.list())
+            if networks and not any(ip_address(address) in each for each in networks):
+                CALLER.get().warn(
+                    f"the cluster IP {address} is outside of the service range {joined(networks)}: "
+                    "it hides any machine with that address from pods and nodes"
+                )
 
 
 def _words(right: Attributes) -> str:

@@ -58,15 +58,14 @@ class Claims:
         """The operations that the write performs besides storing the object."""
         return [*(Put(claim.key, claim.value) for claim in self.taken), *self.released]
 
-    def check(self, seen: Sequence[KeyValue | None]) -> bool:
-        """Whether one of `keys` was found taken. `seen` has what a failed write read for them.
+    def check(self, seen: Sequence[KeyValue | None]) -> None:
+        """Looks at what a failed write has read for `keys`.
 
         Raises: Invalid if the manifest asked for exactly that port or address, so that a retry cannot help.
         """
         for claim, kv in zip(self.taken, seen, strict=True):
             if kv is not None and claim.refused is not None:
                 raise claim.refused(kv)
-        return any(kv is not None for kv in seen)
 
 
 NO_CLAIMS = Claims()

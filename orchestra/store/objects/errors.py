@@ -10,6 +10,7 @@ from orchestra.base.errors import (
     DeadlineExceeded,
     Expired,
     InternalError,
+    TooLarge,
     Unavailable,
 )
 from orchestra.store.kv.contract import (
@@ -40,7 +41,7 @@ _TABLE: Mapping[type[Exception], Callable[[Any], ApiError]] = {
     LeaseNotFound: lambda error: Unavailable(
         f"the lease has expired: {error}", retry_after_ms=RETRY_AFTER_MS
     ),
-    RequestTooLarge: lambda error: BadRequest(f"the object is too large to be stored: {error}"),
+    RequestTooLarge: lambda error: TooLarge(f"the object is too large to be stored: {error}"),
     SpaceExceeded: lambda error: Unavailable(f"the store is full: {error}", retry_after_ms=RETRY_AFTER_MS),
     Corrupt: lambda error: Unavailable(f"the store refuses writes: {error}", retry_after_ms=RETRY_AFTER_MS),
     Refused: lambda error: InternalError(f"the store refused the request: {error}"),

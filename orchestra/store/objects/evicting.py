@@ -8,22 +8,22 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from orchestra.base.clock import Clock
-from orchestra.base.errors import TooManyRequests
+from orchestra.base.errors import TooManyRequests, Violation
 from orchestra.objects.copying import copy_of
-from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, ApiObject, Kind
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies import budgets
 from orchestra.pb import core, meta, policy
-from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.claims import NO_CLAIMS, Claims, rewriting, unchanged
 from orchestra.store.objects.deleting import is_dry_run
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import Filter, Lister
-from orchestra.store.objects.writing import WriteConflict, Writer, Written
+from orchestra.store.objects.operations import Delete
+from orchestra.store.objects.options import WriteOptions
 
 RETRY_AFTER_MS = 1000
+_REFUSED = "Cannot evict pod as it would violate the pod's disruption budget"
 # The transaction also checks this many of the pods that have to stay: it has room for 128 comparisons.
 WITNESSES_MAX = 96
 
@@ -42,32 +42,32 @@ BY_API = Cause("EvictionByEvictionAPI", "Eviction API: evicting")
 
 
 class Evictor:
-    """Evicts pods, for ObjectStore."""
+    """Makes the requests that evict pods."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder, writer: Writer, clock: Clock) -> None:
+    def __init__(self, store: GuardedStore, decoder: Decoder, clock: Clock) -> None:
         self._store = store
         self._decoder = decoder
         self._lister = Lister(store, decoder)
-        self._writer = writer
         self._clock = clock
 
-    async def evict(
-        self, options: meta.DeleteOptions | None, cause: Cause, kv: KeyValue, pod: core.Pod
-    ) -> Written | WriteConflict:
-        """Makes one attempt to evict a pod. Raises: TooManyRequests, PreconditionFailed, BadRequest."""
-        dry_run, now_ns = is_dry_run(options), self._clock.wall_ns()
-        marked = copy_of(pod)
+    async def request(
+        self, options: meta.DeleteOptions | None, cause: Cause, how: WriteOptions, pod: core.Pod
+    ) -> Delete:
+        """The delete of a pod, with what it takes from budgets. Raises: TooManyRequests, BadRequest."""
+        request = Delete(POD, copy_of(pod), pod, "eviction", is_dry_run(options), how, options)
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
-            budgets.mark_disrupted(marked, cause.reason, cause.message, now_ns)
-        plan = lifecycle.plan_delete(marked, options, now_ns)
-        claims = NO_CLAIMS
+            budgets.mark_disrupted(request.obj, cause.reason, cause.message, self._clock.wall_ns())
         if budgets.is_protected(pod) and not cause.overrides_budgets:
-            claims = await self._claims(pod)
-        if dry_run:
-            return Written(plan.updated or marked, plan.remove)
-        if plan.remove:
-            return await self._writer.remove(POD, kv, marked, claims)
-        return await self._writer.put(POD, kv, plan.updated or marked, claims)
+            try:
+                request.claims = await self._claims(pod)
+            except TooManyRequests as error:
+                # A caller that means another pod is to hear that, and not to wait for this one's budget.
+                request.prepare(self._clock.wall_ns())
+                if how.strict:
+                    # Kubernetes' clients compare the message, and would repeat the call after a Retry-After.
+                    raise TooManyRequests(f"{_REFUSED}.", violations=error.violations) from None
+                raise
+        return request
 
     async def _claims(self, pod: core.Pod) -> Claims:
         found, no_others = await self._lister.current(Filter(POD_DISRUPTION_BUDGET, pod.metadata.namespace))
@@ -115,8 +115,9 @@ def _check(
 ) -> None:
     if why := budgets.refusal(budget, status, pod):
         raise TooManyRequests(
-            f"Cannot evict pod as it would violate the pod's disruption budget: {why}",
+            f"{_REFUSED}: {why}",
             kind=POD_DISRUPTION_BUDGET.resource,
             name=budget.metadata.name,
+            violations=[Violation("", f"The disruption {why}", "DisruptionBudget")],
             retry_after_ms=RETRY_AFTER_MS,
         )

@@ -84,6 +84,14 @@ class GuardedStore:
         ]
         return Commit(result.revision, False, seen)
 
+    async def holds(self, compare: Sequence[Compare]) -> bool:
+        """Whether the comparisons hold now. It only reads. Raises: Unavailable, DeadlineExceeded."""
+        try:
+            return not compare or (await self.commit(compare, ())).succeeded
+        except Unavailable as error:
+            error.not_done = True
+            raise
+
     async def lease_grant(self, ttl_seconds: int) -> int:
         """Creates a lease within the deadline, and returns its id. Raises: Unavailable, DeadlineExceeded."""
         with mapped():

@@ -2,7 +2,9 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Literal
+from typing import Final, Literal
+
+from orchestra.objects.kinds.resources import Resource
 
 
 def _drop(warning: str) -> None:
@@ -22,7 +24,7 @@ class WriteOptions:
     # Takes each warning for the caller.
     warn: Callable[[str], None] = _drop
     # The served form to which a patch or an apply refers. Results are always of the stored kind.
-    view: Any = None
+    view: Resource | None = None
 
 
 DEFAULT_OPTIONS: Final = WriteOptions()

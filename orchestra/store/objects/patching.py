@@ -1,21 +1,32 @@
 """Applies patches and client-side apply to objects, on their JSON form. Pure."""
 
 import json
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Any
 
-from google.protobuf.message import Message
-
-from orchestra.base.errors import BadRequest, invalid
-from orchestra.objects.codec import from_json, from_manifest, to_manifest
+from orchestra.base.errors import BadRequest, Violation, invalid
+from orchestra.objects.codec import (
+    FieldProblem,
+    Path,
+    decode,
+    from_manifest,
+    render_path,
+    to_json,
+    to_manifest,
+)
+from orchestra.objects.codec.problems import UNKNOWN
+from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
-from orchestra.objects.patches import json_patch, merge_patch, strategic_merge, three_way
+from orchestra.objects.patches import json_patch, load_patch, merge_patch, strategic_merge, three_way
 from orchestra.objects.strategies.secret import fold_string_data
 from orchestra.objects.workloads.templates import forget_copied_requests
-from orchestra.pb import autoscaling, core
-from orchestra.store.objects.scaling import check_scalable, scale_of, set_replicas
+from orchestra.pb import core
+from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
+from orchestra.store.objects.scaling import check_scalable, scale_of, scaled
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 # The longest last-applied annotation: all annotations together may have 256 KiB.
@@ -23,64 +34,133 @@ LAST_APPLIED_LENGTH_MAX = 64 * 1024
 # Longer strings are left out of an annotation that would be too long.
 LONG_TEXT = 253
 PATCH_TYPES = ("merge", "json", "strategic")
+# This many unknown and repeated fields of a patch are named.
+REMARKS_MAX = 100
+_SCALE = ("autoscaling/v1", "Scale")
+
+
+class _Repeating(dict[str, Any]):
+    """A JSON object in which keys occur twice. The last value counts."""
+
+    keys_repeated: list[str]
 
 
 def parse_patch(patch: bytes) -> Any:
     """The patch as JSON. Raises: BadRequest."""
+    return read_patch(patch, "")[0]
+
+
+def read_patch(patch: bytes, patch_type: str) -> tuple[Any, list[str]]:
+    """The patch as JSON, and a remark on each field that it repeats. Raises: BadRequest."""
+    repeats = False
+
+    def gather(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        nonlocal repeats
+        if len(made := dict(pairs)) == len(pairs):
+            return made
+        repeats, marked = True, _Repeating(made)
+        marked.keys_repeated = [key for key, count in Counter(key for key, _ in pairs).items() if count > 1]
+        return marked
+
+    body = load_patch(patch, gather)
     try:
-        body = json.loads(patch)
-        if b"\\u" in patch:
+        if b"\\u" in patch or b"\xed" in patch:
             # A lone surrogate has no UTF-8 form: it can neither be stored nor sent in an error.
             json.dumps(body, ensure_ascii=False).encode()
     except UnicodeEncodeError as error:
         raise BadRequest("the patch is not JSON: it has half of a surrogate pair in a string") from error
-    except (ValueError, RecursionError) as error:
-        raise BadRequest(f"the patch is not JSON: {error}") from error
-    return body
+    paths = islice(_repeated(body, ()), REMARKS_MAX) if repeats else ()
+    return body, [
+        f'{"json patch " * (patch_type == "json")}duplicate field "{render_path(each)}"' for each in paths
+    ]
 
 
-def patched(kind: Kind, old: ApiObject, patch_type: str, patch: Any) -> ApiObject:
-    """`old` with the patch applied.
+def _repeated(value: Any, path: Path) -> Iterator[Path]:
+    if isinstance(value, _Repeating):
+        yield from ((*path, key) for key in value.keys_repeated)
+    if isinstance(value, dict | list):
+        for step, inner in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _repeated(inner, (*path, step))
+
+
+def patched(
+    kind: Kind,
+    old: ApiObject,
+    patch_type: str,
+    patch: Any,
+    how: WriteOptions = DEFAULT_OPTIONS,
+    repeated: Sequence[str] = (),
+) -> ApiObject:
+    """`old` with the patch applied to it, or to its form in `how.view`. `repeated` comes from read_patch().
 
     Raises: BadRequest for a malformed patch, Invalid for a result that is not a valid object of the kind.
     """
-    return _object(kind, old.metadata.name, _patched(kind.message, old, patch_type, patch))
+    form = how.view
+    shown = old if form is None else form.from_stored(old)
+    new = _patched(shown, ((form or kind).api_version, kind.kind), patch_type, patch, how, repeated)
+    return new if form is None else form.to_stored(new)
 
 
-def patched_scale(kind: Kind, old: ApiObject, patch_type: str, patch: Any) -> ApiObject:
+def patched_scale(
+    kind: Kind, old: ApiObject, patch_type: str, patch: Any, how: WriteOptions, repeated: Sequence[str]
+) -> ApiObject:
     """`old` with the replicas of its patched scale.
 
     Raises: NotFound for a kind that cannot be scaled; BadRequest, Invalid.
     """
     check_scalable(kind, old.metadata.name)
-    body = _patched(autoscaling.Scale, scale_of(old), patch_type, patch)
-    scale, violations = from_json(autoscaling.Scale, _without_type(body))
-    if violations:
-        raise invalid("Scale", old.metadata.name, violations)
-    scaled = copy_of(old)
-    set_replicas(scaled, scale, None)
-    return scaled
+    return scaled(old, _patched(scale_of(old), _SCALE, patch_type, patch, how, repeated), None)
 
 
-def _patched(message_type: type[Message], old: Message, patch_type: str, patch: Any) -> Any:
+def _patched(
+    old: ApiObject,
+    type_: tuple[str, str],
+    patch_type: str,
+    patch: Any,
+    how: WriteOptions,
+    repeated: Sequence[str],
+) -> ApiObject:
+    """type_: the apiVersion and the kind of `old`."""
+    shown = {"apiVersion": type_[0], "kind": type_[1], **to_json(old, fill_required=patch_type == "json")}
     if patch_type == "json":
         # A JSON patch addresses the object as `get` prints it, and may address an empty spec or status.
-        shown = to_manifest(old)
         for part in ("spec", "status"):
             if part in old.DESCRIPTOR.fields_by_name:
                 shown.setdefault(part, {})
-        return json_patch(shown, patch)
-    if patch_type == "merge":
-        return merge_patch(to_manifest(old, fill_required=False), patch)
-    if patch_type == "strategic":
-        return strategic_merge(message_type, to_manifest(old, fill_required=False), patch)
-    raise BadRequest(f'unknown patch type "{patch_type}": use one of {", ".join(PATCH_TYPES)}')
+        body = json_patch(shown, patch)
+    elif patch_type == "merge":
+        body = merge_patch(shown, patch)
+    elif patch_type == "strategic":
+        body = strategic_merge(type(old), shown, patch)
+    else:
+        raise BadRequest(f'unknown patch type "{patch_type}": use one of {", ".join(PATCH_TYPES)}')
+    if isinstance(body, dict):
+        body = dict(body)
+        if (body.pop("apiVersion", None) or type_[0], body.pop("kind", None) or type_[1]) != type_:
+            raise BadRequest(f"a patch must not change apiVersion or kind of a {type_[1]}")
+    decoded = decode(type(old), body, strict=how.unknown_fields != "Ignore")
+    if decoded.problems or repeated:
+        _judge(decoded.problems, repeated, type_[1], old.metadata.name, how)
+    if how.strict:
+        clear_zeros(decoded.message)
+    return decoded.message
 
 
-def _without_type(body: Any) -> Any:
-    if not isinstance(body, dict):
-        return body
-    return {key: value for key, value in body.items() if key not in ("apiVersion", "kind")}
+def _judge(
+    problems: Sequence[FieldProblem], repeated: Sequence[str], kind: str, name: str, how: WriteOptions
+) -> None:
+    """Refuses a patched object that does not decode. Unknown and repeated fields go by the options."""
+    refuses = how.unknown_fields == "Strict"
+    unknown = [each for each in problems if each.reason == UNKNOWN]
+    # Without `strict`, unknown fields are reported like all mistakes, with a guess at what was meant.
+    if wrong := [each for each in problems if each.reason != UNKNOWN or (refuses and not how.strict)]:
+        raise invalid(kind, name, [each.violation() for each in wrong])
+    remarks = [*repeated, *(f'unknown field "{each.field}"' for each in unknown)][:REMARKS_MAX]
+    if refuses and how.strict:
+        message = f"Invalid value: strict decoding error: {', '.join(remarks)}"
+        raise invalid(kind, name, [Violation("patch", message)])
+    for remark in remarks if how.unknown_fields != "Ignore" else ():
+        how.warn(remark)
 
 
 def _object(kind: Kind, name: str, body: Any) -> ApiObject:

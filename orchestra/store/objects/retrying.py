@@ -1,21 +1,26 @@
-"""Repeats the write of one object until no other writer comes between its read and its transaction."""
+"""Repeats the write of one object until no other writer comes between its reads and its transaction."""
 
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 from orchestra.aio.backoff import Backoff
-from orchestra.base.errors import BadRequest, Conflict, Forbidden, Invalid, not_found
+from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, Forbidden, Invalid, not_found
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.store.mvcc.model import KeyValue
-from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.chain import Chain
+from orchestra.store.objects.committing import WriteConflict, Written, modified
+from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.operations import Create, Write
 from orchestra.store.objects.pipeline import Pipeline, is_expected
-from orchestra.store.objects.writing import WriteConflict, Written, modified
 
-# One attempt to write, given the stored object.
-Write = Callable[[KeyValue, ApiObject], Awaitable[Written | WriteConflict]]
+# Makes the request of one attempt from the stored object; None: nothing to write.
+Attempt = Callable[[ApiObject], Awaitable[Write | None]]
 
+# A create is repeated when a generated name, port or address is taken, or a premise of admission has changed.
+CREATE_TRIES = 16
 # Each conflict means that another writer succeeded; after this many the error is the caller's.
 WRITE_TRIES = 64
 # Conflicts before a writer begins to back off.
@@ -23,36 +28,85 @@ WRITE_TRIES_AT_ONCE = 3
 
 
 class Retrier:
-    """Retries writes, for ObjectStore."""
+    """Takes attempts through the chain until one ends."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder, pipeline: Pipeline, rng: random.Random) -> None:
+    def __init__(
+        self, store: GuardedStore, decoder: Decoder, chain: Chain, pipeline: Pipeline, rng: random.Random
+    ) -> None:
         self._store = store
         self._decoder = decoder
+        self._chain = chain
         self._pipeline = pipeline
         self._rng = rng
 
-    async def run(self, kind: Kind, name: str, read: KeyValue, write: Write, *, pipelined: bool) -> Written:
-        """Calls `write` with the stored object, again after each conflict. Raises: NotFound, Conflict.
+    async def read(self, kind: Kind, namespace: str, name: str) -> KeyValue:
+        """The key of one object. Raises: BadRequest, NotFound."""
+        if not name or "/" in name or "/" in namespace or (kind.namespaced and not namespace):
+            raise BadRequest(f"one {kind.singular} is named by its name{' and namespace' * kind.namespaced}")
+        kv = await self._store.get(kind.key(namespace, name).encode())
+        if kv is None:
+            raise not_found(kind.resource, name)
+        return kv
 
-        pipelined: `write` has no side effects and does not use the resourceVersion, so it may be given what a
-        pending write is about to store.
+    async def create(self, attempt: Callable[[], Create]) -> ApiObject:
+        """Creates an object. Raises: AlreadyExists, Conflict, and what the chain raises."""
+        for _ in range(CREATE_TRIES):
+            request = attempt()
+            is_generated = not request.obj.metadata.name
+            written = await self._chain.write(request)
+            if isinstance(written, Written):
+                return written.obj
+            existing = written.kv
+            if existing is not None and not is_generated:
+                break
+        kind, name = request.kind, request.name
+        if existing is None:
+            raise modified(kind, name)
+        message = f'{kind.resource} "{name}" already exists'
+        if is_generated:
+            message += ", the server was not able to generate a unique name for the object"
+        with suppress(UnreadableObject):
+            if not is_generated and self._decoder.decode(kind, existing).metadata.HasField(
+                "deletionTimestamp"
+            ):
+                message = f"object is being deleted: {message}"
+        raise AlreadyExists(
+            message, kind=kind.resource, name=name, retry_after_ms=1000 if is_generated else None
+        )
+
+    async def run(
+        self, kind: Kind, namespace: str, name: str, attempt: Attempt, *, pipelined: bool = False
+    ) -> Written:
+        """Writes over a stored object, again after each conflict. Raises: NotFound, Conflict.
+
+        pipelined: `attempt` has no side effects and does not use the resourceVersion, so it may be given what
+        a pending write is about to store.
         """
+        read = await self.read(kind, namespace, name)
         kv: KeyValue | None = read
-        backoff = Backoff(1, 100, rng=self._rng)
+        backoff = None
         for conflicts in range(WRITE_TRIES):
             if kv is None:
                 raise not_found(kind.resource, name)
-            written = await self._after_pending(kind, kv.key, write) if pipelined else None
-            written = written or await write(kv, self._decoder.decode(kind, kv))
+            written = await self._after_pending(kind, kv.key, attempt) if pipelined else None
+            written = written or await self._once(kind, kv, attempt)
             if isinstance(written, Written):
                 return written
             kv = written.kv
             if conflicts >= WRITE_TRIES_AT_ONCE:
+                backoff = backoff or Backoff(1, 100, rng=self._rng)
                 await asyncio.sleep(backoff.next_ms() / 1000)
                 kv = await self._store.get(read.key)
         raise modified(kind, name)
 
-    async def _after_pending(self, kind: Kind, key: bytes, write: Write) -> Written | WriteConflict | None:
+    async def _once(self, kind: Kind, kv: KeyValue, attempt: Attempt) -> Written | WriteConflict:
+        old = self._decoder.decode(kind, kv)
+        request = await attempt(old)
+        return Written(old) if request is None else await self._chain.write(request, kv)
+
+    async def _after_pending(
+        self, kind: Kind, key: bytes, attempt: Attempt
+    ) -> Written | WriteConflict | None:
         """Tries on top of a pending write. None if there is none, or if the store was not asked.
 
         A refusal, or the finding that nothing changes, holds only for an object that is really stored.
@@ -61,9 +115,9 @@ class Retrier:
         if expected is None:
             return None
         try:
-            written = await write(expected, self._decoder.decode(kind, expected))
+            written = await self._once(kind, expected, attempt)
         except (BadRequest, Conflict, Forbidden, Invalid):
             return None
-        if isinstance(written, Written) and is_expected(int(written.obj.metadata.resourceVersion)):
-            return None
-        return written
+        if isinstance(written, WriteConflict):
+            return None if written.kv is expected else written
+        return None if is_expected(int(written.obj.metadata.resourceVersion)) else written

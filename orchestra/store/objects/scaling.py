@@ -1,6 +1,7 @@
 """The scale subresource of kinds that have replicas."""
 
 from orchestra.base.errors import NotFound, PreconditionFailed, Violation, invalid
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import autoscaling
@@ -25,11 +26,12 @@ def scale_of(obj: ApiObject) -> autoscaling.Scale:
     return scale
 
 
-def set_replicas(obj: ApiObject, scale: autoscaling.Scale, current_replicas: int | None) -> None:
-    """Sets the replicas of `obj` (a private copy), and the scale's resourceVersion and uid as preconditions.
+def scaled(old: ApiObject, scale: autoscaling.Scale, current_replicas: int | None) -> ApiObject:
+    """A copy of `old` with the scale's replicas, and with its resourceVersion and uid as preconditions.
 
     Raises: PreconditionFailed when `current_replicas` is not what the object has; Invalid.
     """
+    obj = copy_of(old)
     kind, name = kind_of(obj), obj.metadata.name
     if scale.spec.replicas < 0:
         violation = Violation(
@@ -48,3 +50,4 @@ def set_replicas(obj: ApiObject, scale: autoscaling.Scale, current_replicas: int
     if scale.metadata.uid:
         obj.metadata.uid = scale.metadata.uid
     obj.spec.replicas = scale.spec.replicas
+    return obj

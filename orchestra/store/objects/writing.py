@@ -1,77 +1,44 @@
-"""Writes one object: defaults, lifecycle, admission, validation, then one transaction.
+"""The verbs that write. Each makes a request of what it is given, and repeats it through the chain."""
 
-The transaction applies only if the object is unchanged since it was read. If not, the method returns a
-WriteConflict with the object as it is now, and ObjectStore tries again.
-"""
-
-import asyncio
-import itertools
 import random
 import uuid
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
+from typing import Literal
 
-from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
-from orchestra.base.errors import AlreadyExists, Conflict, Unavailable, Violation, invalid
+from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, InternalError, NotFound
 from orchestra.objects.copying import copy_of
-from orchestra.objects.generic import lifecycle
-from orchestra.objects.generic.defaults import set_defaults
-from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
-from orchestra.objects.kinds import (
-    CERTIFICATE_SIGNING_REQUEST,
-    EVENT,
-    IP_ADDRESS,
-    POD,
-    SERVICE,
-    SERVICE_CIDR,
-    ApiObject,
-    Kind,
-    kind_of,
-)
-from orchestra.objects.network.cluster_ips import addresses_of
-from orchestra.objects.policies.limit_ranges import with_defaults
-from orchestra.pb import core
-from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Put, Result, Target
-from orchestra.store.objects.admission import Admission
-from orchestra.store.objects.claims import NO_CLAIMS, Claims
+from orchestra.objects.generic import lifecycle, strict
+from orchestra.objects.kinds import EVENT, POD, SERVICE, ApiObject, Kind, kind_of
+from orchestra.objects.selectors import FieldSelector, Selector
+from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.pb import autoscaling, core, meta
+from orchestra.store.objects import admission, deleting, patching, scaling
+from orchestra.store.objects.admission.contract import Plugin
+from orchestra.store.objects.admission.facts import Facts
+from orchestra.store.objects.admission.namespaces import NamespaceLifecycle
+from orchestra.store.objects.chain import Chain
+from orchestra.store.objects.claims import Claims
 from orchestra.store.objects.cluster_ips import ClusterIps
-from orchestra.store.objects.encoding import Decoder, stored
-from orchestra.store.objects.event_lease import EventLease
-from orchestra.store.objects.guarded_store import Commit, GuardedStore
-from orchestra.store.objects.listing import Lister
-from orchestra.store.objects.namespaces import Namespaces
-from orchestra.store.objects.node_ports import NodePorts, release
+from orchestra.store.objects.committing import Committer, modified
+from orchestra.store.objects.encoding import Decoder, UnreadableObject, stored
+from orchestra.store.objects.evicting import BY_API, Cause, Evictor
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.listing import Filter, Lister
+from orchestra.store.objects.node_ports import NodePorts
+from orchestra.store.objects.operations import Allocate, Bind, Create, Delete, Update
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
-from orchestra.store.objects.pipeline import Pipeline, unchanged
-from orchestra.store.objects.policies import InForce, Policies
+from orchestra.store.objects.retrying import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Retrier
 
-# Sees a valid object before it is written, and the one that it replaces. Raises an ApiError to refuse it.
-Review = Callable[[Kind, ApiObject, ApiObject | None], Awaitable[None]]
-
-CREATE_TRIES = 16
-# All masters compete for a quota, and each conflict means that another create succeeded.
-CREATE_TRIES_UNDER_QUOTA = 64
-
-
-@dataclass(frozen=True, slots=True)
-class WriteConflict:
-    """Another writer was first. kv: the stored object as it is now, None if there is none."""
-
-    kv: KeyValue | None
-
-
-@dataclass(frozen=True, slots=True)
-class Written:
-    """The object as written. removed: it was deleted, and this was its last state."""
-
-    obj: ApiObject
-    removed: bool = False
+Outcome = Literal["created", "configured", "unchanged"]
+# Makes the wanted object, a private one, from the stored one; None: nothing to write.
+Make = Callable[[ApiObject], ApiObject | None]
 
 
 class Writer:
-    """Writes typed objects, for ObjectStore."""
+    """The writing half of ObjectStore. `plugins` follow the built-in ones in the chain."""
 
     def __init__(
         self,
@@ -79,253 +46,347 @@ class Writer:
         decoder: Decoder,
         clock: Clock,
         rng: random.Random,
-        review: Review | None = None,
+        plugins: Sequence[Plugin],
     ) -> None:
-        self.pipeline = Pipeline()
-        self._review = review
-        self._store = store
-        self._decoder = decoder
-        self._clock = clock
-        self._rng = rng
-        self._namespaces = Namespaces(store, decoder)
-        self._ports = NodePorts(store, rng)
-        self.cluster_ips = ClusterIps(store, decoder, rng, partial(self._prepared, IP_ADDRESS))
-        self._event_lease = EventLease(store, clock)
-        self._admission = Admission(store, decoder, clock)
-        self._policies = Policies(Lister(store, decoder), clock)
+        self.clock = clock
+        self.rng = rng
+        self.decoder = decoder
+        self._guarded_store = store
+        self._lister = Lister(store, decoder)
+        self._facts = Facts(store, decoder)
+        self._cluster_ips = ClusterIps(store, decoder, rng, self._with_identity)
+        self._committer = Committer(store, decoder, clock, rng)
+        built_in = admission.built_in(self._facts, NodePorts(store, rng), self._cluster_ips)
+        self._chain = Chain((*built_in, *plugins), self._facts, self._committer, store, clock)
+        self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
+        self._evictor = Evictor(store, decoder, clock)
 
     def new_uid(self) -> str:
-        """A random UUID."""
-        return str(uuid.UUID(int=self._rng.getrandbits(128), version=4))
+        """A fresh uid."""
+        return str(uuid.UUID(int=self.rng.getrandbits(128), version=4))
 
-    def _suffix(self) -> str:
-        return "".join(self._rng.choices(lifecycle.SUFFIX_ALPHABET, k=lifecycle.GENERATED_SUFFIX_LENGTH))
+    def _with_identity(self, obj: ApiObject) -> ApiObject:
+        return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")
 
-    async def create(self, obj: ApiObject, *, dry_run: bool, how: WriteOptions) -> ApiObject:
-        """Creates the object.
+    async def create(
+        self, obj: ApiObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> ApiObject:
+        """Creates an object, with defaults.
 
-        Bound: CREATE_TRIES, when a generated name, port or address is taken or the namespace changes.
-        Raises: AlreadyExists, Invalid, NotFound (the namespace), Forbidden (the namespace, its policies, a
-        pod's classes), Unavailable, Conflict.
+        Raises: AlreadyExists, Invalid, NotFound (the namespace), Forbidden (admission), TooLarge.
         """
         kind = kind_of(obj)
-        wanted = copy_of(obj)
-        set_defaults(wanted)
-        await self._admission.admit(kind, wanted, is_new=True)
-        generated = not wanted.metadata.name and bool(wanted.metadata.generateName)
-        namespace = wanted.metadata.namespace or lifecycle.NAMESPACE_DEFAULT
-        new, policies, backoff = None, InForce(), Backoff(1, 100, rng=self._rng)
-        for tries in itertools.count(1):
-            async with self._policies.turn(kind, namespace):
-                before, policies = policies, await self._policies.for_create(kind, namespace, dry_run=dry_run)
-                if new is None or list(policies.ranges) != list(before.ranges):
-                    new = await self._reviewed(kind, with_defaults(wanted, policies.ranges), how)
-                written = await self._try_create(kind, new, policies, dry_run)
-            if isinstance(written, Written):
-                return written.obj
-            if written.kv is None:
-                self._policies.suspect(namespace)
-            elif generated:
-                new = None
-            else:
-                raise _already_exists(kind, new.metadata.name)
-            if tries >= (CREATE_TRIES_UNDER_QUOTA if policies.quotas else CREATE_TRIES):
-                break
-            if policies.quotas:
-                await asyncio.sleep(backoff.next_ms() / 1000)
-        if new is None:
-            raise _already_exists(
-                kind,
-                wanted.metadata.generateName,
-                ", the server was not able to generate a unique name for the object",
-            )
-        raise modified(kind, new.metadata.name)
+        if how.strict and not dry_run and obj.metadata.resourceVersion not in ("", "0"):
+            # Kubernetes answers so too, with the code 500.
+            raise InternalError("resourceVersion should not be set on objects to be created")
 
-    async def _reviewed(self, kind: Kind, wanted: ApiObject, how: WriteOptions) -> ApiObject:
-        new = self._prepared(kind, wanted, how)
-        if kind is SERVICE_CIDR:
-            await self._admission.check_ranges(new)
-        if self._review is not None:
-            await self._review(kind, new, None)
-        return new
+        def request() -> Create:
+            uid, suffix = self.new_uid(), lifecycle.random_suffix(self.rng.choices)
+            return Create(kind, copy_of(obj), dry_run=dry_run, how=how, uid=uid, name_suffix=suffix)
 
-    def _prepared(self, kind: Kind, wanted: ApiObject, how: WriteOptions = DEFAULT_OPTIONS) -> ApiObject:
-        new = lifecycle.prepare_create(
-            wanted, now_ns=self._clock.wall_ns(), uid=self.new_uid(), name_suffix=self._suffix()
-        )
-        _require_valid(kind, new, validate_create(new), how)
-        return new
+        return await self._retrier.create(request)
 
-    async def _try_create(
-        self, kind: Kind, new: ApiObject, policies: InForce, dry_run: bool
-    ) -> Written | WriteConflict:
-        name, namespace = new.metadata.name, new.metadata.namespace
-        key = kind.key(namespace, name).encode()
-        compare = [Compare(key, Target.VERSION, Result.EQUAL, 0)]
-        look = [key]
-        if kind.namespaced:
-            spaces = self._namespaces
-            compare.append(
-                await (spaces.admitting(new) if kind is POD else spaces.active(namespace, kind, name))
-            )
-            look.append(Namespaces.key(namespace))
-        claims = NO_CLAIMS
-        if kind is SERVICE:
-            # The next try starts without what this one chooses.
-            new = copy_of(new)
-            claims = await self._claims(new, None)
-        look.extend(claims.keys)
-        charged = claims + await self._policies.admit(policies, kind, new, None)
-        data = stored(new)
-        if dry_run:
-            seen = [await self._store.get(looked) for looked in look]
-        else:
-            put = Put(key, data, lease=await self._event_lease.current() if kind is EVENT else 0)
-            commit = await self._commit([*compare, *charged.compare], [put, *charged.ops], look)
-            if commit.succeeded:
-                self._admission.wrote(kind)
-                return Written(self._decoder.remember(new, key, len(data), commit.revision))
-            seen = list(commit.seen)
-        if kind.namespaced:
-            self._namespaces.saw(namespace, seen[1], kind, name)
-        if dry_run and kind is POD:
-            await self._namespaces.admitting(new)
-        if seen[0] is not None:
-            return WriteConflict(seen[0])
-        lost = claims.check(seen[len(look) - len(claims.taken) :])
-        return Written(new) if dry_run and not lost else WriteConflict(None)
+    async def update(
+        self,
+        obj: ApiObject,
+        *,
+        subresource: str = "",
+        dry_run: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> ApiObject:
+        """Replaces an object, or a subresource of it such as "status".
 
-    async def _claims(self, new: core.Service, old: core.Service | None) -> Claims:
-        return await self._ports.plan(new, old) + await self.cluster_ips.plan(new, old)
-
-    async def _commit(self, compare: Sequence[Compare], ops: Sequence[Op], look: Sequence[bytes]) -> Commit:
-        """Commits a write that may contain Events."""
-        try:
-            return await self._store.commit(compare, ops, look)
-        except Unavailable as error:
-            self._event_lease.failed(error)
-            raise
-
-    async def replace(
-        self, kind: Kind, kv: KeyValue, new: ApiObject, *, subresource: str, dry_run: bool, how: WriteOptions
-    ) -> Written | WriteConflict:
-        """Replaces the object stored in `kv` by `new`. Writes nothing if nothing changes.
-
-        Deletes the object if it is being deleted and this removes its last finalizer.
-        Raises: Conflict (`new` has another resourceVersion or uid), Invalid, NotFound (the subresource).
+        If `obj` has a metadata.resourceVersion, it must be the newest. Raises: Conflict, Invalid, NotFound.
         """
-        old = self._decoder.decode(kind, kv)
-        wanted = new
-        if subresource != "status":
-            wanted = copy_of(new)
-            set_defaults(wanted)
-        updated = lifecycle.prepare_update(wanted, old, subresource=subresource, now_ns=self._clock.wall_ns())
-        if updated == old:
-            return Written(old)
-        if subresource == "status":
-            _require_valid(kind, old, validate_status_update(updated, old), how)
-            if kind is CERTIFICATE_SIGNING_REQUEST and self._review is not None:
-                await self._review(kind, updated, old)
-        else:
-            _require_valid(kind, old, validate_update(updated, old, subresource), how)
-            await self._admission.admit(kind, updated, is_new=False)
-            if kind is POD:
-                await self._namespaces.check_update(updated, old)
-            elif kind is SERVICE_CIDR:
-                await self._admission.check_ranges(updated)
-            if self._review is not None:
-                await self._review(kind, updated, old)
-        claims = await self._claims(updated, old) if kind is SERVICE and not subresource else NO_CLAIMS
-        if subresource != "status":
-            claims += await self._policies.admit_update(kind, updated, old)
-        if dry_run:
-            claims.check([await self._store.get(key) for key in claims.keys])
-            updated.metadata.resourceVersion = old.metadata.resourceVersion
-            return Written(updated)
-        if lifecycle.finalizers_done(updated):
-            return await self.remove(kind, kv, updated)
-        return await self.put(kind, kv, updated, claims)
+        kind = kind_of(obj)
+        namespace, name = namespaced_name(kind, obj)
+
+        def make(old: ApiObject) -> ApiObject:
+            wanted = copy_of(obj)
+            if how.strict:
+                if wanted.metadata.resourceVersion == "0":
+                    wanted.metadata.ClearField("resourceVersion")
+                strict.check_uid(kind, namespace, name, wanted.metadata.uid, old.metadata.uid)
+                strict.check_version_given(wanted)
+            return wanted
+
+        return await self._rewrite(kind, namespace, name, make, subresource, dry_run, how=how)
 
     async def put(
-        self, kind: Kind, kv: KeyValue, updated: ApiObject, claims: Claims = NO_CLAIMS
-    ) -> Written | WriteConflict:
-        """Stores `updated` (a private copy) without validation, if the stored object is still `kv`."""
-        data = stored(updated)
-        if data == kv.value and not claims.taken:
-            return Written(self._decoder.decode(kind, kv))
-        compare = [*unchanged(kv), *claims.compare]
-        ops: list[Op] = [Put(kv.key, data, lease=kv.lease), *claims.ops]
-        begun, succeeded = self.pipeline.begin(kv, data), False
-        try:
-            commit = await self._store.commit(compare, ops, look=[kv.key, *claims.keys])
-            succeeded = commit.succeeded
-        finally:
-            self.pipeline.end(begun, succeeded=succeeded)
-        if commit.succeeded:
-            self._admission.wrote(kind)
-            return Written(self._decoder.remember(updated, kv.key, len(data), commit.revision))
-        now = commit.seen[0]
-        if now is not None and now.mod_revision == kv.mod_revision:
-            claims.check(commit.seen[1:])
-        return WriteConflict(now)
+        self,
+        obj: ApiObject,
+        *,
+        subresource: str = "",
+        dry_run: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> tuple[ApiObject, bool]:
+        """update(), which creates a missing object if its kind allows that. Returns also whether it did."""
+        kind = kind_of(obj)
+        namespace, name = namespaced_name(kind, obj)
+        for _ in range(WRITE_TRIES_AT_ONCE):
+            try:
+                return await self.update(obj, subresource=subresource, dry_run=dry_run, how=how), False
+            except NotFound as error:
+                is_itself = (error.kind, error.name) == (kind.resource, name)
+                if subresource or not is_itself or not strategy_of(kind).update_creates:
+                    raise
+            strict.check_uid(kind, namespace, name, obj.metadata.uid, "")
+            new = copy_of(obj)
+            new.metadata.ClearField("resourceVersion")
+            with suppress(AlreadyExists):
+                return await self.create(new, dry_run=dry_run, how=how), True
+        raise modified(kind, name)
 
-    async def remove(
-        self, kind: Kind, kv: KeyValue, last: ApiObject, claims: Claims = NO_CLAIMS
-    ) -> Written | WriteConflict:
-        """Deletes the object, and releases its ports and addresses, if the stored object is still `kv`."""
-        ops: list[Op] = [DeleteRange(kv.key), *claims.ops]
-        if kind is SERVICE:
-            service = self._decoder.decode(kind, kv)
-            ops += release(service) + await self.cluster_ips.release(service, addresses_of(service))
-        commit = await self._store.commit([*unchanged(kv), *claims.compare], ops, look=[kv.key])
-        if not commit.succeeded:
-            return WriteConflict(commit.seen[0])
-        self._admission.wrote(kind)
-        gone = copy_of(last)
-        gone.metadata.resourceVersion = str(commit.revision)
-        return Written(gone, removed=True)
+    async def mutate(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        change: Callable[[ApiObject], bool | None],
+        *,
+        subresource: str = "",
+        uid: str = "",
+    ) -> ApiObject:
+        """Reads the object, applies `change` to a private copy and writes it; repeats that on a conflict.
+
+        Writes nothing if `change` returns False.
+        Raises: Conflict when the object has another uid than `uid`, or after WRITE_TRIES conflicts; Invalid;
+        NotFound.
+        """
+
+        def make(old: ApiObject) -> ApiObject | None:
+            lifecycle.check_same_object(kind, old.metadata, uid)
+            new = copy_of(old)
+            return None if change(new) is False else new
+
+        return await self._rewrite(kind, namespace, name, make, subresource, False)
+
+    async def _rewrite(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        make: Make,
+        subresource: str,
+        dry_run: bool,
+        *,
+        pipelined: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> ApiObject:
+        async def request(old: ApiObject) -> Update | None:
+            new = make(old)
+            return None if new is None else Update(kind, new, old, subresource, dry_run, how)
+
+        return (await self._retrier.run(kind, namespace, name, request, pipelined=pipelined)).obj
+
+    async def patch(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        patch_type: str,
+        patch: bytes,
+        *,
+        subresource: str = "",
+        dry_run: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> ApiObject:
+        """Patches an object or a subresource of it, such as "status" or "scale". Returns the whole object.
+
+        patch_type: "merge" (RFC 7386), "json" (RFC 6902) or "strategic".
+        Raises: BadRequest, Invalid (also for unknown fields), NotFound, Conflict when the patch contains a
+        resourceVersion that is not the newest.
+        """
+        body, repeated = patching.read_patch(patch, patch_type)
+        patched = patching.patched_scale if subresource == "scale" else patching.patched
+        make = partial(patched, kind, patch_type=patch_type, patch=body, how=how, repeated=repeated)
+        # A JSON patch can copy the resourceVersion, and a pipelined write compares the stored bytes.
+        pipelined = patch_type != "json" and not strategy_of(kind).is_encrypted and not dry_run
+        return await self._rewrite(
+            kind, namespace, name, make, subresource, dry_run, pipelined=pipelined, how=how
+        )
+
+    async def apply(
+        self, obj: ApiObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> tuple[ApiObject, Outcome]:
+        """Creates the object, or merges the changes since the last apply into the stored one.
+
+        Raises: BadRequest, Invalid, Conflict, and what create() raises.
+        """
+        kind = kind_of(obj)
+        namespace, name = namespaced_name(kind, obj)
+        if not name:
+            raise BadRequest("apply needs metadata.name: a generateName works with create only")
+        manifest, old = patching.applied_manifest(obj), None
+
+        def make(found: ApiObject) -> ApiObject | None:
+            nonlocal old
+            old = found
+            new = patching.merged(kind, found, manifest)
+            if new is not None and obj.metadata.resourceVersion:
+                new.metadata.resourceVersion = obj.metadata.resourceVersion
+            return new
+
+        for _ in range(WRITE_TRIES_AT_ONCE):
+            try:
+                new = await self._rewrite(kind, namespace, name, make, "", dry_run, how=how)
+            except NotFound:
+                with suppress(AlreadyExists):
+                    first = patching.first_applied(obj, manifest)
+                    return await self.create(first, dry_run=dry_run, how=how), "created"
+                continue
+            if new.metadata.HasField("deletionTimestamp"):
+                how.warn(f'{kind.singular} "{name}" is being deleted: apply it again when it is gone')
+            return new, "unchanged" if new == old else "configured"
+        raise modified(kind, name)
+
+    async def update_scale(
+        self,
+        kind: Kind,
+        scale: autoscaling.Scale,
+        current_replicas: int | None = None,
+        dry_run: bool = False,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> autoscaling.Scale:
+        """Sets the replicas of the object named in `scale.metadata`.
+
+        Raises: PreconditionFailed if it has other than `current_replicas`; Conflict; Invalid; NotFound.
+        """
+        namespace, name = namespaced_name(kind, scale)
+        scaling.check_scalable(kind, name)
+
+        def make(old: ApiObject) -> ApiObject:
+            lifecycle.check_same_object(kind, old.metadata, scale.metadata.uid)
+            return scaling.scaled(old, scale, current_replicas)
+
+        return scaling.scale_of(await self._rewrite(kind, namespace, name, make, "scale", dry_run, how=how))
+
+    async def delete(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        options: meta.DeleteOptions | None = None,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> tuple[ApiObject, bool]:
+        """Deletes an object, or marks it for deletion if it has finalizers or a grace period.
+
+        Returns its last state, and whether it is gone.
+        Raises: NotFound, PreconditionFailed, BadRequest, Forbidden (a permanent namespace).
+        """
+        dry_run = deleting.is_dry_run(options)
+
+        async def request(old: ApiObject) -> Delete:
+            return Delete(kind, copy_of(old), old, "", dry_run, how, options)
+
+        try:
+            written = await self._retrier.run(kind, namespace, name, request)
+        except UnreadableObject:
+            if dry_run or (options is not None and options.HasField("preconditions")):
+                raise
+            kv = await self._retrier.read(kind, namespace, name)
+            return await deleting.remove_unreadable(self._guarded_store, kind, kv), True
+        return written.obj, written.removed
+
+    async def evict(
+        self,
+        namespace: str,
+        name: str,
+        options: meta.DeleteOptions | None = None,
+        cause: Cause = BY_API,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> tuple[core.Pod, bool]:
+        """delete(), for a pod, within its disruption budgets. Raises: also TooManyRequests if one refuses."""
+        request = partial(self._evictor.request, options, cause, how)
+        written = await self._retrier.run(POD, namespace, name, request)
+        return written.obj, written.removed
+
+    async def delete_collection(
+        self,
+        kind: Kind,
+        namespace: str = "",
+        labels: Selector | None = None,
+        fields: FieldSelector | None = None,
+        options: meta.DeleteOptions | None = None,
+        *,
+        how: WriteOptions = DEFAULT_OPTIONS,
+        deleted: Callable[[ApiObject], None] | None = None,
+    ) -> int:
+        """Deletes all matching objects; returns their number. Bound: see deleting.delete_matching.
+
+        deleted: is called for each, in the order of a list, with the object as it was listed.
+        """
+        delete = partial(self.delete, kind, options=options, how=how)
+        wanted = Filter(kind, namespace, labels, fields)
+        return await deleting.delete_matching(self._lister, wanted, delete, deleted)
+
+    async def bind(
+        self,
+        namespace: str,
+        name: str,
+        uid: str,
+        node_name: str,
+        *,
+        annotations: Mapping[str, str] | None = None,
+        resource_version: str = "",
+        dry_run: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+    ) -> None:
+        """Binds a pod to a node, and adds the annotations to it.
+
+        Raises: Conflict if it is bound, gated or being deleted, or has another uid or resourceVersion.
+        """
+
+        async def request(old: ApiObject) -> Bind:
+            lifecycle.check_same_object(POD, old.metadata, uid, resource_version)
+            bound = lifecycle.prepare_binding(old, node_name, now_ns=self.clock.wall_ns())
+            if annotations:
+                strict.annotate(bound.metadata, annotations)
+            return Bind(POD, bound, old, "binding", dry_run, how)
+
+        await self._retrier.run(POD, namespace, name, request)
+
+    async def allocate(
+        self, kind: Kind, namespace: str, name: str, plan: Callable[[ApiObject], Awaitable[Claims]]
+    ) -> ApiObject:
+        """Like mutate(), without validation, and in one transaction with the claims that `plan` returns."""
+
+        async def request(old: ApiObject) -> Allocate:
+            new = copy_of(old)
+            return Allocate(kind, new, old, "allocation", claims=await plan(new))
+
+        return (await self._retrier.run(kind, namespace, name, request)).obj
+
+    async def repair_cluster_ips(self, namespace: str, name: str) -> ApiObject:
+        """Gives a stored Service the addresses and IPAddresses that it lacks. Raises: Forbidden, NotFound."""
+        return await self.allocate(SERVICE, namespace, name, self._cluster_ips.repair)
 
     async def put_events(self, namespace: str, events: Sequence[core.Event]) -> int:
-        """Writes Events of one namespace in one transaction; returns its revision.
+        """Creates or overwrites the EventRecorder's Events of one namespace in one transaction.
 
-        Creates or overwrites without validation: the EventRecorder makes them, and checking each would cost
-        more than the write. Raises: NotFound and Forbidden (the namespace), Unavailable, Conflict.
+        Only their namespace is checked: the chain would cost more than the write. Returns the revision.
+        Raises: NotFound and Forbidden (the namespace), Unavailable, Conflict.
         """
-        lease = await self._event_lease.current()
-        ops = [
-            Put(
-                EVENT.key(namespace, event.metadata.name).encode(),
-                stored(copy_of(event)),
-                lease=lease,
-            )
-            for event in events
-        ]
         name = events[0].metadata.name
+        values = {EVENT.key(namespace, each.metadata.name).encode(): stored(copy_of(each)) for each in events}
         for _ in range(CREATE_TRIES):
-            active = await self._namespaces.active(namespace, EVENT, name)
-            commit = await self._commit([active], ops, [Namespaces.key(namespace)])
-            if commit.succeeded:
-                return commit.revision
-            self._namespaces.saw(namespace, commit.seen[0], EVENT, name)
+            first = Create(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
+            try:
+                await NamespaceLifecycle(self._facts).mutate(first)
+            except (Forbidden, NotFound):
+                if await self._guarded_store.holds(first.assumed):
+                    raise
+            else:
+                if (commit := await self._committer.put_new(EVENT, values, first.assumed)).succeeded:
+                    return commit.revision
+            self._facts.forget(first)
         raise modified(EVENT, name)
 
 
-def _require_valid(kind: Kind, obj: ApiObject, violations: list[Violation], how: WriteOptions) -> None:
-    if refusing := [each for each in violations if how.strict or not each.lenient]:
-        raise invalid(kind.kind, obj.metadata.name or obj.metadata.generateName, refusing)
-    for each in violations:
-        how.warn(str(each))
-
-
-def _already_exists(kind: Kind, name: str, more: str = "") -> AlreadyExists:
-    return AlreadyExists(f'{kind.resource} "{name}" already exists{more}', kind=kind.resource, name=name)
-
-
-def modified(kind: Kind, name: str) -> Conflict:
-    """The error of a write that other writers overtook too often."""
-    return Conflict(
-        f'Operation cannot be fulfilled on {kind.resource} "{name}": the object has been modified; '
-        "please apply your changes to the latest version and try again",
-        kind=kind.resource,
-        name=name,
-    )
+def namespaced_name(kind: Kind, obj: ApiObject) -> tuple[str, str]:
+    """Where an object is written: its namespace, "" for a cluster-scoped kind, and its name."""
+    namespace = obj.metadata.namespace or lifecycle.NAMESPACE_DEFAULT
+    return (namespace if kind.namespaced else ""), obj.metadata.name

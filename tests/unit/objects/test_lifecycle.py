@@ -58,9 +58,11 @@ def test_gated_pod_gets_scheduling_gated_condition():
     given.spec.schedulingGates.add(name="example.com/ready")
     (said,) = created(given).status.conditions
     assert (said.type, said.status, said.reason) == ("PodScheduled", "False", "SchedulingGated")
-    assert (
-        lifecycle.prepare_binding(created(given), "n1", now_ns=NOW_NS).status.conditions[0].status == "True"
-    )
+    gated = created(given)
+    with pytest.raises(Conflict, match=r"non-empty \.spec\.schedulingGates"):
+        lifecycle.prepare_binding(gated, "n1", now_ns=NOW_NS)
+    gated.spec.ClearField("schedulingGates")
+    assert lifecycle.prepare_binding(gated, "n1", now_ns=NOW_NS).status.conditions[0].status == "True"
 
 
 def test_generate_name_is_cut_to_a_dns_label():

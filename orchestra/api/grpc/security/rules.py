@@ -10,7 +10,7 @@ from orchestra.objects.kinds import NAMESPACE, Kind, kind_of
 from orchestra.security.access.calls import Describe, always, any_user, needs
 from orchestra.security.auth.machines import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
-from orchestra.store.objects.store import namespaced_name
+from orchestra.store.objects.writing import namespaced_name
 
 
 def _about(verb: str, kind: Kind, namespace: str, name: str, subresource: str = "") -> Attributes:

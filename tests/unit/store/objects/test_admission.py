@@ -4,12 +4,10 @@ import pytest
 
 from orchestra.base.clock import ManualClock
 from orchestra.base.errors import Forbidden, Invalid
-from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS
 from orchestra.pb import core, scheduling
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission import DEFAULT_CLASS_NS
 from tests.unit.store.samples import pod, sample
 
 
@@ -56,15 +54,16 @@ async def test_the_default_class(objects: ObjectStore) -> None:
     assert not (await created(objects, "b")).spec.priorityClassName
 
 
-async def test_a_default_class_written_elsewhere_is_used_after_a_second(
+async def test_a_default_class_written_elsewhere_is_used_at_once(
     store: MemoryStore, clock: ManualClock
 ) -> None:
     here, there = ObjectStore(store, clock=clock), ObjectStore(store, clock=clock)
     await here.ensure_namespaces()
     await created(here, "a")
     await there.create(priority_class("usual", 10, default=True))
-    clock.advance(DEFAULT_CLASS_NS / NS_PER_SECOND)
     assert (await created(here, "b")).spec.priority == 10
+    await there.delete(PRIORITY_CLASS, "", "usual")
+    assert (await created(here, "c")).spec.priority == 0
 
 
 async def test_invalid_priority_classes_are_refused(objects: ObjectStore) -> None:

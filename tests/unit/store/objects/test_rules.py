@@ -16,6 +16,7 @@ from orchestra.base.errors import (
     InternalError,
     Invalid,
     NotFound,
+    TooLarge,
     Unavailable,
 )
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, NAMESPACE, NODE, POD, SERVICE
@@ -291,9 +292,11 @@ async def test_a_failing_guard_refuses_every_write(objects: ObjectStore, store: 
 
 
 async def test_a_name_cannot_reach_into_another_namespace(objects: ObjectStore) -> None:
-    for wanted in (pod("a/b"), pod("..", "default"), pod("b", "default/a")):
+    for wanted in (pod("a/b"), pod("..", "default")):
         with pytest.raises(Invalid):
             await objects.create(wanted)
+    with pytest.raises(NotFound, match='namespaces "default/a" not found'):
+        await objects.create(pod("b", "default/a"))
 
 
 async def test_invalid_names_are_refused(objects: ObjectStore) -> None:
@@ -309,7 +312,7 @@ async def test_invalid_names_are_refused(objects: ObjectStore) -> None:
         (FutureRevision(9, 7), BadRequest),
         (LeaseNotFound(7), Unavailable),
         (StoreUnavailable("starting"), Unavailable),
-        (RequestTooLarge("17 MB"), BadRequest),
+        (RequestTooLarge("17 MB"), TooLarge),
         (DuplicateKey(b"k"), InternalError),
         (TimeoutError(), DeadlineExceeded),
     ],

@@ -1,0 +1,175 @@
+"""Where Kubernetes judges or stores a write otherwise than 0.4.0 did.
+
+These rules hold for strict writes, which come through the REST API. Programs that call gRPC keep what they
+were written for. Source: k8s.io/apiserver/pkg/registry.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from orchestra.base.errors import BadRequest, Conflict, Violation, invalid
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN, PROPAGATION_POLICIES
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import validate_metadata
+from orchestra.pb import meta
+
+# Annotations that give rights or steer agents. The right to write a subresource does not extend to them.
+_PROTECTED: Final = (
+    "orchestra.dev/",
+    "kubernetes.io/config.",
+    "container.apparmor.security.beta.kubernetes.io/",
+)
+
+
+def check_version_given(obj: ApiObject) -> None:
+    """Raises Invalid for an update without a resourceVersion, if the object's kind demands one."""
+    kind = kind_of(obj)
+    if not obj.metadata.resourceVersion and strategy_of(kind).update_needs_version:
+        violation = Violation("metadata.resourceVersion", "Invalid value: 0: must be specified for an update")
+        raise invalid(kind.resource, obj.metadata.name, [violation])
+
+
+def check_uid(kind: Kind, namespace: str, name: str, demanded: str, found: str) -> None:
+    """Raises Conflict if a write demands another uid than the object has."""
+    if demanded and demanded != found:
+        raise _conflict(
+            kind.resource,
+            name,
+            f"StorageError: invalid object, Code: 4, Key: {kind.key(namespace, name)}, ResourceVersion: 0, "
+            f"AdditionalErrorMsg: Precondition failed: UID in precondition: {demanded}, "
+            f"UID in object meta: {found}",
+        )
+
+
+def check_update(wanted: ApiObject, old: ApiObject, subresource: str) -> None:
+    """Refuses changes of metadata that only the server makes. Raises: BadRequest, Invalid."""
+    new, stored, found = wanted.metadata, old.metadata, Findings()
+    if new.name != stored.name:
+        raise BadRequest(
+            f"the name of the object ({new.name}) does not match the name on the URL ({stored.name})"
+        )
+    if new.namespace and stored.namespace and new.namespace != stored.namespace:
+        raise BadRequest(
+            "the namespace of the provided object does not match the namespace sent on the request"
+        )
+    if new.resourceVersion not in ("", stored.resourceVersion):
+        # The writer has seen another state, and gets a Conflict.
+        return
+    if new.uid and new.uid != stored.uid:
+        found.immutable("metadata.uid", new.uid)
+    if not subresource:
+        if new.deletionTimestamp.seconds and not stored.HasField("deletionTimestamp"):
+            found.immutable("metadata.deletionTimestamp", new.deletionTimestamp.seconds)
+        grace = "deletionGracePeriodSeconds"
+        if new.HasField(grace) and not (
+            stored.HasField(grace) and getattr(new, grace) == getattr(stored, grace)
+        ):
+            found.immutable(f"metadata.{grace}", getattr(new, grace))
+    if found.violations:
+        raise invalid(kind_of(old).kind, stored.name, found.violations)
+
+
+def drop_repeated_owners(metadata: meta.ObjectMeta) -> str:
+    """Removes owner references that equal an earlier one. Returns a warning if there were any."""
+    owners = metadata.ownerReferences
+    if len(owners) < 2:
+        return ""
+    seen, repeated = set(), []
+    for index, owner in enumerate(owners):
+        if (encoded := owner.SerializeToString(deterministic=True)) in seen:
+            repeated.append(index)
+        seen.add(encoded)
+    uids = ", ".join(dict.fromkeys(owners[index].uid for index in repeated))
+    for index in reversed(repeated):
+        del owners[index]
+    return (
+        ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in 1.20+, "
+        f"and may reject such requests as early as 1.24; please fix your requests; "
+        f"duplicate UID(s) observed: {uids}"
+    ) * bool(repeated)
+
+
+def write_metadata(updated: ApiObject, wanted: meta.ObjectMeta, subresource: str) -> None:
+    """Copies the metadata that a write of the subresource also changes."""
+    strategy, metadata = strategy_of(kind_of(updated)), updated.metadata
+    fields = (
+        strategy.status_metadata if subresource == "status" else strategy.subresources[subresource].metadata
+    )
+    for name in fields:
+        if name == "annotations":
+            for key in [key for key in metadata.annotations if not key.startswith(_PROTECTED)]:
+                del metadata.annotations[key]
+            annotate(metadata, wanted.annotations)
+        else:
+            metadata.ClearField(name)
+            getattr(metadata, name).MergeFrom(getattr(wanted, name))
+
+
+def annotate(metadata: meta.ObjectMeta, annotations: Mapping[str, str]) -> None:
+    """Adds the annotations that a subresource may write."""
+    metadata.annotations.update(
+        {key: text for key, text in annotations.items() if not key.startswith(_PROTECTED)}
+    )
+
+
+def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
+    """What a write of a subresource has made wrong in the metadata."""
+    if new.metadata == old.metadata:
+        return []
+    now, before = Findings(), Findings()
+    validate_metadata(now, new.metadata, kind_of(new), lambda name: None)
+    validate_metadata(before, old.metadata, kind_of(old), lambda name: None)
+    return [each for each in now.violations if each not in before.violations]
+
+
+def delete_options(
+    obj: ApiObject, options: meta.DeleteOptions | None, warn: Callable[[str], None]
+) -> meta.DeleteOptions:
+    """Checks the options of a delete, and returns them with the kind's default policy.
+
+    Raises: Invalid, Conflict.
+    """
+    kind, metadata = kind_of(obj), obj.metadata
+    checked: meta.DeleteOptions = copy_of(options or meta.DeleteOptions())
+    policy, found = checked.propagationPolicy, Findings()
+    if policy and checked.HasField("orphanDependents"):
+        found.invalid(
+            "propagationPolicy", policy, "orphanDependents and deletionPropagation cannot be both set"
+        )
+    found.one_of("propagationPolicy", policy, PROPAGATION_POLICIES)
+    if found.violations:
+        raise invalid("DeleteOptions.meta.k8s.io", "", found.violations)
+    for field, word, fate in (
+        ("uid", "UID", "deleted and then recreated"),
+        ("resourceVersion", "ResourceVersion", "modified"),
+    ):
+        demanded, actual = getattr(checked.preconditions, field), getattr(metadata, field)
+        if checked.preconditions.HasField(field) and demanded != actual:  # type: ignore[arg-type]
+            raise _conflict(
+                ".".join(filter(None, (kind.kind, kind.group))),
+                metadata.name,
+                f"the {word} in the precondition ({demanded}) does not match the {word} in record "
+                f"({actual}). The object might have been {fate}",
+            )
+    is_open = (
+        not policy and not checked.HasField("orphanDependents") and not metadata.HasField("deletionTimestamp")
+    )
+    if (
+        is_open
+        and strategy_of(kind).orphans_by_default
+        and not {FINALIZER_FOREGROUND, FINALIZER_ORPHAN} & set(metadata.finalizers)
+    ):
+        checked.propagationPolicy = "Orphan"
+        warn(
+            f"child pods are preserved by default when {kind.plural} are deleted; set "
+            "propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this "
+            "warning"
+        )
+    return checked
+
+
+def _conflict(subject: str, name: str, why: str) -> Conflict:
+    return Conflict(f'Operation cannot be fulfilled on {subject} "{name}": {why}', kind=subject, name=name)

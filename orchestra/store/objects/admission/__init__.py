@@ -1,0 +1,37 @@
+"""Admission: the plugins that complete and check a write where that needs other objects, in their order.
+
+A new plugin is a class derived from `contract.Plugin`, and a line in `built_in`.
+Source: Kubernetes, "Admission Control".
+"""
+
+from orchestra.store.objects.admission.contract import Plugin
+from orchestra.store.objects.admission.facts import Facts
+from orchestra.store.objects.admission.namespaces import NamespaceLifecycle, PodSecurity
+from orchestra.store.objects.admission.network import ServiceAddresses, ServiceRanges
+from orchestra.store.objects.admission.pods import (
+    OneDefaultPriorityClass,
+    PodAccount,
+    PodPriority,
+    PodRuntimeClass,
+)
+from orchestra.store.objects.admission.policies import LimitRanger
+from orchestra.store.objects.admission.volumes import ClaimGrowth, DefaultStorageClass
+from orchestra.store.objects.cluster_ips import ClusterIps
+from orchestra.store.objects.node_ports import NodePorts
+
+
+def built_in(facts: Facts, ports: NodePorts, addresses: ClusterIps) -> tuple[Plugin, ...]:
+    """The plugins of every store. A master's own ones follow them, and quotas come last of all."""
+    return (
+        NamespaceLifecycle(facts),
+        LimitRanger(facts),
+        PodAccount(facts),
+        PodSecurity(facts),
+        PodPriority(facts),
+        OneDefaultPriorityClass(facts),
+        PodRuntimeClass(facts),
+        DefaultStorageClass(facts),
+        ClaimGrowth(facts),
+        ServiceRanges(facts),
+        ServiceAddresses(ports, addresses),
+    )

@@ -1,0 +1,111 @@
+"""What an admission plugin is, and what it sees of a write."""
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import ClassVar, Final
+
+from orchestra.base.errors import Forbidden, Violation, forbidden
+from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.pb import meta
+from orchestra.store.mvcc.model import Compare
+from orchestra.store.objects.claims import NO_CLAIMS, Claims
+from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
+
+
+class Operation(StrEnum):
+    """What a write does to its object. A patch, an apply and a binding are updates, an eviction a delete."""
+
+    CREATE = "CREATE"
+    UPDATE = "UPDATE"
+    DELETE = "DELETE"
+
+
+CREATE: Final = Operation.CREATE
+UPDATE: Final = Operation.UPDATE
+DELETE: Final = Operation.DELETE
+
+
+@dataclass(slots=True)
+class Request:
+    """One attempt to write one object. After a conflict the next attempt has a new request."""
+
+    operation: ClassVar[Operation]
+
+    kind: Kind
+    # The object as it is to be stored: a private copy, which `Plugin.mutate` may change or replace.
+    obj: ApiObject
+    # The stored object, which is shared. A create has None.
+    old: ApiObject = None
+    # "" for the object itself. Beside those of the kind: "scale", "binding", "eviction" and "allocation".
+    subresource: str = ""
+    dry_run: bool = False
+    how: WriteOptions = DEFAULT_OPTIONS
+    # The options of a delete.
+    options: meta.DeleteOptions | None = None
+    # What the write's transaction takes, frees and relies on. Plugins add to it.
+    claims: Claims = NO_CLAIMS
+    # Whether the write removes the object from the store: a delete may not, and an update may. It is known
+    # from `Plugin.admit` on.
+    removes: bool = False
+    # What has to hold for the other objects that plugins have looked up, by their keys. `Facts` fills it.
+    premises: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
+
+    @property
+    def namespace(self) -> str:
+        """The object's namespace, "" if its kind has none."""
+        found: str = (self.old or self.obj).metadata.namespace
+        return found
+
+    @property
+    def name(self) -> str:
+        """The object's name, or its generateName until a name is generated."""
+        metadata = (self.old or self.obj).metadata
+        found: str = metadata.name or metadata.generateName
+        return found
+
+    @property
+    def assumed(self) -> list[Compare]:
+        """The comparisons that hold as long as the plugins would decide the same again."""
+        return [each for compares in self.premises.values() for each in compares]
+
+    def forbidden(self, why: str, *causes: Violation) -> Forbidden:
+        """The error that refuses this write."""
+        error = forbidden(self.kind.resource, self.name, why)
+        error.violations = causes
+        return error
+
+    def refuse_if_strict(self, why: str) -> None:
+        """Reports what Kubernetes refuses and 0.4.0 accepted: as Forbidden if strict, else as a warning."""
+        if self.how.strict:
+            raise self.forbidden(why)
+        self.how.warn(why)
+
+
+class Plugin:
+    """One rule of admission. It declares the writes that it wants, and costs all others nothing.
+
+    Both steps may be repeated for one call, and have no effect but on the request. They raise an ApiError to
+    refuse the write.
+    """
+
+    # None stands for all.
+    kinds: ClassVar[Collection[Kind] | None] = None
+    subresources: ClassVar[Collection[str] | None] = ("",)
+    operations: ClassVar[Collection[Operation]] = (CREATE,)
+    # Whether the rule is about the API's caller. Orchestra's own writes have none.
+    needs_caller: ClassVar[bool] = False
+
+    def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
+        """Whether the plugin sees such writes. The chain asks once and keeps the answer."""
+        return (
+            operation in self.operations
+            and (self.kinds is None or kind in self.kinds)
+            and (self.subresources is None or subresource in self.subresources)
+        )
+
+    async def mutate(self, request: Request) -> None:
+        """Completes the object before it is validated. A new one has no uid yet, and perhaps no name."""
+
+    async def admit(self, request: Request) -> None:
+        """Checks the valid object as it will be stored, and adds what it claims."""

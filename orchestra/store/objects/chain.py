@@ -1,0 +1,90 @@
+"""The one path of every write, from any door or controller.
+
+A door decodes the request, and the Writer makes the wanted object of it. The chain then sets defaults,
+records field managers, mutates, validates, admits and commits. Nothing here knows a kind: the rules of kinds
+are in their strategies and in the plugins of `admission`.
+"""
+
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from orchestra.base.clock import Clock
+from orchestra.base.errors import Forbidden, NotFound, invalid
+from orchestra.objects.kinds import Kind
+from orchestra.store.mvcc.model import KeyValue
+from orchestra.store.objects.admission.contract import Operation, Plugin
+from orchestra.store.objects.admission.facts import Facts
+from orchestra.store.objects.committing import Committer, WriteConflict, Written
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.managers import record_managers
+from orchestra.store.objects.operations import Write
+
+# For this many combinations of kind, operation and subresource the chain keeps which plugins want them.
+_CHOICES_KEPT: Final = 2048
+
+
+class _Chosen(NamedTuple):
+    mutating: Sequence[Plugin]
+    admitting: Sequence[Plugin]
+
+
+class Chain:
+    """Takes one attempt of a write from the wanted object to the store."""
+
+    def __init__(
+        self, plugins: Sequence[Plugin], facts: Facts, committer: Committer, store: GuardedStore, clock: Clock
+    ) -> None:
+        self._facts = facts
+        self._committer = committer
+        self._store = store
+        self._clock = clock
+
+        @lru_cache(_CHOICES_KEPT)
+        def chosen(kind: Kind, operation: Operation, subresource: str) -> _Chosen:
+            wanting = [each for each in plugins if each.wants(kind, operation, subresource)]
+            return _Chosen(
+                [each for each in wanting if type(each).mutate is not Plugin.mutate],
+                [each for each in wanting if type(each).admit is not Plugin.admit],
+            )
+
+        self._chosen = chosen
+
+    async def write(self, request: Write, kv: KeyValue | None = None) -> Written | WriteConflict:
+        """Writes the request's object in the place of `kv`, which is None for a create.
+
+        A conflict asks for another attempt, with a new request. Raises: ApiError.
+        """
+        try:
+            written = await self._steps(request, kv)
+        except (Forbidden, NotFound):
+            # A refusal may rest on a remembered namespace, account or class that has changed since.
+            if not request.premises or await self._store.holds(request.assumed):
+                raise
+            written = WriteConflict(kv)
+        if isinstance(written, WriteConflict):
+            self._facts.forget(request)
+        return written
+
+    async def _steps(self, request: Write, kv: KeyValue | None) -> Written | WriteConflict:
+        plugins = self._chosen(request.kind, request.operation, request.subresource)
+        request.set_defaults()
+        record_managers(request)
+        for plugin in plugins.mutating:
+            await plugin.mutate(request)
+        if not request.prepare(self._clock.wall_ns()):
+            return Written(request.old)
+        _validate(request)
+        for plugin in plugins.admitting:
+            await plugin.admit(request)
+        return await self._committer.commit(request, kv)
+
+
+def _validate(request: Write) -> None:
+    """Raises Invalid for what refuses the write, and warns of the rest."""
+    how, found = request.how, request.violations()
+    if found and (refusing := [each for each in found if how.strict or not each.lenient]):
+        raise invalid(request.kind.kind, request.name, refusing)
+    # The command line finds the strategies' warnings itself, with their lines.
+    for each in request.warnings() if how.strict else found:
+        how.warn(str(each))

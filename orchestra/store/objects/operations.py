@@ -1,0 +1,154 @@
+"""The sorts of write, and what each does at the chain's own steps. Pure.
+
+Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
+"""
+
+from dataclasses import dataclass
+
+from orchestra.base.errors import Violation
+from orchestra.objects.generic import lifecycle, strict
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.generic.validation import (
+    validate_create,
+    validate_status_update,
+    validate_update,
+    warnings_of,
+)
+from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
+
+
+class Write(Request):
+    """A request, with the steps that need no other object."""
+
+    __slots__ = ()
+
+    def set_defaults(self) -> None:
+        """Fills in what the writer has left out."""
+
+    def prepare(self, now_ns: int) -> bool:
+        """Makes `obj` what is to be stored, and sets `removes`. Returns False if nothing changes."""
+        return True
+
+    def violations(self) -> list[Violation]:
+        """What is wrong with the prepared object."""
+        return []
+
+    def warnings(self) -> list[Violation]:
+        """What is valid, and does not work as the writer may expect."""
+        return []
+
+    def _default_whole(self) -> None:
+        set_defaults(self.obj)
+        if self.how.strict and (warning := strict.drop_repeated_owners(self.obj.metadata)):
+            self.how.warn(warning)
+
+    def _view_violations(self) -> list[Violation]:
+        form = self.how.view
+        return [] if form is None or form.view is None else form.view.violations(self.obj, self.old)
+
+
+@dataclass(slots=True)
+class Create(Write):
+    """Stores a new object. `name_suffix` completes a generateName."""
+
+    operation = CREATE
+
+    uid: str = ""
+    name_suffix: str = ""
+
+    def set_defaults(self) -> None:
+        metadata = self.obj.metadata
+        if self.kind.namespaced and not metadata.namespace:
+            metadata.namespace = lifecycle.NAMESPACE_DEFAULT
+        self._default_whole()
+
+    def prepare(self, now_ns: int) -> bool:
+        self.obj = lifecycle.prepare_create(
+            self.obj, now_ns=now_ns, uid=self.uid, name_suffix=self.name_suffix
+        )
+        return True
+
+    def violations(self) -> list[Violation]:
+        return validate_create(self.obj) + self._view_violations()
+
+    def warnings(self) -> list[Violation]:
+        return warnings_of(self.obj)
+
+
+class Update(Write):
+    """Replaces an object or a subresource of it. It removes an object whose last finalizer it takes."""
+
+    __slots__ = ()
+    operation = UPDATE
+
+    @property
+    def _part(self) -> str:
+        """The subresource for the strategy, to which a scale is a change of the whole object."""
+        return "" if self.subresource == "scale" else self.subresource
+
+    def set_defaults(self) -> None:
+        if self.subresource != "status" or self.how.strict:
+            self._default_whole()
+
+    def prepare(self, now_ns: int) -> bool:
+        wanted, old, part = self.obj, self.old, self._part
+        if self.how.strict:
+            strict.check_update(wanted, old, part)
+        self.obj = lifecycle.prepare_update(wanted, old, subresource=part, now_ns=now_ns)
+        if part and self.how.strict:
+            strict.write_metadata(self.obj, wanted.metadata, part)
+        self.removes = lifecycle.finalizers_done(self.obj)
+        return bool(self.obj != old)
+
+    def violations(self) -> list[Violation]:
+        new, old = self.obj, self.old
+        if self.subresource != "status":
+            return validate_update(new, old, self._part) + self._view_violations()
+        found = validate_status_update(new, old)
+        return found + strict.metadata_violations(new, old) if self.how.strict else found
+
+    def warnings(self) -> list[Violation]:
+        if self.subresource:
+            return []
+        # A new label is no reason to repeat what the writer has been told of the rest.
+        is_same = lifecycle.has_spec(self.kind) and self.obj.spec == self.old.spec
+        return [] if is_same else warnings_of(self.obj)
+
+
+class Bind(Write):
+    """Places a pod on a node: `obj` is the pod as `lifecycle.prepare_binding` returns it."""
+
+    __slots__ = ()
+    operation = UPDATE
+
+    def violations(self) -> list[Violation]:
+        return strict.metadata_violations(self.obj, self.old)
+
+
+class Allocate(Write):
+    """Stores what a master has allocated to an object, with its claims.
+
+    It is not validated: it sets fields that nobody else may change, also in objects of earlier releases.
+    """
+
+    __slots__ = ()
+    operation = UPDATE
+
+    def prepare(self, now_ns: int) -> bool:
+        return bool(self.claims.taken) or self.obj != self.old
+
+
+class Delete(Write):
+    """Removes an object, or marks it until its grace period and its finalizers are over."""
+
+    __slots__ = ()
+    operation = DELETE
+
+    def prepare(self, now_ns: int) -> bool:
+        options = self.options
+        if self.how.strict:
+            options = strict.delete_options(self.old, options, self.how.warn)
+        plan = lifecycle.plan_delete(self.obj, options, now_ns)
+        self.removes = plan.remove
+        self.obj = plan.updated or self.obj
+        return plan.remove or self.obj != self.old
