@@ -101,6 +101,7 @@ MOVED = {
     "pki": "security.pki",
     "raft": "store.raft",
     "registry": "images.registry",
+    "registry.loading": "aio.loading",
     "scheduling": "control.scheduling",
     "storage": "store.persistence",
     "storage.workplace": "images.workplace",

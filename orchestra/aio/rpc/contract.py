@@ -81,10 +81,6 @@ class Origin:
         self.state: Any = None
 
 
-# Makes the asyncio.Protocol that serves a connection in HTTP/1.
-Http1 = Callable[[Origin], Awaitable[Any]]
-
-
 class Context(Protocol):
     """A handler's view of its call.
 

@@ -4,8 +4,9 @@ import os
 from collections.abc import Mapping
 from typing import Final
 
-from orchestra.aio.rpc.contract import Channel, Http1, Method, Server, Tls
+from orchestra.aio.rpc.contract import Channel, Method, Server, Tls
 from orchestra.aio.rpc.limits import Keepalive
+from orchestra.aio.rpc.web import Web
 from orchestra.base.errors import UsageError
 
 # The environment variable with the engine's name.
@@ -37,7 +38,7 @@ def new_server(
     response_bytes_max: int,
     tls: Tls | None = None,
     needs_origin: bool = False,
-    http1: Http1 | None = None,
+    web: Web | None = None,
 ) -> Server:
     """A server of the chosen engine. methods: by path. response_bytes_max: -1 for no limit.
 
@@ -55,16 +56,16 @@ def new_server(
             response_bytes_max=response_bytes_max,
             tls=tls,
             is_guarded=needs_origin,
-            http1=http1,
+            web=web,
         )
     if tls is not None:
         raise UsageError(f"only the engine {HTTP2} serves TLS: unset {ENGINE}")
     from orchestra.aio.rpc.grpcio.server import GrpcioServer
     from orchestra.base.log import get_logger
 
-    if http1 is not None:
+    if web is not None:
         get_logger("rpc").warning(
-            f"this master has no image registry with the engine {GRPCIO}: unset {ENGINE}"
+            f"this master has no REST API and no image registry with the engine {GRPCIO}: unset {ENGINE}"
         )
 
     return GrpcioServer(

@@ -54,5 +54,7 @@ PEER_KEEPALIVE: Final = Keepalive(interval_ms=1000, timeout_ms=2000, without_cal
 # Other clients: pings only while a call (a watch, a log) is open. The timeout is long, because with one
 # master there is no other to fail over to, and a busy machine may answer late.
 CLIENT_KEEPALIVE: Final = Keepalive(interval_ms=5000, timeout_ms=10_000, without_calls=False)
+# A server's end of a connection of plain HTTP/2. Such clients hold no session, and curl answers late.
+WEB_KEEPALIVE: Final = Keepalive(interval_ms=30_000, timeout_ms=60_000, without_calls=True)
 # Other clients with several masters: a call must have time left to be repeated at another one.
 FAILOVER_KEEPALIVE: Final = Keepalive(interval_ms=2000, timeout_ms=1500, without_calls=False)

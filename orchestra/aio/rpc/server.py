@@ -15,7 +15,7 @@ from typing import Any, Final, NoReturn, cast
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 
 from orchestra.aio.rpc.channel import check_address
-from orchestra.aio.rpc.contract import Aborted, CallError, Context, Guard, Http1, Method, Server, Tls
+from orchestra.aio.rpc.contract import Aborted, CallError, Context, Guard, Method, Server, Tls
 from orchestra.aio.rpc.engine import new_server
 from orchestra.aio.rpc.limits import (
     CALLS_MAX,
@@ -28,6 +28,7 @@ from orchestra.aio.rpc.limits import (
 from orchestra.aio.rpc.metadata import MASTER_TIME
 from orchestra.aio.rpc.services import method_of, path_of, takes_encoded
 from orchestra.aio.rpc.status import abort, code_of, from_call_error
+from orchestra.aio.rpc.web import Web
 from orchestra.base.errors import (
     ApiError,
     DeadlineExceeded,
@@ -61,7 +62,7 @@ class RpcServer:
     translate: maps exceptions other than ApiErrors to the ApiErrors that callers get.
     wall_ns: the clock; its time is sent with each response. tls: None for plain text only.
     guard: checks every call, and has the TLS settings in place of `tls`.
-    http1: makes the protocol of connections to the registry. The engine grpcio takes none.
+    web: answers the requests that are no gRPC calls. The engine grpcio takes none.
     """
 
     def __init__(
@@ -75,7 +76,7 @@ class RpcServer:
         wall_ns: Callable[[], int] | None = None,
         tls: Tls | None = None,
         guard: Guard | None = None,
-        http1: Http1 | None = None,
+        web: Web | None = None,
     ) -> None:
         self._guard = guard
         self._calls = _Calls(translate or {}, wall_ns)
@@ -89,7 +90,7 @@ class RpcServer:
             request_bytes_max=request_bytes_max,
             response_bytes_max=response_bytes_max,
             tls=tls,
-            http1=http1,
+            web=web,
         )
         self._server: Server | None = None
 

@@ -4,9 +4,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls
-from orchestra.aio.rpc.contract import Guard, Http1
+from orchestra.aio.rpc.contract import Guard
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
 from orchestra.aio.rpc.server import RpcServer
+from orchestra.aio.rpc.web import Web
 from orchestra.api.grpc.agent_service import AgentsService, Changed
 from orchestra.api.grpc.backups import BACKUPS, BackupsService
 from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
@@ -44,7 +45,7 @@ class ApiServer:
     objects: writes without a leader's guards. leader: the current leader, this master included.
     leader_changed: returns when it is another (LeaderElection.changed). members: None when the store is an
     external etcd cluster. guard: None lets every caller in. tls: for calls to the leader.
-    registry: None if this master keeps no images.
+    registry: None if this master keeps no images. web: answers the port's other requests.
     """
 
     def __init__(
@@ -58,7 +59,7 @@ class ApiServer:
         keepalive: Keepalive = SESSION_KEEPALIVE,
         guard: Guard | None = None,
         tls: TlsFor = no_tls,
-        http1: Http1 | None = None,
+        web: Web | None = None,
         registry: RegistryService | None = None,
     ) -> None:
         self.objects = ObjectsService(objects)
@@ -71,7 +72,7 @@ class ApiServer:
             keepalive=keepalive,
             wall_ns=objects.clock.wall_ns,
             guard=guard,
-            http1=http1,
+            web=web,
         )
         services = api.DESCRIPTOR.services_by_name
         # Adds a service, before start().

@@ -1,73 +1,77 @@
 """Streams HTTP bodies between connections and files.
 
-Bound: a transfer holds one chunk in memory, and ends after a minute of silence.
+Bound: a transfer holds about one chunk in memory, and ends after a minute of silence.
 """
 
 import asyncio
 import os
-from collections.abc import Mapping
+import re
 from typing import Final
 
-from aiohttp import web
-from aiohttp.http import HttpProcessingError
-
+from orchestra.aio.rpc.web import Headers, Reply, Request
 from orchestra.base.log import get_logger
 from orchestra.images.registry.disk import CHUNK_BYTES, Disk, Draft
 from orchestra.images.registry.errors import Refusal
 
 log = get_logger("registry")
 
+API_VERSION: Final = ("docker-distribution-api-version", "registry/2.0")
 _SILENCE_SECONDS: Final = 60
+_RANGE: Final = re.compile(r"bytes=([0-9]{0,18})-([0-9]{0,18})")
 
 
-async def read(request: web.BaseRequest, size: int) -> bytes:
-    """Reads `size` bytes of a request's body, or fewer if the body ends first. Raises: Refusal."""
+async def read(request: Request, size: int) -> bytes:
+    """Reads a request's body until it has `size` bytes or more, or the body ends. Raises: Refusal."""
     parts = []
     try:
-        while size and not request.content.at_eof():
+        while size > 0:
             async with asyncio.timeout(_SILENCE_SECONDS):
-                parts.append(await request.content.read(size))
-            size -= len(parts[-1])
-    except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
+                if not (part := await request.read()):
+                    break
+            parts.append(part)
+            size -= len(part)
+    except OSError as error:
         raise Refusal(400, "BLOB_UPLOAD_INVALID", "the request's body broke off: send it again") from error
     return b"".join(parts)
 
 
-async def receive(request: web.BaseRequest, disk: Disk, draft: Draft) -> None:
+async def receive(request: Request, disk: Disk, draft: Draft) -> None:
     """Appends a request's body to a draft. Raises: Refusal, OSError."""
     while chunk := await read(request, CHUNK_BYTES):
         await disk.run(draft.append, chunk)
 
 
-async def send(
-    request: web.BaseRequest, disk: Disk, digest: str, size: int, headers: Mapping[str, str]
-) -> web.StreamResponse:
+async def send(request: Request, disk: Disk, digest: str, size: int, headers: Headers) -> Reply | None:
     """Answers with a piece, or with the range that the request names. Raises: OSError."""
-    response, start, stop = web.StreamResponse(headers={**headers, "Accept-Ranges": "bytes"}), 0, size
-    if "Range" in request.headers:
-        try:
-            start, stop, _ = request.http_range.indices(size)
-        except ValueError:
-            stop = 0
+    status, start, stop = 200, 0, size
+    headers = [*headers, ("accept-ranges", "bytes"), ("content-type", "application/octet-stream")]
+    if asked := request.header("range"):
+        status, (start, stop) = 206, _range(asked, size)
         if start >= stop:
-            return web.Response(status=416, headers={"Content-Range": f"bytes */{size}"})
-        response.set_status(206)
-        response.headers["Content-Range"] = f"bytes {start}-{stop - 1}/{size}"
-    response.content_length = stop - start
-    response.content_type = "application/octet-stream"
+            return Reply(416, [("content-range", f"bytes */{size}")])
+        headers.append(("content-range", f"bytes {start}-{stop - 1}/{size}"))
+    headers.append(("content-length", str(stop - start)))
     if request.method == "HEAD":
-        return response
+        return Reply(status, headers)
     with await disk.run(disk.path(digest).open, "rb", 0) as file:
         try:
-            await response.prepare(request)
+            await request.begin(status, [*headers, API_VERSION])
             step = CHUNK_BYTES // 4
             for at in range(start, stop, step):
                 chunk = await disk.run(os.pread, file.fileno(), min(step, stop - at), at)
-                async with asyncio.timeout(_SILENCE_SECONDS):
-                    await response.write(chunk)
+                await request.write(chunk, _SILENCE_SECONDS)
         except OSError as error:
-            # The status is sent, so only the end of the connection can tell the client.
             log.info("a download broke off", digest=digest, why=repr(error))
-            if request.transport is not None:
-                request.transport.abort()
-    return response
+            request.abort()
+    return None
+
+
+def _range(header: str, size: int) -> tuple[int, int]:
+    """Returns the start and the end of what a header Range asks for. A malformed one asks for nothing."""
+    found = _RANGE.fullmatch(header)
+    if found is None:
+        return 0, 0
+    first, last = found.groups()
+    if not first:
+        return max(size - int(last or 0), 0), size
+    return int(first), min(int(last) + 1, size) if last else size

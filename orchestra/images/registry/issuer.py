@@ -3,8 +3,7 @@
 It shares the registry's HTTP server. Source: OpenID Connect Discovery 1.0 §3, RFC 7517 §5.
 """
 
-from aiohttp import web
-
+from orchestra.aio.rpc.web import Reply, Request, json_reply
 from orchestra.base.errors import NotSupported
 from orchestra.images.registry.errors import Refusal
 from orchestra.security.access.gate import Gate
@@ -18,23 +17,23 @@ class IssuerExchange:
     The constructor raises Refusal for any method but GET and HEAD.
     """
 
-    def __init__(self, gate: Gate, request: web.BaseRequest) -> None:
+    def __init__(self, gate: Gate, request: Request) -> None:
         if request.method not in ("GET", "HEAD"):
             raise Refusal(405, "UNSUPPORTED", f"this path does not take {request.method}")
         self._gate = gate
-        self._request = request
-        self.rights = [Attributes("get", path=request.path)]
+        self._host, self._path = request.header("host"), request.target.partition("?")[0]
+        self.rights = [Attributes("get", path=self._path)]
 
-    async def answer(self) -> web.StreamResponse:
+    async def answer(self) -> Reply:
         """Responds with the discovery document or with the key set. Raises: ApiError."""
         keys = self._gate.keys
         try:
             await self._gate.records.ready()
         except NotSupported as error:
             raise Refusal(404, "UNSUPPORTED", error.message) from None
-        if self._request.path == KEY_SET_PATH:
+        if self._path == KEY_SET_PATH:
             valid = {id_: key for id_, key in keys.keyring.token_keys.items() if id_ in keys.unretired}
-            return web.json_response(key_set(valid), content_type="application/jwk-set+json")
+            return json_reply(key_set(valid), media_type="application/jwk-set+json")
         # The issuer's name does not resolve, so the keys' URL uses the host at which the caller found this
         # document.
-        return web.json_response(issuer_configuration(f"https://{self._request.host}{KEY_SET_PATH}"))
+        return json_reply(issuer_configuration(f"https://{self._host}{KEY_SET_PATH}"))

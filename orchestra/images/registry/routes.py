@@ -4,9 +4,9 @@ import re
 import time
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
+from urllib.parse import parse_qsl, unquote, urlencode
 
-from aiohttp.web import BaseRequest, Response, StreamResponse, json_response
-
+from orchestra.aio.rpc.web import Reply, Request, json_reply
 from orchestra.base.errors import Unavailable
 from orchestra.images.oci.digests import check_digest, digest_of, is_digest
 from orchestra.images.oci.errors import FormatError
@@ -23,7 +23,7 @@ from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.machines import CONNECT_PEER, image_right
 from orchestra.store.image_records import BLOBS, MANIFESTS, TAGS, Record, key_of, record_of
 
-_DIGEST: Final = "Docker-Content-Digest"
+_DIGEST: Final = "docker-content-digest"
 _PAGE_MAX: Final = 10_000
 _PATH: Final = re.compile(r"/v2/(.+?)/(blobs/uploads|blobs|manifests|tags|referrers)/([^/]*)")
 _CHUNK: Final = re.compile(r"(?:bytes[ =])?([0-9]{1,18})-([0-9]{1,18})")
@@ -35,12 +35,14 @@ class Exchange:
     The constructor raises Refusal for a path or a method that the protocol does not have.
     """
 
-    def __init__(self, service: RegistryService, request: BaseRequest) -> None:
+    def __init__(self, service: RegistryService, request: Request) -> None:
         self._request = request
+        self._path, _, query = request.target.partition("?")
+        self._query = dict(reversed(parse_qsl(query, keep_blank_values=True)))
         self._has_disk = service.has_disk
         self._disk, self._pieces = service.disk, service.pieces
         self._records, self._uploads = service.records, service.uploads
-        self._name, part, self._item = _split(request.path)
+        self._name, part, self._item = _split(unquote(self._path))
         route = _ROUTES.get((part, "GET" if request.method == "HEAD" else request.method))
         if route is None:
             raise Refusal(405, "UNSUPPORTED", f"this path does not take {request.method}")
@@ -49,18 +51,16 @@ class Exchange:
         if part == "_pieces":
             self.rights = [CONNECT_PEER]
 
-    async def answer(self) -> StreamResponse:
+    async def answer(self) -> Reply | None:
         """Runs the request's handler. Raises: ApiError, OSError, and FormatError for a malformed digest."""
         if self._verb == "create" and not self._has_disk:
             raise Refusal(
                 405, "UNSUPPORTED", "masters on an external etcd keep no images: push to another registry"
             )
-        if self._request.headers.get("Expect", "").lower() == "100-continue" and self._request.transport:
-            self._request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         return await self._handler(self)
 
-    async def _version(self) -> Response:
-        return json_response({})
+    async def _version(self) -> Reply:
+        return json_reply({})
 
     async def _blob(self) -> Record:
         record = await self._records.find(key_of(BLOBS, self._name, check_digest(self._item)))
@@ -79,22 +79,22 @@ class Exchange:
             return False
         return True
 
-    async def _get_blob(self) -> StreamResponse:
+    async def _get_blob(self) -> Reply | None:
         record = await self._blob()
         if self._request.method != "HEAD":
             await self._pieces.ensure(record)
         elif not await self._is_available(record):
-            return Response(status=404)
+            return Reply(404)
         return await bodies.send(
-            self._request, self._disk, record.digest, record.size, {_DIGEST: record.digest}
+            self._request, self._disk, record.digest, record.size, [(_DIGEST, record.digest)]
         )
 
-    async def _delete_blob(self) -> Response:
+    async def _delete_blob(self) -> Reply:
         await self._records.remove(await self._blob())
-        return Response(status=202)
+        return Reply(202)
 
-    async def _begin_upload(self) -> Response:
-        query = self._request.query
+    async def _begin_upload(self) -> Reply:
+        query = self._query
         source, digest = query.get("from", ""), query.get("mount", "")
         if is_repository(source) and is_digest(digest) and await CALLER.get().may(image_right("get", source)):
             found = await self._records.find(key_of(BLOBS, source, digest))
@@ -111,19 +111,19 @@ class Exchange:
             await self._uploads.end(self._item)
 
     async def _append(self, draft: Draft) -> None:
-        if (given := self._request.headers.get("Content-Range")) is not None:
+        if given := self._request.header("content-range"):
             chunk = _CHUNK.fullmatch(given)
             if chunk is None or int(chunk[1]) != draft.size:
                 raise Refusal(416, "BLOB_UPLOAD_INVALID", f"the next chunk begins at byte {draft.size}")
         await bodies.receive(self._request, self._disk, draft)
 
-    async def _continue_upload(self) -> Response:
+    async def _continue_upload(self) -> Reply:
         async with self._uploads.use(self._name, self._item) as draft:
             await self._append(draft)
             return self._progress(202, draft.size)
 
-    async def _finish_upload(self) -> Response:
-        digest = check_digest(self._request.query.get("digest", ""))
+    async def _finish_upload(self) -> Reply:
+        digest = check_digest(self._query.get("digest", ""))
         async with self._uploads.use(self._name, self._item) as draft:
             await self._append(draft)
             try:
@@ -135,25 +135,23 @@ class Exchange:
         await self._records.add(record)
         return self._created("blobs", digest)
 
-    async def _get_upload(self) -> Response:
+    async def _get_upload(self) -> Reply:
         async with self._uploads.use(self._name, self._item) as draft:
             return self._progress(204, draft.size)
 
-    async def _cancel_upload(self) -> Response:
+    async def _cancel_upload(self) -> Reply:
         async with self._uploads.use(self._name, self._item):
             await self._uploads.end(self._item)
-        return Response(status=204)
+        return Reply(204)
 
-    def _progress(self, status: int, size: int) -> Response:
+    def _progress(self, status: int, size: int) -> Reply:
         place = f"/v2/{self._name}/blobs/uploads/{self._item}"
-        headers = {"Location": place, "Range": f"0-{max(size - 1, 0)}", "Docker-Upload-UUID": self._item}
-        return Response(status=status, headers=headers)
+        received = f"0-{max(size - 1, 0)}"
+        return Reply(status, [("location", place), ("range", received), ("docker-upload-uuid", self._item)])
 
-    def _created(self, part: str, digest: str) -> Response:
+    def _created(self, part: str, digest: str, *more: tuple[str, str]) -> Reply:
         CALLER.get().annotate("annotations", {"digest": digest})
-        return Response(
-            status=201, headers={"Location": f"/v2/{self._name}/{part}/{digest}", _DIGEST: digest}
-        )
+        return Reply(201, [("location", f"/v2/{self._name}/{part}/{digest}"), (_DIGEST, digest), *more])
 
     async def _manifest(self) -> Record:
         name, item = self._name, self._item
@@ -167,19 +165,20 @@ class Exchange:
             )
         return record
 
-    async def _get_manifest(self) -> Response:
+    async def _get_manifest(self) -> Reply:
         record = await self._manifest()
         data = await self._pieces.read(record)
-        return Response(body=data, content_type=record.media_type, headers={_DIGEST: record.digest})
+        return Reply(200, [("content-type", record.media_type), (_DIGEST, record.digest)], data)
 
-    async def _put_manifest(self) -> Response:
+    async def _put_manifest(self) -> Reply:
         disk, tag = self._disk, "" if ":" in self._item else self._item
         if tag and not is_tag(tag):
             raise Refusal(400, "MANIFEST_INVALID", "a tag is 1 to 128 letters, digits, '_', '.' and '-'")
         data = await bodies.read(self._request, MANIFEST_BYTES_MAX + 1)
         digest = await disk.run(digest_of, data) if tag else check_digest(self._item)
+        media_type = self._request.header("content-type").partition(";")[0].strip().lower()
         try:
-            parsed = await disk.run(parse_manifest, data, self._request.content_type)
+            parsed = await disk.run(parse_manifest, data, media_type)
         except FormatError as error:
             raise Refusal(
                 413 if len(data) > MANIFEST_BYTES_MAX else 400, "MANIFEST_INVALID", str(error)
@@ -191,50 +190,50 @@ class Exchange:
         await disk.run(disk.write, data, digest)
         await self._pieces.spread(record)
         await self._records.add(record, parts_of(self._name, parsed), tag)
-        response = self._created("manifests", digest)
-        if subject:
-            response.headers["OCI-Subject"] = subject
-        return response
+        return self._created("manifests", digest, *([("oci-subject", subject)] if subject else []))
 
-    async def _delete_manifest(self) -> Response:
+    async def _delete_manifest(self) -> Reply:
         record = await self._manifest()
         if is_digest(self._item):
             await self._records.remove(record)
         else:
             await self._records.untag(self._name, self._item)
-        return Response(status=202)
+        return Reply(202)
 
-    async def _tags(self) -> Response:
+    async def _tags(self) -> Reply:
         tags = [record_of(kv).name async for kv in self._records.scan(key_of(TAGS, self._name))]
         return self._page("tags", tags, name=self._name)
 
-    async def _catalog(self) -> Response:
+    async def _catalog(self) -> Reply:
         names = {record_of(kv).repository async for kv in self._records.scan(key_of(TAGS))}
         return self._page("repositories", sorted(names))
 
-    def _page(self, field: str, names: list[str], **more: str) -> Response:
-        count, last = self._request.query.get("n", str(_PAGE_MAX)), self._request.query.get("last", "")
+    def _page(self, field: str, names: list[str], **more: str) -> Reply:
+        count, last = self._query.get("n", str(_PAGE_MAX)), self._query.get("last", "")
         if not re.fullmatch("[0-9]{1,18}", count):
             raise Refusal(400, "UNSUPPORTED", "n has to be a number, 0 or more")
         rest = [each for each in names if each > last]
         page = rest[: min(int(count), _PAGE_MAX)]
-        response = json_response({**more, field: page})
-        if 0 < len(page) < len(rest):
-            response.headers["Link"] = f'<{self._request.rel_url.update_query(last=page[-1])}>; rel="next"'
-        return response
+        return json_reply(
+            {**more, field: page}, *([self._link(page[-1])] if 0 < len(page) < len(rest) else [])
+        )
 
-    async def _referrers(self) -> Response:
-        subject, url = check_digest(self._item), self._request.rel_url
+    def _link(self, last: str) -> tuple[str, str]:
+        """Returns the header that leads to the page after this item."""
+        return "link", f'<{self._path}?{urlencode({**self._query, "last": last}, safe="/:")}>; rel="next"'
+
+    async def _referrers(self) -> Reply:
+        subject = check_digest(self._item)
         # A media type has no space, but often a plus that its client has not escaped.
-        wanted = url.query.get("artifactType", "").replace(" ", "+")
-        headers = {"OCI-Filters-Applied": "artifactType"} if wanted else {}
+        wanted = self._query.get("artifactType", "").replace(" ", "+")
+        headers = [("oci-filters-applied", "artifactType")] if wanted else []
         listed: list[dict[str, Any]] = []
         prefix, size = key_of(MANIFESTS, self._name), 0
-        async for kv in self._records.scan(prefix, after=prefix + url.query.get("last", "").encode()):
+        async for kv in self._records.scan(prefix, after=prefix + self._query.get("last", "").encode()):
             if (record := record_of(kv)).subject != subject:
                 continue
             if size + record.size > MANIFEST_BYTES_MAX:
-                headers["Link"] = f'<{url.update_query(last=listed[-1]["digest"])}>; rel="next"'
+                headers.append(self._link(listed[-1]["digest"]))
                 break
             parsed = await self._pieces.manifest(record)
             kind = parsed.artifact_type or (parsed.config.media_type if isinstance(parsed, Manifest) else "")
@@ -244,20 +243,17 @@ class Exchange:
                 )
                 listed.append(found.document())
                 size += record.size
-        response = json_response(
-            {"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": listed}, headers=headers
-        )
-        response.headers["Content-Type"] = OCI_INDEX
-        return response
+        index = {"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": listed}
+        return json_reply(index, *headers, media_type=OCI_INDEX)
 
-    async def _get_piece(self) -> StreamResponse:
+    async def _get_piece(self) -> Reply | None:
         if not self._item:
-            return Response(headers={MASTER: self._pieces.master})
+            return Reply(200, [(MASTER.lower(), self._pieces.master)])
         if (size := await self._disk.run(self._disk.size, self._item)) is None:
             raise Refusal(404, "BLOB_UNKNOWN", f"master {self._pieces.master} lacks it")
-        return await bodies.send(self._request, self._disk, self._item, size, {})
+        return await bodies.send(self._request, self._disk, self._item, size, [])
 
-    async def _put_piece(self) -> Response:
+    async def _put_piece(self) -> Reply:
         disk, digest = self._disk, check_digest(self._item)
         draft = await disk.run(disk.draft)
         try:
@@ -265,11 +261,11 @@ class Exchange:
             await disk.run(disk.keep, draft, digest)
         finally:
             await disk.run(draft.discard)
-        return Response(status=201)
+        return Reply(201)
 
 
 # Maps a part of the API and an HTTP method to the verb that a role must grant, and to the handler.
-_ROUTES: Final[dict[tuple[str, str], tuple[str, Callable[[Exchange], Awaitable[StreamResponse]]]]] = {
+_ROUTES: Final[dict[tuple[str, str], tuple[str, Callable[[Exchange], Awaitable[Reply | None]]]]] = {
     ("", "GET"): ("", Exchange._version),
     ("_catalog", "GET"): ("list", Exchange._catalog),
     ("_pieces", "GET"): ("get", Exchange._get_piece),
@@ -297,11 +293,7 @@ def _split(path: str) -> tuple[str, str, str]:
         return "", "_pieces", path.removeprefix("/v2/_pieces/")
     found = _PATH.fullmatch(path)
     if found is None or not path.isascii() or (found[2] == "tags" and found[3] != "list"):
-        raise Refusal(
-            404,
-            "UNSUPPORTED",
-            "no such path: this port serves images below /v2/, and gRPC to clients that offer only HTTP/2",
-        )
+        raise Refusal(404, "UNSUPPORTED", "the registry has no such path")
     if not is_repository(found[1]):
         raise Refusal(
             400, "NAME_INVALID", "a repository is lowercase letters and digits, with '/', '.', '_' or '-'"

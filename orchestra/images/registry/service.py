@@ -1,19 +1,19 @@
-"""The registry as a part of a master: its connections and its background work."""
+"""The registry as a part of a master: its requests and its background work."""
 
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.rpc.contract import Origin
+from orchestra.aio.loading import load
+from orchestra.aio.rpc.web import Reply, Request
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.images.registry.collector import collect
 from orchestra.images.registry.disk import Disk
-from orchestra.images.registry.loading import load
 from orchestra.images.registry.pieces import Masters, Pieces
 from orchestra.images.registry.records import Records
 from orchestra.images.registry.uploads import Uploads
@@ -62,17 +62,16 @@ class RegistryService:
             supervisor.start("image-copies", self._follow)
             supervisor.start("image-collector", self._tidy)
 
-    async def protocol(self, origin: Origin) -> Any:
-        """Returns the asyncio protocol for a new HTTP/1 connection. This is the RPC server's Http1 hook."""
-        module = await load("server")
-        self._server = self._server or module.Server(self)
-        return self._server.protocol(origin)
+    async def answer(self, request: Request) -> Reply | None:
+        """Answers a request for a path below /v2."""
+        if self._server is None:
+            module = await load(f"{__package__}.server")
+            self._server = self._server or module.Server(self)
+        return cast("Reply | None", await self._server.answer(request))
 
     async def close(self) -> None:
-        """Ends requests and transfers."""
+        """Ends the transfers between masters."""
         self._is_closed = True
-        if self._server is not None:
-            await self._server.close()
         await self.pieces.close()
 
     async def _follow(self) -> None:

@@ -74,6 +74,9 @@ class Caller:
     def annotate(self, key: str, value: Any) -> None:
         """Adds a field to the call's record in the audit log."""
 
+    def name_object(self, name: str) -> None:
+        """Tells the audit log the name of an object that the request's path does not name."""
+
 
 # The gate sets it in the task of each call. A server without a gate has the default.
 CALLER: Final[ContextVar[Caller]] = ContextVar("caller", default=Caller())  # noqa: B039 - it has no state

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, cast
@@ -83,35 +83,47 @@ class PortGuard:
         if describe is no_credentials:
             return replace(method, behave=partial(_unchecked, method))
         is_stream = method.streams_requests or method.streams_responses
+        return replace(method, behave=partial(guarded, gate, self._refuse, path, describe, inner, is_stream))
 
-        async def behave(request: Any, context: Context) -> Any:
-            visit, code = None, "CANCELLED"
-            try:
-                known = gate.known(context) or await gate.identify(context)
-                visit = _Visit(gate, known, context, path, is_stream)
-                CALLER.set(visit)
-                if known.is_free:
-                    for asked in describe(request):
-                        visit.note(asked)
-                else:
-                    await visit.admit(describe, request)
-                response = await (visit.stream(method, request) if is_stream else inner(request, context))
-                code = "OK"
-                return response
-            except Aborted as ended:
-                code = ended.args[0].name
-                raise
-            except ApiError as error:
-                # From the checks: methods answer their own errors.
-                code = code_of(error).name
-                if isinstance(error, Unauthorized):
-                    gate.refused(path, context.peer(), error)
-                await self._refuse(context, error)
-            finally:
-                if visit is not None and visit.audited is not None:
-                    visit.record(visit.audited, code)
 
-        return replace(method, behave=behave)
+async def guarded(
+    gate: Gate,
+    refuse: Refuse,
+    path: str,
+    describe: Describe,
+    behave: Callable[[Any, Context], Awaitable[Any]],
+    is_stream: bool,
+    request: Any,
+    context: Context,
+) -> Any:
+    """Runs `behave` for a call that passes the Gate, and `refuse` for one that does not.
+
+    `path` names the call in the audit log. A stream lasts only as long as its caller keeps its rights.
+    """
+    visit, code = None, "CANCELLED"
+    try:
+        known = gate.known(context) or await gate.identify(context)
+        visit = _Visit(gate, known, context, path, is_stream)
+        CALLER.set(visit)
+        if known.is_free:
+            for asked in describe(request):
+                visit.note(asked)
+        else:
+            await visit.admit(describe, request)
+        response = await (visit.stream(behave, request) if is_stream else behave(request, context))
+        code = "OK"
+        return response
+    except Aborted as ended:
+        code = ended.args[0].name
+        raise
+    except ApiError as error:
+        code = code_of(error).name
+        if isinstance(error, Unauthorized):
+            gate.refused(path, context.peer(), error)
+        await refuse(context, error)
+    finally:
+        if visit is not None and visit.audited is not None:
+            visit.record(visit.audited, code)
 
 
 async def _unchecked(method: Method, request: Any, context: Context) -> Any:
@@ -196,13 +208,13 @@ class _Visit(Caller):
             self._path, known.source, known.identity.user, known.user, asked, code, self._more
         )
 
-    async def stream(self, method: Method, request: Any) -> Any:
+    async def stream(self, behave: Callable[[Any, Context], Awaitable[Any]], request: Any) -> Any:
         """Serves a stream for as long as its caller may have it. Raises: ApiError."""
         gate, task = self._gate, cast("asyncio.Task[Any]", asyncio.current_task())
         release = self.hold()
         gate.track(task, self, self._known.epoch)
         try:
-            return await method.behave(request, self._context)
+            return await behave(request, self._context)
         except asyncio.CancelledError:
             if self._ended_by is None:
                 raise
@@ -250,3 +262,7 @@ class _Visit(Caller):
 
     def annotate(self, key: str, value: Any) -> None:
         self._more[key] = value
+
+    def name_object(self, name: str) -> None:
+        if self.audited is not None:
+            self.audited = self.audited._replace(name=name)

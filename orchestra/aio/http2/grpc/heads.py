@@ -44,14 +44,16 @@ class RequestHead:
     """
 
     __slots__ = (
-        "_fields", "_metadata", "accepts_gzip", "encoding", "is_readable", "path", "refusal",
-        "timeout_seconds",
+        "_fields", "_headers", "_metadata", "_pseudo", "accepts_gzip", "encoding", "is_readable", "path",
+        "refusal", "timeout_seconds",
     )  # fmt: skip
 
     def __init__(self, request: Request) -> None:
         """Parses the headers of a request. Raises: StreamFailure for a malformed deadline."""
         pseudo, self._fields, _ = request
+        self._pseudo = pseudo
         self._metadata: Metadata | None = None
+        self._headers: Sequence[tuple[str, str]] | None = None
         self.path = pseudo.get(b":path", b"").decode("latin-1")
         self.timeout_seconds: float | None = None
         self.encoding = b"identity"
@@ -81,6 +83,24 @@ class RequestHead:
         if self._metadata is None:
             self._metadata = from_fields(self._fields)
         return self._metadata
+
+    @property
+    def method(self) -> str:
+        """The HTTP method, for a request that is no gRPC call."""
+        return self._pseudo[b":method"].decode("latin-1")
+
+    @property
+    def headers(self) -> Sequence[tuple[str, str]]:
+        """The fields as text, with the authority as `host`, for a request that is no gRPC call."""
+        if self._headers is None:
+            fields = self._fields
+            if b":authority" in self._pseudo:
+                fields = (
+                    *(each for each in fields if each[0] != b"host"),
+                    (b"host", self._pseudo[b":authority"]),
+                )
+            self._headers = [(name.decode(), value.decode(errors="replace")) for name, value in fields]
+        return self._headers
 
     @property
     def is_compressible(self) -> bool:

@@ -19,7 +19,7 @@ log = get_logger("rpc")
 
 # The first byte of a TLS connection; HTTP/2 without TLS begins with "P". Source: RFC 8446 §5.1.
 _TLS: Final = 0x16
-_REGISTRY_REQUEST: Final = re.compile(rb"[A-Z]{3,7} /v2")
+_HTTP1_REQUEST: Final = re.compile(rb"[A-Z]{3,7} /")
 # Between two lines of the log about the same cause.
 _LOG_SECONDS: Final = 10.0
 _TURN_SECONDS: Final = 0.01
@@ -45,7 +45,7 @@ class Acceptor:
         """Prepares to accept connections, and to hand each to a protocol that `make` creates.
 
         `make_room` closes an established connection that matters less than a new one, if there is one.
-        `http1` creates the protocol for a connection to the registry, which shares the port.
+        `http1` creates the protocol for a connection that speaks HTTP/1.
         """
         self.http1 = http1
         self.make_room = make_room
@@ -72,8 +72,7 @@ class Acceptor:
 
         self.context = server_context(tls)
         if self.http1 is not None:
-            # gRPC clients offer only h2. Those of registries offer both, or nothing.
-            self.context.set_alpn_protocols(["http/1.1", ALPN])
+            self.context.set_alpn_protocols([ALPN, "http/1.1"])
         self.allows_plain_text = tls.allows_plain_text
 
     @property
@@ -169,9 +168,7 @@ class Arrival(asyncio.Protocol):
         if transport.is_closing():
             return
         transport.resume_reading()
-        protocol: Any = (
-            acceptor.http1() if acceptor.http1 and _REGISTRY_REQUEST.match(data) else acceptor.make()
-        )
+        protocol: Any = acceptor.http1() if acceptor.http1 and _HTTP1_REQUEST.match(data) else acceptor.make()
         if data[0] == _TLS and acceptor.context is not None:
             from orchestra.aio.rpc.http2.tls import TlsTransport
 

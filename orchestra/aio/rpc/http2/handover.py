@@ -1,10 +1,10 @@
-"""Hands a connection that speaks HTTP/1 to another protocol, while the RPC server still tracks it."""
+"""Hands a connection that speaks HTTP/1 to aiohttp, while the RPC server still tracks it."""
 
 import asyncio
 from typing import Any
 
-from orchestra.aio.rpc.contract import Http1
-from orchestra.aio.rpc.http2.link import origin_of
+from orchestra.aio.loading import load
+from orchestra.aio.rpc.http2.link import LINGER_SECONDS, origin_of
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
@@ -20,9 +20,8 @@ class Handover(asyncio.Protocol):
     UNARY_SECONDS_MAX is disconnected.
     """
 
-    def __init__(self, server: ServerState, make: Http1) -> None:
+    def __init__(self, server: ServerState) -> None:
         self._server = server
-        self._make = make
         self._inner: asyncio.Protocol | None = None
         self._making: asyncio.Task[None] | None = None
         self._early = b""
@@ -36,14 +35,16 @@ class Handover(asyncio.Protocol):
 
     async def _hand_over(self) -> None:
         try:
-            inner = await self._make(self.origin)
+            module = await load(f"{__package__}.http1")
         except ImportError as error:
             log.error("cannot serve HTTP/1", error)
             self._transport.abort()
             return
         if self._transport.is_closing():
             return
-        self._inner = inner
+        server = self._server
+        server.http1 = server.http1 or module.Http1Server(server, server.web)
+        self._inner = inner = server.http1.protocol(self.origin)
         inner.connection_made(self._transport)
         self._transport.resume_reading()
         early, self._early = self._early, b""
@@ -97,4 +98,8 @@ class Handover(asyncio.Protocol):
         self._leave()
         self._transport.abort()
 
-    end = abort
+    def end(self, why: str) -> None:
+        """Disconnects once the last response is sent."""
+        self._leave()
+        self._transport.close()
+        asyncio.get_running_loop().call_later(LINGER_SECONDS, self._transport.abort)

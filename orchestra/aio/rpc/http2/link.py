@@ -19,7 +19,7 @@ _GRACE_SECONDS: Final = 0.05
 # After this process has stood still that long, the end of a frame may wait in the socket.
 _STALL_SECONDS: Final = 1.0
 # How long the last output may wait for a peer that does not read.
-_LINGER_SECONDS: Final = 5.0
+LINGER_SECONDS: Final = 5.0
 
 
 class Refusal(ConnectionError):
@@ -138,7 +138,7 @@ class Link(asyncio.Protocol):
         if transport is not None:
             self.flush()
             transport.close()
-            self.loop.call_later(_LINGER_SECONDS, transport.abort)
+            self.loop.call_later(LINGER_SECONDS, transport.abort)
             self._disconnected(why)
 
     def _disconnected(self, why: str) -> None:

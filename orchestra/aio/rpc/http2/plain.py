@@ -1,4 +1,4 @@
-"""Requests that are no gRPC calls, such as a browser's."""
+"""Requests that are no gRPC calls, on a port that serves nothing else."""
 
 from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.grpc.heads import Refusal

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.http2.limits import Limits
-from orchestra.aio.rpc.contract import Http1, Method, Tls
+from orchestra.aio.rpc.contract import Method, Tls
 from orchestra.aio.rpc.http2.accepting import Acceptor
 from orchestra.aio.rpc.http2.handover import Handover
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
@@ -24,6 +24,7 @@ from orchestra.aio.rpc.limits import (
     STREAMS_PER_CONNECTION_MAX,
     Keepalive,
 )
+from orchestra.aio.rpc.web import Web
 from orchestra.base.addresses import host_and_port
 
 _BACKLOG: Final = 1024
@@ -36,6 +37,7 @@ class Http2Server:
 
     tls: None: without. Raises: UsageError for certificates that cannot be used.
     is_guarded: a Guard marks the connections of known callers; others give way when the port is full.
+    web: answers the requests that are no gRPC calls. Without it, the port speaks only HTTP/2.
     """
 
     def __init__(
@@ -48,7 +50,7 @@ class Http2Server:
         response_bytes_max: int = RESPONSE_BYTES_MAX,
         tls: Tls | None = None,
         is_guarded: bool = False,
-        http1: Http1 | None = None,
+        web: Web | None = None,
     ) -> None:
         self._state = ServerState(
             methods,
@@ -62,6 +64,7 @@ class Http2Server:
             calls_max,
             request_bytes_max,
             response_bytes_max,
+            web,
         )
         self._acceptor = Acceptor(
             partial(ServerConnection, self._state),
@@ -69,7 +72,7 @@ class Http2Server:
             self._state.connections,
             connections_max(),
             self._state.drop_stranger if is_guarded else bool,
-            partial(Handover, self._state, http1) if http1 else None,
+            partial(Handover, self._state) if web else None,
         )
         self._servers: list[asyncio.Server] = []
 

@@ -15,7 +15,8 @@ from orchestra.aio.rpc.http2.link import Link
 from orchestra.aio.rpc.http2.plain import PlainRequest
 from orchestra.aio.rpc.http2.server_call import ServerCall
 from orchestra.aio.rpc.http2.server_state import ServerState
-from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
+from orchestra.aio.rpc.http2.web_call import WebCall
+from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX, WEB_KEEPALIVE
 
 # One read can bring 20,000 requests. A connection works through it in slices, and lets the rest of the
 # process run after each turn.
@@ -135,6 +136,11 @@ class ServerConnection(Link):
 
     def _begin(self, stream: Stream, head: RequestHead, ended: bool) -> None:
         server = self.server
+        if head.refusal is not None and server.web is not None:
+            self._keepalive = WEB_KEEPALIVE
+            stream.owner = request = WebCall(server, self, stream, head)
+            request.start(server.web, ended)
+            return
         if head.refusal is not None:
             stream.owner = PlainRequest(self.sender, stream, head.refusal)
             stream.owner.receive(b"", ended)

@@ -9,6 +9,7 @@ from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.limits import Limits, Memory
 from orchestra.aio.rpc.contract import Method, Origin
 from orchestra.aio.rpc.limits import Keepalive
+from orchestra.aio.rpc.web import Web
 
 # How long a stopping server waits for its callers to hear of it.
 _DRAIN_SECONDS_MAX: Final = 1.0
@@ -41,8 +42,12 @@ class ServerState:
         calls_max: int,
         request_bytes_max: int,
         response_bytes_max: int,
+        web: Web | None = None,
     ) -> None:
         self.methods = methods
+        self.web = web
+        # The Http1Server, which is made for the first connection that needs it.
+        self.http1: Any = None
         self.limits = limits
         self.keepalive = keepalive
         self.calls_max = calls_max

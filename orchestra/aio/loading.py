@@ -1,4 +1,4 @@
-"""Imports the modules that need aiohttp on first use, so that a master starts without them."""
+"""Imports large modules on first use, so that a master starts without them."""
 
 import asyncio
 import importlib
@@ -8,10 +8,10 @@ _loaded: Final[dict[str, Any]] = {}
 
 
 async def load(name: str) -> Any:
-    """Imports a module of this package in a thread, and returns it.
+    """Imports a module in a thread, and returns it.
 
     On the event loop, the import would keep a leader silent for longer than its followers allow.
     """
     if name not in _loaded:
-        _loaded[name] = await asyncio.to_thread(importlib.import_module, f"{__package__}.{name}")
+        _loaded[name] = await asyncio.to_thread(importlib.import_module, name)
     return _loaded[name]
