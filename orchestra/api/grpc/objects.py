@@ -1,30 +1,32 @@
 """The Objects service: get, list, watch, create, update, patch, apply and delete, on the ObjectStore."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
-from typing import Any, Final, cast
+from collections.abc import AsyncGenerator, Callable, Iterator
+from typing import Any, Final
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
 from orchestra.api.grpc import wire
-from orchestra.base.errors import BadRequest, TooManyRequests
+from orchestra.api.requests.objects import (
+    WATCHES_MAX,
+    Watches,
+    page_within,
+    revision_of,
+    selectors,
+    shown_after_delete,
+    shown_if_readable,
+)
+from orchestra.base.errors import BadRequest
 from orchestra.objects.envelopes import envelope, envelope_of
-from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.objects.generic.lifecycle import check_has
-from orchestra.objects.kinds import SECRET, ApiObject, Kind, kind_numbered, unwrap, wrap
-from orchestra.objects.selectors import Selector, parse_label_selector
+from orchestra.objects.kinds import POD, ApiObject, Kind, kind_numbered, unwrap, wrap
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.pb import autoscaling, core, meta, policy
-from orchestra.security.access.calls import CALLER
-from orchestra.security.auth.model import Attributes
-from orchestra.store.objects import ObjectBatch, ObjectStore, ObjectWatch
+from orchestra.pb import autoscaling, meta, policy
+from orchestra.store.objects import ObjectBatch, ObjectStore
 
-LIST_ITEMS_DEFAULT: Final = 500
-LIST_ITEMS_MAX: Final = 5000
 # Half of a response's limit, so that one more object of the largest size still fits.
 LIST_BYTES_MAX: Final = RESPONSE_BYTES_MAX // 2
 WATCH_RESPONSE_BYTES: Final = 1024 * 1024
-WATCHES_MAX: Final = 8192
 BOOKMARK_SECONDS: Final = 5.0
 
 _PATCH_TYPES: Final = {
@@ -44,13 +46,12 @@ class ObjectsService:
 
     def __init__(self, objects: ObjectStore, *, watches_max: int = WATCHES_MAX) -> None:
         self._objects = objects
-        self._watches_max = watches_max
-        self._watches: set[ObjectWatch] = set()
+        self.open_watches = Watches(objects, watches_max)
 
     @property
     def watches(self) -> int:
         """How many watches are open."""
-        return len(self._watches)
+        return self.open_watches.count
 
     async def Get(self, request: api.GetRequest, context: Context) -> Any:
         kind = requested_kind(request.kind)
@@ -60,25 +61,17 @@ class ObjectsService:
 
     async def List(self, request: api.ListRequest, context: Context) -> Any:
         kind = requested_kind(request.kind)
-        labels, fields = _selectors(kind, request)
-        if request.limit < 0:
-            raise BadRequest(f"limit must not be negative: {request.limit}")
-        limit = min(request.limit or LIST_ITEMS_DEFAULT, LIST_ITEMS_MAX)
-        while True:
-            page = await self._objects.list_encoded(
-                kind,
-                _scope(kind, request.namespace),
-                labels=labels,
-                fields=fields,
-                limit=limit,
-                continue_=getattr(request, "continue"),
-            )
-            fitting = _fitting(page.items)
-            if fitting == len(page.items):
-                break
-            # Rare: large objects, of which fewer fit. List again, for a continue token that matches the last
-            # one sent.
-            limit = max(1, fitting)
+        labels, fields = selectors(kind, request.label_selector, request.field_selector)
+        page = await page_within(
+            self._objects,
+            kind,
+            _scope(kind, request.namespace),
+            request.limit,
+            LIST_BYTES_MAX,
+            labels=labels,
+            fields=fields,
+            continue_=getattr(request, "continue"),
+        )
         metadata = meta.ListMeta(resourceVersion=str(page.revision), remainingItemCount=page.remaining)
         if page.continue_:
             setattr(metadata, "continue", page.continue_)
@@ -86,27 +79,15 @@ class ObjectsService:
 
     async def Watch(self, request: api.WatchRequest, context: Context) -> AsyncGenerator[Any, None]:
         kind = requested_kind(request.kind)
-        labels, fields = _selectors(kind, request)
-        # The last eighth is kept for the cluster's owners.
-        limit = self._watches_max if CALLER.get().user.is_superuser else self._watches_max * 7 // 8
-        if len(self._watches) >= limit:
-            raise TooManyRequests(
-                f"this master already serves {limit} watches: close some, or ask another master",
-                retry_after_ms=1000,
-            )
-        revision = _revision(request.resource_version)
-        watch = self._objects.watch(
-            kind, _scope(kind, request.namespace), labels=labels, fields=fields, revision=revision
-        )
-        self._watches.add(watch)
+        labels, fields = selectors(kind, request.label_selector, request.field_selector)
+        revision = revision_of(request.resource_version)
         encoder = _WatchEncoder(kind, request.allow_bookmarks, initial=revision == 0)
-        try:
+        with self.open_watches.open(
+            kind, _scope(kind, request.namespace), labels=labels, fields=fields, revision=revision
+        ) as watch:
             async for batch in watch:
                 for response in encoder.responses(batch):
                     yield response
-        finally:
-            watch.close()
-            self._watches.discard(watch)
 
     async def Create(self, request: api.CreateRequest, context: Context) -> Any:
         created = await self._objects.create(requested_object(request.object), dry_run=request.dry_run)
@@ -153,26 +134,18 @@ class ObjectsService:
         deleted, removed = await self._objects.delete(
             kind, _scope(kind, request.namespace), request.name, _options(request)
         )
-        if kind is SECRET and not await CALLER.get().may(
-            Attributes("get", "", kind.plural, request.namespace, request.name)
-        ):
-            deleted = core.Secret(
-                metadata=meta.ObjectMeta(
-                    name=request.name, namespace=request.namespace, uid=deleted.metadata.uid
-                )
-            )
+        deleted = await shown_after_delete(kind, deleted)
         return api.DeleteResponse(object=wrap(deleted), removed=removed)
 
     async def Evict(self, request: policy.Eviction, context: Context) -> api.DeleteResponse:
         namespace, name = request.metadata.namespace, request.metadata.name
         pod, removed = await self._objects.evict(namespace, name, request.deleteOptions)
-        if not await CALLER.get().may(Attributes("get", "", "pods", namespace, name)):
-            pod = core.Pod(metadata=meta.ObjectMeta(name=name, namespace=namespace, uid=pod.metadata.uid))
+        pod = await shown_if_readable(POD, pod)
         return api.DeleteResponse(object=wrap(pod), removed=removed)
 
     async def DeleteCollection(self, request: api.DeleteCollectionRequest, context: Context) -> Any:
         kind = requested_kind(request.kind)
-        labels, fields = _selectors(kind, request)
+        labels, fields = selectors(kind, request.label_selector, request.field_selector)
         count = await self._objects.delete_collection(
             kind, _scope(kind, request.namespace), labels, fields, _options(request)
         )
@@ -246,33 +219,5 @@ def requested_object(envelope: api.Object) -> ApiObject:
     return obj
 
 
-def _selectors(
-    kind: Kind, request: api.ListRequest | api.WatchRequest | api.DeleteCollectionRequest
-) -> tuple[Selector | None, FieldSelector | None]:
-    labels = parse_label_selector(request.label_selector) if request.label_selector else None
-    fields = (
-        parse_field_selector(request.field_selector, cast(Any, kind.message))
-        if request.field_selector
-        else None
-    )
-    return labels, fields
-
-
 def _options(request: api.DeleteRequest | api.DeleteCollectionRequest) -> meta.DeleteOptions | None:
     return request.options if request.HasField("options") else None
-
-
-def _revision(text: str) -> int:
-    if text and not (text.isascii() and text.isdigit() and len(text) < 20):
-        raise BadRequest(f'resource version "{text[:32]}" is not valid: use one that the server gave')
-    return int(text or 0)
-
-
-def _fitting(items: Sequence[bytes]) -> int:
-    """How many of the items fit into one response."""
-    size = 0
-    for count, item in enumerate(items):
-        size += len(item) + 16
-        if size > LIST_BYTES_MAX:
-            return count
-    return len(items)

@@ -4,20 +4,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from orchestra.api.grpc.objects import requested_kind, requested_object
-from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.api.requests.rights import about, about_selected
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
-from orchestra.objects.kinds import NAMESPACE, Kind, kind_of
+from orchestra.objects.kinds import kind_of
 from orchestra.security.access.calls import Describe, always, any_user, needs
 from orchestra.security.auth.machines import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
 from orchestra.store.objects.writing import namespaced_name
-
-
-def _about(verb: str, kind: Kind, namespace: str, name: str, subresource: str = "") -> Attributes:
-    if not kind.namespaced:
-        # As in Kubernetes, the roles within a namespace count for the Namespace itself.
-        namespace = name if kind is NAMESPACE and verb not in ("list", "watch") else ""
-    return Attributes(verb, kind.group, kind.plural, namespace, name, subresource)
 
 
 def _named(verb: str, subresource: str | None = None) -> Describe:
@@ -28,7 +21,7 @@ def _named(verb: str, subresource: str | None = None) -> Describe:
 
     def describe(request: Any) -> Sequence[Attributes]:
         kind, part = requested_kind(request.kind), request.subresource if subresource is None else subresource
-        asked = _about(verb, kind, request.namespace, request.name, part)
+        asked = about(verb, kind, request.namespace, request.name, part)
         if (verb, part) == ("patch", "scale"):
             # The response is the whole object.
             return asked, asked._replace(verb="get", subresource="")
@@ -41,27 +34,21 @@ def _written(verb: str, subresource: str | None = None) -> Describe:
     def describe(request: Any) -> Sequence[Attributes]:
         obj = requested_object(request.object)
         kind, part = kind_of(obj), request.subresource if subresource is None else subresource
-        return (_about(verb, kind, *namespaced_name(kind, obj), part),)
+        return (about(verb, kind, *namespaced_name(kind, obj), part),)
 
     return describe
 
 
 def _selected(verb: str) -> Describe:
-    def describe(request: Any) -> Sequence[Attributes]:
-        kind = requested_kind(request.kind)
-        if not request.field_selector or verb == "deletecollection":
-            return (_about(verb, kind, request.namespace, ""),)
-        fields = parse_field_selector(request.field_selector)
-        asked = _about(verb, kind, request.namespace, fields.exact("metadata.name") or "")
-        return (asked._replace(node=fields.exact("spec.nodeName") or ""),)
-
-    return describe
+    return lambda request: (
+        about_selected(verb, requested_kind(request.kind), request.namespace, request.field_selector),
+    )
 
 
 def _update_scale(request: Any) -> Sequence[Attributes]:
     metadata = request.scale.metadata
     return (
-        _about(
+        about(
             "update",
             requested_kind(request.kind),
             metadata.namespace or NAMESPACE_DEFAULT,

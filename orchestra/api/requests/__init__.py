@@ -1,0 +1,1 @@
+"""What a request about objects means, whether it comes over gRPC or REST: its rights, limits and answers."""

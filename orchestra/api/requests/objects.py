@@ -1,0 +1,107 @@
+"""Selectors, versions, page sizes and watch limits of requests, and what a delete may show of an object."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final, cast
+
+from orchestra.base.errors import BadRequest, TooManyRequests
+from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
+from orchestra.objects.kinds import SECRET, ApiObject, Kind
+from orchestra.objects.selectors import Selector, parse_label_selector
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.model import Attributes
+from orchestra.store.objects import ObjectStore, ObjectWatch
+from orchestra.store.objects.listing import EncodedPage
+
+LIST_ITEMS_DEFAULT: Final = 500
+LIST_ITEMS_MAX: Final = 5000
+WATCHES_MAX: Final = 8192
+
+
+def selectors(kind: Kind, labels: str, fields: str) -> tuple[Selector | None, FieldSelector | None]:
+    """Parses the selectors of a request. Raises: BadRequest."""
+    return (
+        parse_label_selector(labels) if labels else None,
+        parse_field_selector(fields, cast(Any, kind.message)) if fields else None,
+    )
+
+
+def revision_of(resource_version: str) -> int:
+    """Returns the revision that a request names, 0 for none. Raises: BadRequest."""
+    text = resource_version
+    if text and not (text.isascii() and text.isdigit() and len(text) < 20):
+        raise BadRequest(f'resource version "{text[:32]}" is not valid: use one that the server gave')
+    return int(text or 0)
+
+
+async def page_within(
+    objects: ObjectStore, kind: Kind, namespace: str, limit: int, bytes_max: int, **selection: Any
+) -> EncodedPage:
+    """Reads a page for a door that sends it as one message. A limit of 0 asks for the default size.
+
+    Raises: BadRequest, and what `ObjectStore.list_encoded` raises, which gets `selection`.
+    """
+    if limit < 0:
+        raise BadRequest(f"limit must not be negative: {limit}")
+    limit = min(limit or LIST_ITEMS_DEFAULT, LIST_ITEMS_MAX)
+    while True:
+        page = await objects.list_encoded(kind, namespace, limit=limit, **selection)
+        fitting = _fitting(page.items, bytes_max)
+        if fitting == len(page.items):
+            return page
+        # Rare: large objects, of which fewer fit. List again, for a continue token that matches the last one
+        # sent.
+        limit = max(1, fitting)
+
+
+def _fitting(items: Sequence[bytes], bytes_max: int) -> int:
+    """Counts how many of the items fit into one response."""
+    size = 0
+    for count, item in enumerate(items):
+        size += len(item) + 16
+        if size > bytes_max:
+            return count
+    return len(items)
+
+
+async def shown_if_readable(kind: Kind, obj: ApiObject) -> ApiObject:
+    """Returns the object, or only its names and uid to a caller that may not read it."""
+    metadata = obj.metadata
+    if await CALLER.get().may(Attributes("get", kind.group, kind.plural, metadata.namespace, metadata.name)):
+        return obj
+    hidden = kind.new()
+    for field in ("name", "namespace", "uid"):
+        setattr(hidden.metadata, field, getattr(metadata, field))
+    return hidden
+
+
+async def shown_after_delete(kind: Kind, obj: ApiObject) -> ApiObject:
+    """Returns what a caller sees of an object that it has deleted. That right does not show a Secret."""
+    return await shown_if_readable(kind, obj) if kind is SECRET else obj
+
+
+class Watches:
+    """Opens the watches of a master's callers, at all doors together. Bound: `watches_max` at a time."""
+
+    def __init__(self, objects: ObjectStore, watches_max: int = WATCHES_MAX) -> None:
+        self._objects = objects
+        self._watches_max = watches_max
+        self.count = 0
+
+    @contextmanager
+    def open(self, kind: Kind, namespace: str, **selection: Any) -> Iterator[ObjectWatch]:
+        """Yields a watch as `ObjectStore.watch` makes it. Raises: TooManyRequests, BadRequest."""
+        # The last eighth is kept for the cluster's owners.
+        limit = self._watches_max if CALLER.get().user.is_superuser else self._watches_max * 7 // 8
+        if self.count >= limit:
+            raise TooManyRequests(
+                f"this master already serves {limit} watches: close some, or ask another master",
+                retry_after_ms=1000,
+            )
+        watch = self._objects.watch(kind, namespace, **selection)
+        self.count += 1
+        try:
+            yield watch
+        finally:
+            watch.close()
+            self.count -= 1
