@@ -34,6 +34,7 @@ from orchestra.master.network import MasterNetwork
 from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import start_access
 from orchestra.master.settings import MasterSettings, host_of
+from orchestra.master.web import WebDoors
 from orchestra.pb import access_v1_pb2 as access
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.security.access.guard import PortGuard
@@ -112,7 +113,8 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             add_metrics=backend.add_metrics,
         )
         registry = _start_registry(backend, settings, supervisor, stack)
-        server = ApiServer(
+        web = WebDoors(backend, objects, registry, lambda: server)
+        server: ApiServer = ApiServer(
             objects,
             info,
             leader=lambda: election.leader,
@@ -120,7 +122,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             members=backend.members,
             guard=Deflection(PortGuard(gate, RULES), backend.contact),
             tls=gate.keys.dial_tls,
-            http1=registry.protocol,
+            web=web.answer,
             registry=registry,
         )
         services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
@@ -170,6 +172,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
                     planned_stop.note()
                 await backend.transfer_leadership()
         finally:
+            web.stop()
             await server.stop(STOP_GRACE_SECONDS)
 
 

@@ -28,7 +28,7 @@ class Deflection:
         self._guard = guard
         self._contact = contact
         self._watches: set[asyncio.Task[Any]] = set()
-        contact.on_loss = self._end_watches
+        contact.on_loss.append(self._end_watches)
 
     @property
     def tls(self) -> Tls | None:

@@ -18,6 +18,10 @@ from orchestra.security.auth.model import (
 # "false" on a default role or binding: the master leaves it as it is.
 AUTO_UPDATE: Final = "rbac.authorization.kubernetes.io/autoupdate"
 _GROUP: Final = "rbac.authorization.k8s.io"
+_DISCOVERY: Final = (
+    *("/api", "/api/*", "/apis", "/apis/*", "/healthz", "/livez", "/openapi", "/openapi/*", "/readyz"),
+    *("/version", "/version/"),
+)
 _ISSUER_DISCOVERY: Final = "system:service-account-issuer-discovery"
 _READ: Final = "get list watch"
 _WRITE: Final = "create delete deletecollection patch update"
@@ -64,7 +68,7 @@ def default_roles() -> list[rbac.ClusterRole]:
     edited = (*_WORKLOADS.items(), *_WITHOUT_STATUS.items())
     return [
         _role("cluster-admin", _rule("*", "*", "*"), rbac.PolicyRule(verbs=["*"], nonResourceURLs=["*"])),
-        _role("system:discovery", rbac.PolicyRule(verbs=["get"], nonResourceURLs=["/version"])),
+        _role("system:discovery", rbac.PolicyRule(verbs=["get"], nonResourceURLs=_DISCOVERY)),
         _role(
             "system:auth-delegator",
             _rule("create", "authentication.k8s.io", "tokenreviews"),

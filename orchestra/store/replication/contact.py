@@ -15,8 +15,8 @@ class Contact:
     def __init__(self) -> None:
         # Why this member cannot serve, for a caller; "" while it can.
         self.problem = ""
-        # Is called when a problem begins.
-        self.on_loss: Callable[[], None] = lambda: None
+        # Each is called when a problem begins.
+        self.on_loss: list[Callable[[], None]] = []
         self._leaderless_since: float | None = None
 
     def update(self, now: float, *, has_leader: bool, behind_since: float | None) -> None:
@@ -31,4 +31,5 @@ class Contact:
         elif behind_since is not None and now - behind_since >= BEHIND_SECONDS:
             self.problem = "this master does not keep up with the leader"
         if self.problem and not before:
-            self.on_loss()
+            for listener in self.on_loss:
+                listener()

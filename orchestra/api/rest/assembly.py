@@ -1,0 +1,32 @@
+"""Puts the REST API of a master together from its parts."""
+
+from collections.abc import Callable
+
+from orchestra.aio.prometheus import Metrics
+from orchestra.api.grpc.server import ApiServer
+from orchestra.api.rest.discovery import add_discovery
+from orchestra.api.rest.health import add_health
+from orchestra.api.rest.routes import Routes
+from orchestra.api.rest.server import RestApi
+from orchestra.security.access.gate import Gate
+from orchestra.store.objects import ObjectStore
+
+
+def rest_api(
+    objects: ObjectStore, server: ApiServer, gate: Gate | None, problem: Callable[[], str] = str
+) -> RestApi:
+    """Returns the REST API with all its routes. It reaches agents and the leader as `server` does.
+
+    Without a gate it lets every caller in. `problem` returns why the master cannot serve now, or "".
+    """
+    routes = Routes(objects, server.objects.open_watches)
+    api = RestApi(routes, gate, problem)
+
+    async def metrics() -> Metrics:
+        figures = await server.metrics()
+        api.add_metrics(figures)
+        return figures
+
+    add_discovery(routes)
+    add_health(routes, problem, metrics)
+    return api

@@ -1,0 +1,206 @@
+"""A route of the REST API, and one request as the route's handler sees it."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from orchestra.aio.rpc.web import Headers, Reply, Request
+from orchestra.api.rest import formats
+from orchestra.api.rest.bodies import Bodies
+from orchestra.api.rest.decoding import decode_object, media_type, unhandled
+from orchestra.api.rest.formats import Format, Type
+from orchestra.api.rest.status import invalid_options
+from orchestra.api.rest.targets import Target
+from orchestra.base.errors import BadRequest
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds.resources import Resource
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.model import Attributes
+
+Handler = Callable[["Call"], Awaitable[Reply | None]]
+# As a key of `Route.handlers`, it stands for every verb that has no handler of its own.
+ANY_VERB: Final = "*"
+# A client that takes no piece of a response for this long is disconnected.
+SILENCE_SECONDS: Final = 60
+
+_CHUNK_BYTES: Final = 256 << 10
+_CHUNK_PIECES: Final = 128
+_WARNING_CHARS_MAX: Final = 1024
+_WARNINGS_CHARS_MAX: Final = 16 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """A resource or a subresource in one version of an API group. Discovery and OpenAPI list the routes."""
+
+    # The version in the path, such as `v1` or `apps/v1`.
+    api_version: str
+    # `pods`, or `pods/log` for a subresource.
+    name: str
+    # The kind that requests and responses have. It may be of another group, as a Scale is.
+    kind: str
+    # Returns the class of that kind. It is None where no object is sent, as for `exec`.
+    message: Callable[[], type[Message]] | None
+    namespaced: bool
+    # By Kubernetes' verb. The request's method and path decide which one it has.
+    handlers: Mapping[str, Handler]
+    # The apiVersion of the kind, if it is not that of the path.
+    kind_version: str = ""
+    # The served form of the stored kind that the path names, if it names one.
+    resource: Resource | None = None
+    short_names: tuple[str, ...] = ()
+    # Requests last as long as their client wants and keeps its rights, as a watch always does.
+    is_stream: bool = False
+    # The path may go on after the subresource, as that of a proxy does.
+    takes_rest: bool = False
+    # Returns the rights that a request needs, given the one that its verb and path name.
+    rights: Callable[["Call", Attributes], Sequence[Attributes]] | None = None
+
+    @property
+    def type(self) -> Type:
+        """The type of the objects that requests and responses have."""
+        assert self.message is not None
+        return Type(self.kind_version or self.api_version, self.kind, self.message())
+
+
+class Call:
+    """One request that has a handler. `route` is set unless the request is about a path alone."""
+
+    __slots__ = ("_bodies", "_body", "_reader", "_warnings", "query", "request", "route", "target")
+
+    route: Route
+
+    def __init__(
+        self, request: Request, target: Target, bodies: Bodies, warnings: Callable[[], list[str]]
+    ) -> None:
+        self.request = request
+        self.target = target
+        self.query = target.query
+        self._bodies = bodies
+        self._body: bytes | None = None
+        self._reader = ""
+        self._warnings = warnings
+
+    @property
+    def resource(self) -> Resource:
+        """The served form of the stored kind that the request is about."""
+        assert self.route.resource is not None
+        return self.route.resource
+
+    @property
+    def media_type(self) -> str:
+        """The type of the request's body."""
+        return media_type(self.request.header("content-type"))
+
+    def warn(self, text: str) -> None:
+        """Sends a warning with the response."""
+        CALLER.get().warn(text)
+
+    def warning_headers(self) -> Headers:
+        """Returns the warnings so far as headers. Source: RFC 7234 §5.5."""
+        headers, size = [], 0
+        for text in self._warnings():
+            quoted = text[:_WARNING_CHARS_MAX].replace("\\", "\\\\").replace('"', '\\"')
+            if (size := size + len(quoted) + 64) > _WARNINGS_CHARS_MAX:
+                break
+            headers.append(("warning", f'299 - "{quoted}"'))
+        return headers
+
+    def format(self, *conversions: str) -> Format:
+        """Returns the form of response that the client prefers. Raises: NotAcceptable."""
+        form = formats.negotiate(self.request.header("accept"), conversions)
+        if "pretty" in self.query:
+            return form._replace(pretty=self.query.flag("pretty"))
+        if self.request.header("user-agent").startswith(formats.PRETTY_AGENTS):
+            return form._replace(pretty=True)
+        return form
+
+    async def body(self) -> bytes:
+        """Reads the whole body. Raises: BadRequest, TooManyRequests."""
+        if self._body is None:
+            self._reader = CALLER.get().user.name
+            self._body = await self._bodies.read(self.request, self._reader)
+        return self._body
+
+    async def decoded(self, decode: Callable[[str, bytes], Any]) -> Any:
+        """Reads the body, and returns what `decode` makes of its type and its bytes. Raises: ApiError."""
+        body = await self.body()
+        return await self._bodies.decode(body, partial(decode, self.media_type, body))
+
+    async def read_object(self, options: str = "CreateOptions") -> ApiObject:
+        """Decodes the body as the route's kind, and treats unknown fields as `fieldValidation` says.
+
+        `options` is Kubernetes' name for the request's parameters. Raises: ApiError.
+        """
+        type_, validation = self.route.type, self.field_validation(options)
+        obj, remarks = await self.decoded(partial(decode_object, type_=type_))
+        if remarks and validation == "Strict":
+            raise unhandled(type_, f"strict decoding error: {', '.join(remarks)}")
+        for remark in remarks if validation == "Warn" else ():
+            self.warn(remark)
+        return obj
+
+    def field_validation(self, options: str) -> str:
+        """Returns Strict, Warn or Ignore. Raises: Invalid."""
+        validation = self.query.text("fieldValidation") or "Warn"
+        if validation not in ("Strict", "Warn", "Ignore"):
+            why = f'Unsupported value: "{validation[:32]}": supported values: "", "Ignore", "Strict", "Warn"'
+            raise invalid_options(options, "fieldValidation", why, "FieldValueNotSupported")
+        return validation
+
+    def place(self, obj: ApiObject) -> None:
+        """Gives an object of the body the path's namespace. Raises: BadRequest if it names another object."""
+        metadata, target = obj.metadata, self.target
+        if not self.route.namespaced:
+            metadata.ClearField("namespace")
+        elif metadata.namespace and metadata.namespace != target.namespace:
+            raise BadRequest(
+                "the namespace of the provided object does not match the namespace sent on the request"
+            )
+        else:
+            metadata.namespace = target.namespace
+        if target.name and metadata.name != target.name:
+            raise BadRequest(
+                f"the name of the object ({metadata.name[:253]}) does not match the name on the URL "
+                f"({target.name})"
+            )
+
+    def reply(
+        self, message: Message, status: int = 200, type_: Type | None = None, form: Format | None = None
+    ) -> Reply:
+        """Returns the response with an object, by default of the route's kind. Raises: NotAcceptable."""
+        form = form or self.format()
+        body = formats.one(form, type_ or self.route.type, message.SerializeToString())
+        return Reply(status, (("content-type", form.media),), body)
+
+    def document(self, value: Any, form: Format | None = None) -> Reply:
+        """Returns the response with a JSON value, as JSON or YAML. Raises: NotAcceptable."""
+        form = form or self.format()
+        media = formats.YAML if form.media == formats.YAML else formats.JSON
+        return Reply(200, (("content-type", media),), formats.document(form, value))
+
+    async def send(self, media: str, pieces: Iterable[bytes]) -> Reply | None:
+        """Answers with a body of any size, and lets other tasks run between its chunks."""
+        headers = (("content-type", media),)
+        held = b""
+        for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_PIECES)):
+            if count:
+                await asyncio.sleep(0)
+            if held:
+                if not self.request.has_begun:
+                    await self.request.begin(200, (*headers, *self.warning_headers()))
+                await self.request.write(held, SILENCE_SECONDS)
+            held = chunk
+        if not self.request.has_begun:
+            return Reply(200, headers, held)
+        await self.request.write(held, SILENCE_SECONDS)
+        return None
+
+    def close(self) -> None:
+        """Lets go of the request's body."""
+        if self._body is not None:
+            self._bodies.release(self._reader, self._body)

@@ -1,0 +1,167 @@
+"""Turns the body of a request into an object, from JSON, YAML or Kubernetes' protobuf. Pure."""
+
+import json
+from typing import Any, Final
+
+from google.protobuf.message import DecodeError
+
+from orchestra.api.rest.formats import JSON, MAGIC, PROTOBUF, YAML, Type
+from orchestra.api.rest.status import TooLarge, UnsupportedMediaType
+from orchestra.base.errors import BadRequest
+from orchestra.objects.codec import decode, render_path
+from orchestra.objects.codec.problems import UNKNOWN
+from orchestra.objects.codec.zeros import clear_zeros
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.syntax.documents import read_value
+from orchestra.objects.syntax.tree import Unreadable
+from orchestra.pb.rest_v1_pb2 import Unknown
+
+# Definitions of custom resources, the deepest objects in use, have about 40 levels.
+DEPTH_MAX: Final = 100
+VALUES_MAX: Final = 250_000
+_REMARKS_MAX: Final = 100
+_BOM: Final = b"\xef\xbb\xbf"
+
+
+class _Repeating(dict[str, Any]):
+    """A JSON object in which some keys stood more than once. The last value counts."""
+
+    repeated: list[str]
+
+
+def media_type(header: str) -> str:
+    """Returns the type that a header Content-Type names. Without one, a body is JSON."""
+    return header.partition(";")[0].strip().lower() or JSON
+
+
+def read_tree(media: str, body: bytes) -> tuple[Any, list[str]]:
+    """Parses JSON or YAML. Returns the value, and a remark for each repeated key. Raises: BadRequest."""
+    if media != JSON and body.lstrip()[:1] != b"{":
+        return _read_yaml(body)
+    try:
+        return _read_json(body.removeprefix(_BOM))
+    except RecursionError:
+        raise _too_deep() from None
+    except ValueError as error:
+        if media != JSON:
+            # YAML has braces too.
+            return _read_yaml(body)
+        raise BadRequest(f"the request's body is not JSON: {error}") from None
+
+
+def _read_yaml(body: bytes) -> tuple[Any, list[str]]:
+    try:
+        return read_value(body), []
+    except Unreadable as error:
+        raise BadRequest(f"error decoding YAML: line {error.line}: {error}") from None
+
+
+def _read_json(body: bytes) -> tuple[Any, list[str]]:
+    repeats = False
+
+    def mapping(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        nonlocal repeats
+        if len(made := dict(pairs)) == len(pairs):
+            return made
+        repeats, marked = True, _Repeating(made)
+        marked.repeated = [key for key, _ in pairs if made.pop(key, marked) is marked]
+        return marked
+
+    # As Go does, it replaces what is not UTF-8.
+    value = json.loads(body.decode(errors="replace"), object_pairs_hook=mapping, parse_constant=_no_constant)
+    is_small = body.count(b"{") + body.count(b"[") <= DEPTH_MAX and len(body) <= VALUES_MAX
+    return value, [] if is_small and not repeats else _walk(value)
+
+
+def _no_constant(word: str) -> None:
+    raise ValueError(f"{word} is no value of JSON")
+
+
+def _walk(root: Any) -> list[str]:
+    """Checks the depth and the size of a value, and returns a remark for each repeated key."""
+    remarks: list[str] = []
+    pending: list[tuple[Any, tuple[Any, ...]]] = [(root, ())] if isinstance(root, dict | list) else []
+    count = 0
+    while pending:
+        value, path = pending.pop()
+        if len(path) >= DEPTH_MAX:
+            raise _too_deep()
+        if (count := count + len(value)) > VALUES_MAX:
+            raise TooLarge(f"Request entity too large: the body has more than {VALUES_MAX} values")
+        if isinstance(value, _Repeating):
+            keys = value.repeated[: _REMARKS_MAX - len(remarks)]
+            remarks += (f'duplicate field "{render_path((*path, key))}"' for key in keys)
+        children = value.items() if isinstance(value, dict) else enumerate(value)
+        pending += ((child, (*path, step)) for step, child in children if isinstance(child, dict | list))
+    return remarks
+
+
+def _too_deep() -> BadRequest:
+    return BadRequest(f"the request's body is nested more than {DEPTH_MAX} levels deep")
+
+
+def decode_object(media: str, body: bytes, type_: Type) -> tuple[ApiObject, list[str]]:
+    """Decodes an object. Returns it, and a remark for each unknown or repeated field. Raises: BadRequest."""
+    remarks: list[str] = []
+    if media == PROTOBUF:
+        obj = _from_protobuf(body, type_)
+    elif media in (JSON, YAML):
+        tree, remarks = read_tree(media, body)
+        obj, unknown = _from_tree(tree, type_)
+        remarks += unknown
+    else:
+        raise unsupported(media, (JSON, YAML, PROTOBUF))
+    clear_zeros(obj)
+    return obj, remarks
+
+
+def unsupported(media: str, accepted: tuple[str, ...]) -> UnsupportedMediaType:
+    """Returns the error for a body of another type than these."""
+    return UnsupportedMediaType(
+        f"the body of the request was in an unknown format ({media[:100]}) - accepted media types include: "
+        + ", ".join(accepted)
+    )
+
+
+def unhandled(type_: Type, why: str) -> BadRequest:
+    """Returns the error for a body that is no object of the path's type, in Kubernetes' words."""
+    version = type_.api_version.rpartition("/")[2]
+    return BadRequest(f'{type_.kind} in version "{version}" cannot be handled as a {type_.kind}: {why}')
+
+
+def _from_tree(tree: Any, type_: Type) -> tuple[ApiObject, list[str]]:
+    if not isinstance(tree, dict):
+        raise unhandled(type_, "the body is no object")
+    _check_type(tree.pop("apiVersion", None), tree.pop("kind", None), type_)
+    decoded = decode(type_.message, tree)
+    unknown = [each for each in decoded.problems if each.reason == UNKNOWN]
+    # Many unknown fields may have used up the room for other mistakes.
+    problems = decode(type_.message, tree, strict=False).problems if unknown else decoded.problems
+    if problems:
+        raise unhandled(type_, "; ".join(str(each.violation()) for each in problems[:10]))
+    return decoded.message, [f'unknown field "{render_path(each.path)}"' for each in unknown[:_REMARKS_MAX]]
+
+
+def _from_protobuf(body: bytes, type_: Type) -> ApiObject:
+    if not body.startswith(MAGIC):
+        raise unhandled(type_, 'a body in protobuf begins with the bytes "k8s" and 0')
+    try:
+        envelope = Unknown.FromString(body[len(MAGIC) :])
+        _check_type(envelope.typeMeta.apiVersion, envelope.typeMeta.kind, type_)
+        return type_.message.FromString(envelope.raw)
+    except DecodeError as error:
+        raise unhandled(type_, f"the body is not valid protobuf: {error}") from None
+
+
+def _check_type(api_version: Any, kind: Any, type_: Type) -> None:
+    """Refuses a body that says that it is something else. One that says nothing is of the path's type."""
+    if kind and kind != type_.kind:
+        raise BadRequest(
+            f"the kind in the data ({kind!s:.100}) does not match the expected kind ({type_.kind})"
+        )
+    # Clients send the options of a delete in the version of the object, and evictions in an older one.
+    if api_version and api_version != type_.api_version and type_.kind not in ("DeleteOptions", "Eviction"):
+        raise BadRequest(
+            f"the API version in the data ({api_version!s:.100}) does not match the expected API version "
+            f"({type_.api_version})"
+        )

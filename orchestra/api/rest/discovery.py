@@ -1,0 +1,161 @@
+"""Discovery: tells clients which groups, versions and resources the server has, in both of its forms."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from orchestra.aio.rpc.web import Reply
+from orchestra.api.rest.calls import ANY_VERB, Call, Route
+from orchestra.api.rest.routes import Routes
+from orchestra.api.rest.status import no_such_path
+from orchestra.objects.kinds.registry import GROUP_ORDER
+
+_AGGREGATED: Final = "APIGroupDiscoveryList"
+_PROXY_VERBS: Final = ["create", "delete", "get", "patch", "update"]
+
+# The routes of each version of each group.
+Groups = Mapping[str, Mapping[str, Sequence[Route]]]
+
+
+def add_discovery(routes: Routes) -> None:
+    """Adds /api, /apis, the paths below them that name no resource, and the list of paths at the root."""
+    discovery = _Discovery(routes)
+    for path in ("/api", "/apis"):
+        routes.add_page(path, discovery.root)
+        routes.add_page(f"{path}/*", discovery.below)
+    routes.add_page("/", discovery.paths)
+
+
+def grouped(routes: Sequence[Route]) -> Groups:
+    """Sorts routes into groups and versions, in the order in which clients are to prefer them."""
+    groups: dict[str, dict[str, list[Route]]] = {}
+    for route in routes:
+        group, _, version = route.api_version.rpartition("/")
+        groups.setdefault(group, {}).setdefault(version, []).append(route)
+    names = sorted(groups, key=lambda name: (*GROUP_ORDER, name).index(name))
+    return {
+        name: {
+            version: sorted(found, key=lambda route: route.name) for version, found in groups[name].items()
+        }
+        for name in names
+    }
+
+
+class _Discovery:
+    def __init__(self, routes: Routes) -> None:
+        self._routes = routes
+        # The registry's version, and the groups at that version.
+        self._known: tuple[int, Groups] = -1, {}
+
+    async def _groups(self) -> Groups:
+        if (version := self._routes.kinds.version) != self._known[0]:
+            self._known = version, grouped(await self._routes.all())
+        return self._known[1]
+
+    async def root(self, call: Call) -> Reply:
+        form, is_core = call.format(_AGGREGATED), call.target.path.rstrip("/") == "/api"
+        groups = {name: found for name, found in (await self._groups()).items() if bool(name) != is_core}
+        if form.as_kind:
+            items = [_aggregated_group(name, versions) for name, versions in groups.items()]
+            reply = call.document(
+                {"kind": _AGGREGATED, "apiVersion": form.as_version, "metadata": {}, "items": items}, form
+            )
+            media = f"{form.media};g=apidiscovery.k8s.io;v=v2;as={_AGGREGATED}"
+            return reply._replace(headers=(("content-type", media), ("vary", "Accept")))
+        if is_core:
+            address = {"clientCIDR": "0.0.0.0/0", "serverAddress": call.request.header("host")}
+            return call.document(
+                {"kind": "APIVersions", "versions": list(groups[""]), "serverAddressByClientCIDRs": [address]}
+            )
+        listed = [_group(name, versions) for name, versions in groups.items()]
+        return call.document({"kind": "APIGroupList", "apiVersion": "v1", "groups": listed})
+
+    async def below(self, call: Call) -> Reply:
+        root, *parts = call.target.path.strip("/").split("/")
+        group, version, *more = ("", *parts) if root == "api" else (*parts, "")
+        versions = (await self._groups()).get(group) if group or root == "api" else None
+        if versions is None or any(more) or (version and version not in versions):
+            raise no_such_path()
+        if not version:
+            return call.document({"kind": "APIGroup", "apiVersion": "v1", **_group(group, versions)})
+        return call.document(
+            {
+                "kind": "APIResourceList",
+                **({"apiVersion": "v1"} if group else {}),
+                "groupVersion": versions[version][0].api_version,
+                "resources": [_resource(route) for route in versions[version]],
+            }
+        )
+
+    async def paths(self, call: Call) -> Reply:
+        paths = self._routes.paths()
+        for name, versions in (await self._groups()).items():
+            start = f"/apis/{name}" if name else "/api"
+            paths += (start, *(f"{start}/{version}" for version in versions))
+        return call.document({"paths": sorted(set(paths))})
+
+
+def _group(name: str, versions: Mapping[str, Sequence[Route]]) -> dict[str, Any]:
+    listed = [{"groupVersion": f"{name}/{version}", "version": version} for version in versions]
+    return {"name": name, "versions": listed, "preferredVersion": listed[0]}
+
+
+def _verbs(route: Route) -> list[str]:
+    return _PROXY_VERBS if ANY_VERB in route.handlers else sorted(route.handlers)
+
+
+def _aliases(route: Route) -> dict[str, Any]:
+    """Returns the other names by which kubectl finds a resource."""
+    named = None if "/" in route.name else route.resource
+    found = {"shortNames": (named or route).short_names, "categories": named.categories if named else ()}
+    return {key: list(names) for key, names in found.items() if names}
+
+
+def _singular(route: Route) -> str:
+    if "/" in route.name or route.api_version.startswith("metrics.k8s.io/"):
+        # The metrics are named like pods and nodes, and must not take their singulars too.
+        return ""
+    return route.resource.singular if route.resource else route.kind.lower()
+
+
+def _resource(route: Route) -> dict[str, Any]:
+    group, _, version = route.kind_version.rpartition("/")
+    return {
+        "name": route.name,
+        "singularName": _singular(route),
+        "namespaced": route.namespaced,
+        **({"group": group, "version": version} if route.kind_version else {}),
+        "kind": route.kind,
+        "verbs": _verbs(route),
+        **_aliases(route),
+    }
+
+
+def _aggregated_group(name: str, versions: Mapping[str, Sequence[Route]]) -> dict[str, Any]:
+    listed = [
+        {"version": version, "resources": _aggregated_resources(routes), "freshness": "Current"}
+        for version, routes in versions.items()
+    ]
+    return {"metadata": {"name": name} if name else {}, "versions": listed}
+
+
+def _aggregated_resources(routes: Sequence[Route]) -> list[dict[str, Any]]:
+    resources: dict[str, dict[str, Any]] = {}
+    for route in routes:
+        plural, _, subresource = route.name.partition("/")
+        group, _, version = route.kind_version.rpartition("/")
+        shared = {
+            "responseKind": {"group": group, "version": version, "kind": route.kind},
+            "verbs": _verbs(route),
+        }
+        if subresource:
+            resources[plural].setdefault("subresources", []).append({"subresource": subresource, **shared})
+        else:
+            scope = "Namespaced" if route.namespaced else "Cluster"
+            resources[plural] = {
+                "resource": plural,
+                "scope": scope,
+                "singularResource": _singular(route),
+                **shared,
+                **_aliases(route),
+            }
+    return list(resources.values())

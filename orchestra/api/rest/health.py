@@ -1,0 +1,138 @@
+"""What a master says about itself: its version, its health, its metrics, and the old ComponentStatuses."""
+
+import platform
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import orchestra
+from orchestra.aio.prometheus import Metrics
+from orchestra.aio.rpc.web import Reply
+from orchestra.api.rest import formats
+from orchestra.api.rest.calls import Call, Route
+from orchestra.api.rest.routes import Routes
+from orchestra.api.rest.status import no_such_path
+from orchestra.base.errors import not_found
+from orchestra.objects.codec import to_json
+from orchestra.pb import meta
+from orchestra.pb.rest_v1_pb2 import ComponentCondition, ComponentStatus
+
+# The release of Kubernetes whose API the masters serve.
+KUBERNETES_VERSION: Final = "1.34.3"
+_ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
+_TEXT: Final = (("content-type", "text/plain; charset=utf-8"), ("x-content-type-options", "nosniff"))
+# Programs know the parts of a control plane by these names. Each works while the masters have a leader.
+_COMPONENTS: Final = ("controller-manager", "etcd-0", "scheduler")
+
+
+def add_health(routes: Routes, problem: Callable[[], str], metrics: Callable[[], Awaitable[Metrics]]) -> None:
+    """Adds the paths about the master itself. `problem` returns why it cannot serve now, or ""."""
+    health = _Health(problem)
+    routes.add_page("/version", _version, is_public=True)
+    for path in ("/healthz", "/livez", "/readyz"):
+        routes.add_page(path, health.check, is_public=True)
+        routes.add_page(f"{path}/*", health.check, is_public=True)
+
+    async def scrape(call: Call) -> Reply:
+        text = (await metrics()).text().encode()
+        return Reply(200, (("content-type", "text/plain; version=0.0.4; charset=utf-8"),), text)
+
+    routes.add_page("/metrics", scrape)
+    handlers = {"get": health.components, "list": health.components}
+    routes.add(
+        Route(
+            "v1",
+            "componentstatuses",
+            "ComponentStatus",
+            lambda: ComponentStatus,
+            False,
+            handlers,
+            short_names=("cs",),
+        )
+    )
+
+
+async def _version(call: Call) -> Reply:
+    major, minor, _ = KUBERNETES_VERSION.split(".")
+    machine = platform.machine()
+    # What follows the plus is ignored when versions are compared, as a chart's kubeVersion is.
+    return call.document(
+        {
+            "major": major,
+            "minor": minor,
+            "emulationMajor": major,
+            "emulationMinor": minor,
+            "gitVersion": f"v{KUBERNETES_VERSION}+orchestra.{orchestra.__version__}",
+            "gitCommit": "",
+            "gitTreeState": "",
+            "buildDate": "",
+            "goVersion": f"python{platform.python_version()}",
+            "compiler": platform.python_implementation(),
+            "platform": f"linux/{_ARCHITECTURES.get(machine, machine)}",
+        },
+        formats.Format(pretty=True),
+    )
+
+
+class _Health:
+    def __init__(self, problem: Callable[[], str]) -> None:
+        self._problem = problem
+
+    async def check(self, call: Call) -> Reply:
+        """Answers a probe. A master without a majority is alive but not ready: no restart would help it."""
+        probe, _, one = call.target.path.strip("/").partition("/")
+        checks = {"ping": "", "etcd": "" if probe == "livez" else self._problem()}
+        if one and one not in checks:
+            raise no_such_path()
+        wanted = {
+            name: why
+            for name, why in checks.items()
+            if one in ("", name) and name not in call.query.all("exclude")
+        }
+        has_failed = any(wanted.values())
+        if not has_failed and "verbose" not in call.query:
+            return Reply(200, _TEXT, b"ok")
+        lines = [f"[-]{name} failed: {why}" if why else f"[+]{name} ok" for name, why in wanted.items()]
+        lines.append(f"{probe} check {'failed' if has_failed else 'passed'}\n")
+        return Reply(500 if has_failed else 200, _TEXT, "\n".join(lines).encode())
+
+    async def components(self, call: Call) -> Reply | None:
+        """Answers `kubectl get componentstatuses`."""
+        form, name, problem = call.format(formats.TABLE), call.target.name, self._problem()
+        call.warn("v1 ComponentStatus is deprecated in v1.19+")
+        if name and name not in _COMPONENTS:
+            raise not_found("componentstatuses", name)
+        condition = {"status": "False", "error": problem} if problem else {"status": "True", "message": "ok"}
+        found = [
+            ComponentStatus(
+                metadata=meta.ObjectMeta(name=each),
+                conditions=[ComponentCondition(type="Healthy", **condition)],
+            )
+            for each in ([name] if name else _COMPONENTS)
+        ]
+        if form.as_kind:
+            columns = [
+                {
+                    "name": header,
+                    "type": "string",
+                    "format": "name" * (header == "Name"),
+                    "description": "",
+                    "priority": 0,
+                }
+                for header in ("Name", "Status", "Message", "Error")
+            ]
+            cells = ["Unhealthy", "", problem] if problem else ["Healthy", "ok", ""]
+            rows = [
+                {
+                    "cells": [each.metadata.name, *cells],
+                    "object": {"kind": "ComponentStatus", "apiVersion": "v1", **to_json(each)},
+                }
+                for each in found
+            ]
+            table = {"kind": form.as_kind, "apiVersion": form.as_version, "metadata": {}}
+            return call.document({**table, "columnDefinitions": columns, "rows": rows}, form)
+        if name:
+            return call.reply(found[0])
+        items = [each.SerializeToString() for each in found]
+        return await call.send(
+            form.media, formats.many(form, call.route.type, meta.ListMeta(), lambda: items)
+        )

@@ -1,0 +1,87 @@
+"""The verbs get and list of stored kinds, and the parameters that lists share with watches."""
+
+from typing import Any, Final
+
+from orchestra.aio.rpc.web import Reply
+from orchestra.api.requests.objects import revision_of, selectors
+from orchestra.api.rest.calls import Call
+from orchestra.api.rest.showing import Showing
+from orchestra.api.rest.status import invalid_options
+from orchestra.base.errors import BadRequest, Invalid
+from orchestra.pb import meta
+from orchestra.store.objects import ObjectStore
+
+NOT_OLDER: Final = "NotOlderThan"
+_EXACT: Final = "Exact"
+
+
+def selection(call: Call) -> dict[str, Any]:
+    """Returns the request's selectors as keywords for the ObjectStore. Raises: BadRequest."""
+    resource, text = call.resource, call.query.text("fieldSelector")
+    if call.target.name:
+        # The old form of a watch names its object in the path.
+        text = f"metadata.name={call.target.name}{',' * bool(text)}{text}"
+    labels, fields = selectors(
+        resource.stored, call.query.text("labelSelector"), text and resource.stored_selector(text)
+    )
+    return {"labels": labels, "fields": fields}
+
+
+def forbidden_option(field: str, why: str) -> Invalid:
+    """Returns the error for parameters of a list or a watch that do not go together."""
+    return invalid_options("ListOptions", field, f"Forbidden: {why}", "FieldValueForbidden")
+
+
+class Reading:
+    """Answers gets and lists from the stored bytes."""
+
+    def __init__(self, objects: ObjectStore) -> None:
+        self._objects = objects
+
+    async def get(self, call: Call) -> Reply:
+        """Answers with the newest state of one object, which is never older than a version that is named."""
+        showing, target, kind = Showing(call, self._objects.clock), call.target, call.resource.stored
+        if (revision := revision_of(call.query.text("resourceVersion"))) > self._objects.store.revision:
+            await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
+        return showing.one(await self._objects.get_encoded(kind, target.namespace, target.name))
+
+    async def list(self, call: Call) -> Reply | None:
+        """Answers with a page, or without a `limit` with all objects."""
+        showing, query = Showing(call, self._objects.clock, is_list=True), call.query
+        limit, token = max(query.number("limit") or 0, 0), query.text("continue")
+        revision, exact = _revision(call, limit, token)
+        page = await self._objects.list_encoded(
+            call.resource.stored,
+            call.target.namespace,
+            limit=limit,
+            continue_=token,
+            revision=revision,
+            exact=exact,
+            **selection(call),
+        )
+        metadata = meta.ListMeta(resourceVersion=str(page.revision), remainingItemCount=page.remaining)
+        if page.continue_:
+            setattr(metadata, "continue", page.continue_)
+        return await showing.many(metadata, page.items)
+
+
+def _revision(call: Call, limit: int, token: str) -> tuple[int, bool]:
+    """Returns the revision that a list asks for, and whether it must be exactly that. Raises: ApiError."""
+    version, match = call.query.text("resourceVersion"), call.query.text("resourceVersionMatch")
+    field = "resourceVersionMatch"
+    if match and not version:
+        raise forbidden_option(field, f"{field} is forbidden unless resourceVersion is provided")
+    if match and token:
+        raise forbidden_option(field, f"{field} is forbidden when continue is provided")
+    if match not in ("", _EXACT, NOT_OLDER):
+        why = f'Unsupported value: "{match[:32]}": supported values: "{_EXACT}", "{NOT_OLDER}", ""'
+        raise invalid_options("ListOptions", field, why, "FieldValueNotSupported")
+    if match == _EXACT and version == "0":
+        raise forbidden_option(field, f'{field} "exact" is forbidden for resourceVersion "0"')
+    if "sendInitialEvents" in call.query:
+        raise forbidden_option("sendInitialEvents", "sendInitialEvents is forbidden for list")
+    revision = revision_of(version)
+    if revision and token:
+        raise BadRequest("specifying resource version is not allowed when using continue")
+    # Clients older than resourceVersionMatch ask for an exact version by giving it with a limit.
+    return revision, bool(revision) and (match == _EXACT or (not match and limit > 0))

@@ -1,0 +1,271 @@
+"""RestApi: finds the handler of each request, takes it through the Gate, and answers errors with a Status."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from orchestra.aio.prometheus import Metrics
+from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
+from orchestra.aio.rpc.web import CLOSE, CannotUpgrade, Reply, Request
+from orchestra.api.requests.rights import about, about_selected
+from orchestra.api.rest import formats
+from orchestra.api.rest.bodies import Bodies
+from orchestra.api.rest.calls import ANY_VERB, Call, Handler
+from orchestra.api.rest.routes import Routes
+from orchestra.api.rest.status import NotAcceptable, failure, no_such_path
+from orchestra.api.rest.targets import Target, parse_target
+from orchestra.base.errors import (
+    ApiError,
+    BadRequest,
+    DeadlineExceeded,
+    Forbidden,
+    InternalError,
+    NotSupported,
+    Unauthorized,
+    Unavailable,
+)
+from orchestra.base.log import get_logger
+from orchestra.security.access.gate import Gate
+from orchestra.security.access.web import WebContext, is_from_browser
+from orchestra.security.auth.model import Attributes
+from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.objects.errors import api_error
+
+log = get_logger("rest")
+
+_NO_CREDENTIALS: Final = (
+    "the request has no token and no certificate: `orchestra config kubeconfig` writes a file with them"
+)
+_COLLECTION_VERBS: Final = ("list", "watch", "deletecollection")
+# A stream that the server ends is cancelled with this argument.
+_ENDED: Final = "ended by the server"
+
+
+class RestApi:
+    """The REST door of one master.
+
+    Without a gate it lets every caller in. `problem` returns why the master is out of touch with the others,
+    or "" if it is not.
+    """
+
+    def __init__(self, routes: Routes, gate: Gate | None, problem: Callable[[], str] = str) -> None:
+        self._routes = routes
+        self._gate = gate
+        self._problem = problem
+        self._bodies = Bodies()
+        self._streams: dict[asyncio.Task[Any], Call] = {}
+        self._is_stopping = False
+        # Requests by verb, group, version, resource, subresource and code. Bound: routes times codes.
+        self._handled: Counter[tuple[str, str, str, str, str, int]] = Counter()
+
+    async def answer(self, request: Request) -> Reply | None:
+        """Answers a request, also one that fails."""
+        context, call = WebContext(request), None
+        try:
+            call = Call(
+                request, parse_target(request.method, request.target), self._bodies, lambda: context.warnings
+            )
+            reply = await self._admitted(call, context)
+        except Exception as error:  # noqa: BLE001 - the outermost frame of a request answers everything
+            reply = self._failed(request, call, error)
+        finally:
+            if call is not None:
+                call.close()
+        if call is not None:
+            self._count(call, 200 if reply is None else reply.status)
+            if reply is not None and context.trailing_metadata():
+                return reply._replace(headers=(*reply.headers, *call.warning_headers()))
+        return reply
+
+    def end_watches(self) -> None:
+        """Ends the watches of a master that is out of touch, because they would miss changes."""
+        for task, call in self._streams.items():
+            if call.target.verb == "watch":
+                task.cancel(_ENDED)
+
+    def stop(self) -> None:
+        """Ends all streams and refuses new ones, because they would hold up the master's stop."""
+        self._is_stopping = True
+        for task in self._streams:
+            task.cancel(_ENDED)
+
+    def add_metrics(self, metrics: Metrics) -> None:
+        """Adds the counts of requests, under kube-apiserver's names."""
+        for (verb, group, version, resource, subresource, code), count in sorted(self._handled.items()):
+            metrics.counter(
+                "apiserver_request_total", "Requests of the REST API that have ended, by outcome.", count,
+                verb=verb.upper(), group=group, version=version, resource=resource, subresource=subresource,
+                code=str(code),
+            )  # fmt: skip
+        metrics.gauge(
+            "apiserver_longrunning_requests", "Watches and streams of the REST API.", len(self._streams)
+        )
+
+    async def _admitted(self, call: Call, context: WebContext) -> Reply | None:
+        """Runs the request's handler, if its caller may."""
+        target, gate = call.target, self._gate
+        if target.plural:
+            handler, is_stream = self._route(call)
+        else:
+            page, is_stream = self._routes.page(target.path), False
+            handler = _not_found if page is None else page.handler if target.verb == "get" else _not_allowed
+            if page is not None and page.is_public:
+                return await handler(call)
+        if gate is not None and not context.has_credentials:
+            _check_stranger(gate, call.request)
+        if problem := self._problem() or (
+            "the master is stopping" if is_stream and self._is_stopping else ""
+        ):
+            return _elsewhere(call, problem)
+
+        async def run(call: Call, _: object = None) -> Reply | None:
+            if is_stream:
+                return await self._stream(call, handler)
+            async with asyncio.timeout(
+                min(call.query.seconds("timeout") or UNARY_SECONDS_MAX, UNARY_SECONDS_MAX)
+            ):
+                return await handler(call)
+
+        if gate is None:
+            return await run(call)
+        return await context.guarded(gate, _rights, run, call, is_stream=is_stream)
+
+    def _route(self, call: Call) -> tuple[Handler, bool]:
+        """Finds the handler of a request about a resource, and whether it is a stream."""
+        target = call.target
+        route = self._routes.find(target.group, target.version, target.plural, target.subresource)
+        if route is None or (target.rest.strip("/") and not route.takes_rest):
+            return _not_found, False
+        if route.namespaced != bool(target.namespace) and (target.namespace or target.name):
+            return _not_found, False
+        call.route = route
+        handler = route.handlers.get(target.verb) or route.handlers.get(ANY_VERB)
+        # Only a list and a watch span namespaces. A create names no object, and an update or a patch does.
+        lacks_namespace = route.namespaced and not target.namespace and target.verb not in ("list", "watch")
+        is_misnamed = not target.subresource and target.verb in (
+            ("create",) if target.name else ("update", "patch")
+        )
+        if handler is None or lacks_namespace or is_misnamed:
+            return _not_allowed, False
+        return handler, route.is_stream or target.verb == "watch"
+
+    async def _stream(self, call: Call, handler: Handler) -> Reply | None:
+        task = asyncio.current_task()
+        assert task is not None
+        self._streams[task] = call
+        try:
+            return await handler(call)
+        except asyncio.CancelledError as error:
+            if error.args != (_ENDED,):
+                raise
+            task.uncancel()
+            raise Unavailable("the master has ended this stream: try again", retry_after_ms=100) from None
+        finally:
+            del self._streams[task]
+
+    def _failed(self, request: Request, call: Call | None, error: Exception) -> Reply | None:
+        known = (
+            None if isinstance(error, ConnectionError) and request.has_begun else _api_error(request, error)
+        )
+        if known is not None and not request.has_begun:
+            return _status(request, known, call.target.group if call else "")
+        # A watch may end anywhere: its client begins another. Nothing else may pass for a whole response.
+        if call is None or call.target.verb != "watch":
+            request.abort()
+        return None
+
+    def _count(self, call: Call, code: int) -> None:
+        target = call.target
+        if hasattr(call, "route") and target.verb in call.route.handlers:
+            self._handled[
+                target.verb, target.group, target.version, target.plural, target.subresource, code
+            ] += 1
+        else:
+            self._handled["other", "", "", "", "", code] += 1
+
+
+def _check_stranger(gate: Gate, request: Request) -> None:
+    """Refuses a request without credentials, unless the cluster is open.
+
+    Coming from the master's own machine counts for nothing here: any program that fetches a URL for others
+    would hand out the owner's rights.
+    """
+    if gate.keys.is_secure:
+        error = Unauthorized(_NO_CREDENTIALS)
+        gate.refused(f"{request.method} {request.target:.500}", request.peer(), error)
+        raise error
+    if is_from_browser(request):
+        raise Forbidden("an open cluster takes no requests from web browsers: any web page could send them")
+
+
+def _rights(call: Call) -> Sequence[Attributes]:
+    """Returns the rights that a request needs. They follow from its path, whether or not that exists."""
+    target = call.target
+    if not target.plural:
+        return (Attributes(target.verb, path=target.path),)
+    route = getattr(call, "route", None)
+    asked = _named_right(target) if route is None or route.resource is None else _stored_right(call)
+    return (asked,) if route is None or route.rights is None else route.rights(call, asked)
+
+
+def _named_right(target: Target) -> Attributes:
+    return Attributes(
+        target.verb, target.group, target.plural, target.namespace, target.name, target.subresource
+    )
+
+
+def _stored_right(call: Call) -> Attributes:
+    target, resource = call.target, call.resource
+    if target.verb in _COLLECTION_VERBS and not target.name:
+        asked = about_selected(
+            target.verb, resource.stored, target.namespace, call.query.text("fieldSelector")
+        )
+    else:
+        asked = about(target.verb, resource.stored, target.namespace, target.name, target.subresource)
+    return asked._replace(group=resource.group) if resource.is_view else asked
+
+
+async def _not_found(call: Call) -> Reply:
+    raise no_such_path()
+
+
+async def _not_allowed(call: Call) -> Reply:
+    raise NotSupported("the server does not allow this method on the requested resource")
+
+
+def _elsewhere(call: Call, problem: str) -> Reply:
+    """Refuses a request. Its client tries again on a new connection, which may reach another master."""
+    error = Unavailable(f"nothing was done: {problem}", retry_after_ms=1000, not_done=True)
+    reply = _status(call.request, error)
+    return reply._replace(headers=(*reply.headers, CLOSE))
+
+
+def _api_error(request: Request, error: Exception) -> ApiError:
+    if isinstance(error, ApiError):
+        return error
+    if isinstance(error, StoreUnavailable):
+        return api_error(error)
+    if isinstance(error, TimeoutError):
+        return DeadlineExceeded(
+            "Timeout: the request did not complete in time, and may or may not have taken effect"
+        )
+    if isinstance(error, CannotUpgrade):
+        return BadRequest(str(error))
+    if isinstance(error, RecursionError):
+        return BadRequest("the request is nested too deeply")
+    log.error("internal error in a request", error, request=f"{request.method} {request.target:.500}")
+    return InternalError("Internal error occurred: see the master's log")
+
+
+def _status(request: Request, error: ApiError, group: str = "") -> Reply:
+    status = failure(error, group)
+    try:
+        form = formats.negotiate(request.header("accept"))
+    except NotAcceptable:
+        form = formats.Format()
+    form = form._replace(pretty=request.header("user-agent").startswith(formats.PRETTY_AGENTS))
+    headers = [("content-type", form.media)]
+    if seconds := status.details.retryAfterSeconds:
+        headers.append(("retry-after", str(seconds)))
+    return Reply(status.code, headers, formats.one(form, formats.STATUS, status.SerializeToString()))

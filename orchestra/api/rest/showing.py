@@ -1,0 +1,97 @@
+"""Shows stored objects as a client asks: whole, in a view, as their metadata alone, or as a Table."""
+
+import json
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from orchestra.aio.rpc.web import Reply
+from orchestra.api.rest import formats
+from orchestra.api.rest.calls import Call
+from orchestra.api.rest.formats import METADATA, METADATA_LIST, TABLE, Type
+from orchestra.base.clock import Clock
+from orchestra.base.errors import BadRequest
+from orchestra.objects.codec import to_json
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.table import cells, column_definitions
+from orchestra.pb import meta
+from orchestra.store.objects.encoding import public
+
+_INCLUDED: Final = ("Metadata", "Object", "None")
+
+
+class Showing:
+    """How one request wants the objects of its resource. Its methods take them in their stored kind."""
+
+    __slots__ = ("_call", "_clock", "_included", "_resource", "form", "type")
+
+    def __init__(self, call: Call, clock: Clock, *, is_list: bool = False) -> None:
+        """Reads the request's wishes. Raises: BadRequest, NotAcceptable."""
+        self._call, self._clock = call, clock
+        self._resource = resource = call.resource
+        self.form = form = call.format(TABLE, METADATA_LIST if is_list else METADATA)
+        self._included = "Metadata" if form.as_kind else "Object"
+        if form.as_kind == TABLE:
+            self._included = call.query.text("includeObject") or "Metadata"
+            if self._included not in _INCLUDED:
+                raise BadRequest(f'unrecognized includeObject value: "{self._included[:32]}"')
+        if self._included == "Metadata":
+            self.type = formats.metadata_type(form.as_version)
+        else:
+            self.type = Type(resource.api_version, resource.kind, resource.message)
+
+    def converted(self, encoded: bytes) -> bytes:
+        """Returns an encoded object as `type`."""
+        resource = self._resource
+        if resource.is_view:
+            encoded = resource.from_stored(resource.stored.message.FromString(encoded)).SerializeToString()
+        return formats.only_metadata(encoded) if self._included == "Metadata" else encoded
+
+    def one(self, encoded: bytes, status: int = 200) -> Reply:
+        """Returns the response with one encoded object."""
+        if self.form.as_kind == TABLE:
+            body = self.table(encoded)
+            if self.form.pretty or self.form.media == formats.YAML:
+                body = formats.document(self.form, json.loads(body))
+        else:
+            body = formats.one(self.form, self.type, self.converted(encoded))
+        return Reply(status, (("content-type", self.form.media),), body)
+
+    def written(self, obj: ApiObject, status: int = 200) -> Reply:
+        """Returns the response with an object that a write has returned."""
+        return self.one(public(obj).SerializeToString(), status)
+
+    async def many(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> Reply | None:
+        """Answers with a list of encoded objects."""
+        if self.form.as_kind == TABLE:
+            head = self._head(to_json(metadata), has_columns=True)
+            pieces = formats.with_items(self.form, head, "rows", self._rows(items))
+        else:
+            pieces = formats.many(self.form, self.type, metadata, lambda: map(self.converted, items))
+        return await self._call.send(self.form.media, pieces)
+
+    def table(self, encoded: bytes, *, has_columns: bool = True, has_row: bool = True) -> bytes:
+        """Returns a Table of one object as compact JSON. A watch sends the columns only once."""
+        version = self._resource.stored.message.FromString(encoded).metadata.resourceVersion  # type: ignore[attr-defined]
+        head = self._head({"resourceVersion": version}, has_columns)
+        return b"".join(formats.with_items(formats.Format(), head, "rows", self._rows([encoded] * has_row)))[
+            :-1
+        ]
+
+    def _head(self, metadata: dict[str, Any], has_columns: bool) -> dict[str, Any]:
+        return {
+            "kind": TABLE,
+            "apiVersion": self.form.as_version,
+            "metadata": metadata,
+            "columnDefinitions": column_definitions(self._resource.stored) if has_columns else None,
+        }
+
+    def _rows(self, items: Iterable[bytes]) -> Iterator[bytes]:
+        kind, now_ns = self._resource.stored, self._clock.wall_ns()
+        for encoded in items:
+            row = json.dumps(cells(kind, kind.message.FromString(encoded), now_ns), separators=(",", ":"))
+            included = (
+                b"null"
+                if self._included == "None"
+                else formats.typed_json(self.type, self.converted(encoded))
+            )
+            yield b'{"cells":%b,"object":%b}' % (row.encode(), included)

@@ -1,0 +1,178 @@
+"""The verb watch: a stream of events, over plain HTTP or a WebSocket."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from typing import Final
+
+from orchestra.aio.rpc.web import Request
+from orchestra.aio.waiting import first_of
+from orchestra.api.requests.objects import Watches, revision_of
+from orchestra.api.rest import formats
+from orchestra.api.rest.calls import SILENCE_SECONDS, Call
+from orchestra.api.rest.formats import PROTOBUF, STATUS, TABLE, YAML, Format
+from orchestra.api.rest.reading import NOT_OLDER, forbidden_option, selection
+from orchestra.api.rest.showing import Showing
+from orchestra.api.rest.status import NotAcceptable, failure, invalid_options
+from orchestra.base.clock import Clock
+from orchestra.base.errors import ApiError, Unavailable
+from orchestra.security.access.web import TOKEN_PROTOCOL
+from orchestra.store.objects import ObjectBatch, ObjectWatch
+
+BOOKMARK_SECONDS: Final = 60.0
+_INITIAL_END: Final = "k8s.io/initial-events-end"
+_CHUNK_BYTES: Final = 256 << 10
+_CHUNK_EVENTS: Final = 128
+
+Send = Callable[[Iterable[bytes]], Awaitable[None]]
+
+
+class Watching:
+    """Serves watches. An event is encoded once for all watchers that want the same form."""
+
+    def __init__(self, watches: Watches, clock: Clock) -> None:
+        self._watches = watches
+        self._clock = clock
+
+    async def watch(self, call: Call) -> None:
+        """Sends events until the client leaves or its time is up. A later error is the last event."""
+        showing, query = Showing(call, self._clock), call.query
+        if showing.form.media == YAML:
+            raise NotAcceptable(f"a watch is sent only as {formats.JSON} or {PROTOBUF}")
+        initial = _initial(call)
+        seconds = max(query.number("timeoutSeconds") or 0, 0) or None
+        events = _Events(call, showing, marks_initial_end=bool(initial))
+        with self._watches.open(
+            call.resource.stored,
+            call.target.namespace,
+            revision=revision_of(query.text("resourceVersion")),
+            initial=initial,
+            **selection(call),
+        ) as watch:
+            if "websocket" in call.request.header("upgrade").lower():
+                await _over_websocket(
+                    call.request, showing.form, lambda send: events.send(watch, send, seconds)
+                )
+                return
+            media = f"{PROTOBUF};stream=watch" if showing.form.media == PROTOBUF else showing.form.media
+            await call.request.begin(200, (("content-type", media), *call.warning_headers()))
+            await events.send(watch, lambda pieces: _write(call.request, pieces), seconds)
+
+
+class _Events:
+    """The events of one watch, in the form that its client wants."""
+
+    def __init__(self, call: Call, showing: Showing, *, marks_initial_end: bool) -> None:
+        self._showing = showing
+        self._kind = call.resource.stored
+        self._form = showing.form._replace(pretty=False)
+        self._key = self._form, call.resource.api_version
+        self._has_bookmarks = call.query.flag("allowWatchBookmarks")
+        self._marks_initial_end = marks_initial_end and self._has_bookmarks
+        self._has_sent_columns = False
+
+    async def send(self, watch: ObjectWatch, send: Send, seconds: float | None) -> None:
+        """Sends the watch's events for this many seconds, or without end, and a bookmark now and then."""
+        now = asyncio.get_running_loop().time
+        end = now() + (seconds or float("inf"))
+        try:
+            while now() < end:
+                async for batch in _until(watch, min(now() + BOOKMARK_SECONDS, end)):
+                    await send(self._of(batch))
+                if self._has_bookmarks and watch.revision:
+                    await send([self._bookmark(watch.revision)])
+        except Unavailable:
+            # The client watches again from where it is. After an error it would list everything anew.
+            return
+        except ApiError as error:
+            await send([formats.event(self._form, "ERROR", STATUS, failure(error).SerializeToString())])
+
+    def _of(self, batch: ObjectBatch) -> Iterator[bytes]:
+        for event in batch.events:
+            if self._form.as_kind == TABLE:
+                yield self._table(event.type, event.encoded())
+                continue
+            if (encoded := event.forms.get(self._key)) is None:
+                encoded = event.forms[self._key] = self._event(event.type, event.encoded())
+            yield encoded
+        if batch.initial_end and self._marks_initial_end:
+            yield self._bookmark(batch.revision, ends_initial=True)
+
+    def _event(self, change: str, encoded: bytes) -> bytes:
+        return formats.event(self._form, change, self._showing.type, self._showing.converted(encoded))
+
+    def _table(self, change: str, encoded: bytes) -> bytes:
+        text = self._showing.table(
+            encoded, has_columns=not self._has_sent_columns, has_row=change != "BOOKMARK"
+        )
+        self._has_sent_columns = True
+        return formats.json_event(change, text)
+
+    def _bookmark(self, revision: int, *, ends_initial: bool = False) -> bytes:
+        mark = self._kind.new()
+        mark.metadata.resourceVersion = str(revision)
+        if ends_initial:
+            mark.metadata.annotations[_INITIAL_END] = "true"
+        encode = self._table if self._form.as_kind == TABLE else self._event
+        return encode("BOOKMARK", mark.SerializeToString())
+
+
+async def _until(watch: ObjectWatch, deadline: float) -> AsyncIterator[ObjectBatch]:
+    """Yields a watch's batches until a time of the loop's clock. Raises: Unavailable if the watch ends."""
+    now = asyncio.get_running_loop().time
+    while now() < deadline:
+        try:
+            async with asyncio.timeout_at(deadline):
+                batch = await anext(watch, None)
+        except TimeoutError:
+            return
+        if batch is None:
+            raise Unavailable("the store has ended the watch")
+        yield batch
+
+
+async def _write(request: Request, pieces: Iterable[bytes]) -> None:
+    for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_EVENTS)):
+        if count:
+            await asyncio.sleep(0)
+        await request.write(chunk, SILENCE_SECONDS)
+
+
+async def _over_websocket(request: Request, form: Format, run: Callable[[Send], Awaitable[None]]) -> None:
+    offered = [
+        each for each in request.values("sec-websocket-protocol") if not each.startswith(TOKEN_PROTOCOL)
+    ]
+    socket = await request.websocket(offered[0] if offered else "")
+
+    async def send(pieces: Iterable[bytes]) -> None:
+        for count, piece in enumerate(pieces, 1):
+            async with asyncio.timeout(SILENCE_SECONDS):
+                await socket.send(formats.as_message(form, piece))
+            if not count % _CHUNK_EVENTS:
+                await asyncio.sleep(0)
+
+    async def listen() -> None:
+        while await socket.receive() is not None:
+            continue
+
+    await first_of(run(send), listen())
+    with contextlib.suppress(ConnectionError):
+        await socket.close()
+
+
+def _initial(call: Call) -> bool | None:
+    """Returns `sendInitialEvents`, or None if the request does not say. Raises: Invalid."""
+    query, field = call.query, "resourceVersionMatch"
+    match = query.text(field)
+    if "sendInitialEvents" not in query:
+        if match:
+            raise forbidden_option(
+                field, f"{field} is forbidden for watch unless sendInitialEvents is provided"
+            )
+        return None
+    if not match:
+        raise forbidden_option(field, f"sendInitialEvents requires setting {field} to {NOT_OLDER}")
+    if match != NOT_OLDER:
+        why = f'Unsupported value: "{match[:32]}": supported values: "{NOT_OLDER}"'
+        raise invalid_options("ListOptions", field, why, "FieldValueNotSupported")
+    return query.flag("sendInitialEvents")

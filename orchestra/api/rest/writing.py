@@ -1,0 +1,178 @@
+"""The verbs that write stored kinds, and the subresources scale, eviction and binding."""
+
+from typing import Final
+
+from orchestra.aio.rpc.web import Reply
+from orchestra.api.requests.objects import shown_after_delete
+from orchestra.api.rest.calls import Call
+from orchestra.api.rest.decoding import read_tree, unsupported
+from orchestra.api.rest.formats import STATUS
+from orchestra.api.rest.options import check_delete_options, delete_options, is_dry_run, write_options
+from orchestra.api.rest.reading import selection
+from orchestra.api.rest.showing import Showing
+from orchestra.api.rest.status import invalid_options, success
+from orchestra.base.errors import BadRequest, Violation, invalid
+from orchestra.objects.kinds import ApiObject
+from orchestra.pb import meta
+from orchestra.security.access.calls import CALLER
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.encoding import public
+from orchestra.store.objects.scaling import scale_of
+
+APPLY: Final = "application/apply-patch+yaml"
+PATCH_TYPES: Final = {
+    "application/json-patch+json": "json",
+    "application/merge-patch+json": "merge",
+    "application/strategic-merge-patch+json": "strategic",
+}
+# A delete of these answers with the object, and one of the others with a Status. Typed clients rely on it.
+RETURNED_BY_DELETE: Final = frozenset(
+    "CSIDriver CSINode CustomResourceDefinition DeviceClass DeviceTaintRule Namespace PersistentVolume "  # noqa: SIM905
+    "PersistentVolumeClaim Pod PodTemplate ResourceClaim ResourceClaimTemplate ResourceQuota ResourceSlice "
+    "Service ServiceAccount StorageClass VolumeAttachment VolumeAttributesClass".split()
+)
+
+
+class Writing:
+    """Hands writes to the ObjectStore. Each handler reads all parameters first, so that none fails late."""
+
+    def __init__(self, objects: ObjectStore) -> None:
+        self._objects = objects
+
+    async def create(self, call: Call) -> Reply:
+        """Creates the body's object."""
+        showing, how = Showing(call, self._objects.clock), write_options(call, "CreateOptions")
+        dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
+        obj = await call.read_object()
+        call.place(obj)
+        CALLER.get().name_object(obj.metadata.name)
+        created = await self._objects.create(call.resource.to_stored(obj), dry_run=dry_run, how=how)
+        if not obj.metadata.name:
+            CALLER.get().name_object(created.metadata.name)
+        return showing.written(created, 201)
+
+    async def update(self, call: Call) -> Reply:
+        """Replaces an object, or the part of it that the subresource names."""
+        showing, how = Showing(call, self._objects.clock), write_options(call, "UpdateOptions")
+        dry_run = is_dry_run(call.query.all("dryRun"), "UpdateOptions")
+        obj = await call.read_object("UpdateOptions")
+        call.place(obj)
+        updated = await self._objects.update(
+            call.resource.to_stored(obj), subresource=call.target.subresource, dry_run=dry_run, how=how
+        )
+        return showing.written(updated)
+
+    async def patch(self, call: Call) -> Reply:
+        """Patches an object or its subresource. A server-side apply may create it."""
+        showing = Showing(call, self._objects.clock)
+        obj, is_new = await self._patched(call)
+        return showing.written(obj, 201 if is_new else 200)
+
+    async def _patched(self, call: Call) -> tuple[ApiObject, bool]:
+        target, query, media = call.target, call.query, call.media_type
+        if media != APPLY and media not in PATCH_TYPES:
+            raise unsupported(media, (*PATCH_TYPES, APPLY))
+        how, dry_run = write_options(call, "PatchOptions"), is_dry_run(query.all("dryRun"), "PatchOptions")
+        named = call.resource.stored, target.namespace, target.name
+        if media != APPLY:
+            if "force" in query:
+                why = "Forbidden: may not be specified for non-apply patch"
+                raise invalid_options("PatchOptions", "force", why, "FieldValueForbidden")
+            patched = await self._objects.patch(
+                *named,
+                PATCH_TYPES[media],
+                await call.body(),
+                subresource=target.subresource,
+                dry_run=dry_run,
+                how=how,
+            )
+            return patched, False
+        if not query.text("fieldManager"):
+            why = "Required value: is required for apply patch"
+            raise invalid_options("PatchOptions", "fieldManager", why, "FieldValueRequired")
+        tree, remarks = await call.decoded(read_tree)
+        if not isinstance(tree, dict):
+            raise BadRequest("the body of an apply is no object")
+        if remarks and how.unknown_fields == "Strict":
+            raise BadRequest(f"error strict decoding YAML: {', '.join(remarks)}")
+        for remark in remarks if how.unknown_fields == "Warn" else ():
+            call.warn(remark)
+        return await self._objects.server_apply(  # type: ignore[attr-defined, no-any-return]
+            *named, tree, force=query.flag("force"), subresource=target.subresource, dry_run=dry_run, how=how
+        )
+
+    async def delete(self, call: Call) -> Reply:
+        """Deletes an object, or marks it if something holds it."""
+        showing, target, resource = Showing(call, self._objects.clock), call.target, call.resource
+        how, options = write_options(call, "DeleteOptions"), await delete_options(call)
+        obj, is_gone = await self._objects.delete(
+            resource.stored, target.namespace, target.name, options, how=how
+        )
+        if is_gone and resource.kind not in RETURNED_BY_DELETE:
+            status = success()
+            details = status.details
+            details.name, details.kind, details.uid = target.name, resource.plural, obj.metadata.uid
+            if resource.group:
+                details.group = resource.group
+            return call.reply(status, 200, STATUS, showing.form)
+        is_accepted = not is_gone and options.HasField("orphanDependents") and not options.orphanDependents
+        return showing.written(await shown_after_delete(resource.stored, obj), 202 if is_accepted else 200)
+
+    async def delete_collection(self, call: Call) -> Reply | None:
+        """Deletes what the selectors choose, and answers with those objects."""
+        showing, kind = Showing(call, self._objects.clock, is_list=True), call.resource.stored
+        how, options = write_options(call, "DeleteOptions"), await delete_options(call)
+        page = await self._objects.list(kind, call.target.namespace, **selection(call))
+        await self._objects.delete_collection(
+            kind, call.target.namespace, options=options, how=how, **selection(call)
+        )
+        items = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in page.items]
+        return await showing.many(meta.ListMeta(resourceVersion=str(page.revision)), items)
+
+    async def get_scale(self, call: Call) -> Reply:
+        """Answers with an object's Scale."""
+        target = call.target
+        return call.reply(await self._objects.scale(call.resource.stored, target.namespace, target.name))
+
+    async def update_scale(self, call: Call) -> Reply:
+        """Sets an object's replicas from a Scale."""
+        form, how = call.format(), write_options(call, "UpdateOptions")
+        dry_run = is_dry_run(call.query.all("dryRun"), "UpdateOptions")
+        scale = await call.read_object("UpdateOptions")
+        call.place(scale)
+        scale = await self._objects.update_scale(call.resource.stored, scale, dry_run=dry_run, how=how)
+        return call.reply(scale, form=form)
+
+    async def patch_scale(self, call: Call) -> Reply:
+        """Patches an object's Scale."""
+        form = call.format()
+        return call.reply(scale_of((await self._patched(call))[0]), form=form)
+
+    async def evict(self, call: Call) -> Reply:
+        """Deletes a pod within its disruption budgets."""
+        form, how, target = call.format(), write_options(call, "CreateOptions"), call.target
+        eviction = await call.read_object()
+        call.place(eviction)
+        options = eviction.deleteOptions
+        options.dryRun.extend(() if options.dryRun else call.query.all("dryRun"))
+        check_delete_options(options)
+        await self._objects.evict(target.namespace, target.name, options, how=how)
+        return call.reply(success(201), 201, STATUS, form)
+
+    async def bind(self, call: Call) -> Reply:
+        """Gives a pod its node, as another scheduler does."""
+        form, how = call.format(), write_options(call, "CreateOptions")
+        dry_run = is_dry_run(call.query.all("dryRun"), "CreateOptions")
+        binding = await call.read_object()
+        call.place(binding)
+        metadata, node = binding.metadata, binding.target
+        if node.kind not in ("", "Node"):
+            why = f'Unsupported value: "{node.kind[:32]}": supported values: "Node", "<empty>"'
+            raise invalid("Binding", metadata.name, [Violation("target.kind", why, "FieldValueNotSupported")])
+        if not node.name:
+            raise invalid(
+                "Binding", metadata.name, [Violation("target.name", "Required value", "FieldValueRequired")]
+            )
+        if not dry_run:
+            await self._objects.bind(metadata.namespace, metadata.name, metadata.uid, node.name, how=how)
+        return call.reply(success(201), 201, STATUS, form)

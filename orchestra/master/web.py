@@ -1,0 +1,52 @@
+"""Sends each HTTP request on a master's port to the image registry or to the REST API."""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from orchestra.aio.loading import load
+from orchestra.aio.rpc.web import Reply, Request
+from orchestra.api.grpc.server import ApiServer
+from orchestra.images.registry.service import RegistryService
+from orchestra.master.backend import StoreBackend
+from orchestra.security.auth.model import ISSUER_PATHS
+from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.api.rest.server import RestApi
+
+
+class WebDoors:
+    """The doors that speak plain HTTP. The REST API loads with its first request, not at the start."""
+
+    def __init__(
+        self,
+        backend: StoreBackend,
+        objects: ObjectStore,
+        registry: RegistryService,
+        server: Callable[[], ApiServer],
+    ) -> None:
+        self._backend = backend
+        self._objects = objects
+        self._registry = registry
+        self._server = server
+        self._rest: RestApi | None = None
+
+    async def answer(self, request: Request) -> Reply | None:
+        """Answers a request that is no gRPC call."""
+        if request.target.startswith(("/v2", *ISSUER_PATHS)):
+            return await self._registry.answer(request)
+        return await (self._rest or await self._open_rest()).answer(request)
+
+    def stop(self) -> None:
+        """Ends the streams of the REST API."""
+        if self._rest is not None:
+            self._rest.stop()
+
+    async def _open_rest(self) -> "RestApi":
+        assembly, contact = await load("orchestra.api.rest.assembly"), self._backend.contact
+        if self._rest is None:
+            self._rest = assembly.rest_api(
+                self._objects, self._server(), self._backend.gate, lambda: contact.problem
+            )
+            contact.on_loss.append(self._rest.end_watches)
+        return self._rest
