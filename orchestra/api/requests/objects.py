@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any, Final, cast
 
 from orchestra.base.errors import BadRequest, TooManyRequests
@@ -47,21 +48,22 @@ async def page_within(
     while True:
         page = await objects.list_encoded(kind, namespace, limit=limit, **selection)
         fitting = _fitting(page.items, bytes_max)
-        if fitting == len(page.items):
-            return page
+        if len(fitting) == len(page.items):
+            return replace(page, items=fitting)
         # Rare: large objects, of which fewer fit. List again, for a continue token that matches the last one
         # sent.
-        limit = max(1, fitting)
+        limit = max(1, len(fitting))
 
 
-def _fitting(items: Sequence[bytes], bytes_max: int) -> int:
-    """Counts how many of the items fit into one response."""
-    size = 0
-    for count, item in enumerate(items):
+def _fitting(items: Sequence[bytes], bytes_max: int) -> list[bytes]:
+    """Returns the first items, as many as fit into one response."""
+    fitting, size = [], 0
+    for item in items:
         size += len(item) + 16
         if size > bytes_max:
-            return count
-    return len(items)
+            break
+        fitting.append(item)
+    return fitting
 
 
 async def shown_if_readable(kind: Kind, obj: ApiObject) -> ApiObject:

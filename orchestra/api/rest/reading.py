@@ -8,6 +8,8 @@ from orchestra.api.rest.calls import Call
 from orchestra.api.rest.showing import Showing
 from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, Invalid
+from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.objects.selectable_fields import check_selectable
 from orchestra.pb import meta
 from orchestra.store.objects import ObjectStore
 
@@ -21,9 +23,10 @@ def selection(call: Call) -> dict[str, Any]:
     if call.target.name:
         # The old form of a watch names its object in the path.
         text = f"metadata.name={call.target.name}{',' * bool(text)}{text}"
-    labels, fields = selectors(
-        resource.stored, call.query.text("labelSelector"), text and resource.stored_selector(text)
-    )
+    if text:
+        text = resource.stored_selector(text)
+        check_selectable(resource.stored, parse_field_selector(text))
+    labels, fields = selectors(resource.stored, call.query.text("labelSelector"), text)
     return {"labels": labels, "fields": fields}
 
 
@@ -50,6 +53,9 @@ class Reading:
         showing, query = Showing(call, self._objects.clock, is_list=True), call.query
         limit, token = max(query.number("limit") or 0, 0), query.text("continue")
         revision, exact = _revision(call, limit, token)
+        if query.text("resourceVersion") == "0" and not token:
+            # Kubernetes answers this from its cache, whole. Informers ask so, and are spared the pages.
+            limit = 0
         page = await self._objects.list_encoded(
             call.resource.stored,
             call.target.namespace,
@@ -57,6 +63,7 @@ class Reading:
             continue_=token,
             revision=revision,
             exact=exact,
+            expiring=True,
             **selection(call),
         )
         metadata = meta.ListMeta(resourceVersion=str(page.revision), remainingItemCount=page.remaining)

@@ -22,19 +22,19 @@ _INCLUDED: Final = ("Metadata", "Object", "None")
 class Showing:
     """How one request wants the objects of its resource. Its methods take them in their stored kind."""
 
-    __slots__ = ("_call", "_clock", "_included", "_resource", "form", "type")
+    __slots__ = ("_call", "_clock", "_resource", "form", "included", "type")
 
     def __init__(self, call: Call, clock: Clock, *, is_list: bool = False) -> None:
         """Reads the request's wishes. Raises: BadRequest, NotAcceptable."""
         self._call, self._clock = call, clock
         self._resource = resource = call.resource
         self.form = form = call.format(TABLE, METADATA_LIST if is_list else METADATA)
-        self._included = "Metadata" if form.as_kind else "Object"
+        self.included = "Metadata" if form.as_kind else "Object"
         if form.as_kind == TABLE:
-            self._included = call.query.text("includeObject") or "Metadata"
-            if self._included not in _INCLUDED:
-                raise BadRequest(f'unrecognized includeObject value: "{self._included[:32]}"')
-        if self._included == "Metadata":
+            self.included = call.query.text("includeObject") or "Metadata"
+            if self.included not in _INCLUDED:
+                raise BadRequest(f'unrecognized includeObject value: "{self.included[:32]}"')
+        if self.included == "Metadata":
             self.type = formats.metadata_type(form.as_version)
         else:
             self.type = Type(resource.api_version, resource.kind, resource.message)
@@ -44,7 +44,7 @@ class Showing:
         resource = self._resource
         if resource.is_view:
             encoded = resource.from_stored(resource.stored.message.FromString(encoded)).SerializeToString()
-        return formats.only_metadata(encoded) if self._included == "Metadata" else encoded
+        return formats.only_metadata(encoded) if self.included == "Metadata" else encoded
 
     def one(self, encoded: bytes, status: int = 200) -> Reply:
         """Returns the response with one encoded object."""
@@ -90,8 +90,6 @@ class Showing:
         for encoded in items:
             row = json.dumps(cells(kind, kind.message.FromString(encoded), now_ns), separators=(",", ":"))
             included = (
-                b"null"
-                if self._included == "None"
-                else formats.typed_json(self.type, self.converted(encoded))
+                b"null" if self.included == "None" else formats.typed_json(self.type, self.converted(encoded))
             )
             yield b'{"cells":%b,"object":%b}' % (row.encode(), included)

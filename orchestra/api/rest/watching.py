@@ -2,7 +2,8 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+import sys
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Final
 
 from orchestra.aio.rpc.web import Request
@@ -17,9 +18,12 @@ from orchestra.api.rest.status import NotAcceptable, failure, invalid_options
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.security.access.web import TOKEN_PROTOCOL
-from orchestra.store.objects import ObjectBatch, ObjectWatch
+from orchestra.store.objects import ObjectBatch, ObjectEvent, ObjectWatch
 
 BOOKMARK_SECONDS: Final = 60.0
+# The store offers bookmarks sooner while much is written. They are passed on at most this often.
+_BOOKMARKS_APART_SECONDS: Final = 4.0
+_SECONDS_MAX: Final = 10 * 365 * 86_400
 _INITIAL_END: Final = "k8s.io/initial-events-end"
 _CHUNK_BYTES: Final = 256 << 10
 _CHUNK_EVENTS: Final = 128
@@ -66,37 +70,63 @@ class _Events:
         self._showing = showing
         self._kind = call.resource.stored
         self._form = showing.form._replace(pretty=False)
-        self._key = self._form, call.resource.api_version
+        # A string, whose hash is computed once.
+        self._key = sys.intern(repr((*self._form, call.resource.api_version, showing.included)))
         self._has_bookmarks = call.query.flag("allowWatchBookmarks")
         self._marks_initial_end = marks_initial_end and self._has_bookmarks
         self._has_sent_columns = False
 
     async def send(self, watch: ObjectWatch, send: Send, seconds: float | None) -> None:
         """Sends the watch's events for this many seconds, or without end, and a bookmark now and then."""
-        now = asyncio.get_running_loop().time
-        end = now() + (seconds or float("inf"))
+        loop = asyncio.get_running_loop()
+
+        def ask() -> None:
+            timers["ask"] = loop.call_later(BOOKMARK_SECONDS, ask)
+            watch.request_progress()
+
+        # Timers, because a deadline around each read would cost more than sending its events.
+        timers = {"ask": loop.call_later(BOOKMARK_SECONDS, ask)} if self._has_bookmarks else {}
+        if seconds:
+            timers["end"] = loop.call_later(min(seconds, _SECONDS_MAX), watch.close)
+        marked_at = loop.time()
         try:
-            while now() < end:
-                async for batch in _until(watch, min(now() + BOOKMARK_SECONDS, end)):
+            async for batch in watch:
+                if batch.events or batch.initial_end:
                     await send(self._of(batch))
-                if self._has_bookmarks and watch.revision:
-                    await send([self._bookmark(watch.revision)])
+                elif self._has_bookmarks and loop.time() - marked_at >= _BOOKMARKS_APART_SECONDS:
+                    marked_at = loop.time()
+                    await send([self._bookmark(batch.revision)])
+            if self._has_bookmarks and watch.revision:
+                await send([self._bookmark(watch.revision)])
         except Unavailable:
             # The client watches again from where it is. After an error it would list everything anew.
             return
         except ApiError as error:
             await send([formats.event(self._form, "ERROR", STATUS, failure(error).SerializeToString())])
+        finally:
+            for timer in timers.values():
+                timer.cancel()
 
     def _of(self, batch: ObjectBatch) -> Iterator[bytes]:
+        key, is_table = self._key, self._form.as_kind == TABLE
         for event in batch.events:
-            if self._form.as_kind == TABLE:
-                yield self._table(event.type, event.encoded())
-                continue
-            if (encoded := event.forms.get(self._key)) is None:
-                encoded = event.forms[self._key] = self._event(event.type, event.encoded())
-            yield encoded
+            if is_table:
+                yield self._row(event)
+            elif (encoded := event.forms.get(key)) is not None:
+                yield encoded
+            else:
+                yield event.forms.setdefault(key, self._event(event.type, event.encoded()))
         if batch.initial_end and self._marks_initial_end:
             yield self._bookmark(batch.revision, ends_initial=True)
+
+    def _row(self, event: ObjectEvent) -> bytes:
+        """Returns an event as a Table. A row shows ages, so watchers share it only within one second."""
+        if not self._has_sent_columns:
+            return self._table(event.type, event.encoded())
+        forms, key, second = event.forms, self._key, b"%d" % asyncio.get_running_loop().time()
+        if forms.get((key, "second")) != second:
+            forms[key], forms[key, "second"] = self._table(event.type, event.encoded()), second
+        return forms[key]
 
     def _event(self, change: str, encoded: bytes) -> bytes:
         return formats.event(self._form, change, self._showing.type, self._showing.converted(encoded))
@@ -115,20 +145,6 @@ class _Events:
             mark.metadata.annotations[_INITIAL_END] = "true"
         encode = self._table if self._form.as_kind == TABLE else self._event
         return encode("BOOKMARK", mark.SerializeToString())
-
-
-async def _until(watch: ObjectWatch, deadline: float) -> AsyncIterator[ObjectBatch]:
-    """Yields a watch's batches until a time of the loop's clock. Raises: Unavailable if the watch ends."""
-    now = asyncio.get_running_loop().time
-    while now() < deadline:
-        try:
-            async with asyncio.timeout_at(deadline):
-                batch = await anext(watch, None)
-        except TimeoutError:
-            return
-        if batch is None:
-            raise Unavailable("the store has ended the watch")
-        yield batch
 
 
 async def _write(request: Request, pieces: Iterable[bytes]) -> None:

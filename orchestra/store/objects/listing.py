@@ -1,18 +1,19 @@
 """Lists objects, filtered by selectors, in pages of one revision."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired, Unavailable, Violation
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.store.mvcc.model import Compare, KeyValue, Put, Range, RangeResult
 from orchestra.store.objects.continuing import NEWEST, TOKEN_SECONDS, Position, read_token
-from orchestra.store.objects.encoding import Decoder
+from orchestra.store.objects.encoding import Decoder, encoded, with_revision
 from orchestra.store.objects.filters import Filter
 from orchestra.store.objects.guarded_store import GuardedStore
 
-__all__ = ["CHUNK_KEYS", "EncodedPage", "Filter", "Lister", "Page", "newest_revision", "reach"]
+__all__ = ["CHUNK_KEYS", "Encoded", "EncodedPage", "Filter", "Lister", "Page", "newest_revision", "reach"]
 
 # Objects decoded between two turns of the event loop.
 CHUNK_KEYS = 500
@@ -42,10 +43,32 @@ class Page:
 class EncodedPage:
     """A Page of encoded objects, with their resourceVersion."""
 
-    items: list[bytes]
+    items: Sequence[bytes]
     revision: int
     continue_: str = ""
     remaining: int | None = None
+
+
+class Encoded(Sequence[bytes]):
+    """Stored objects, each encoded when it is read: a list holds no copies while a slow client takes it."""
+
+    def __init__(self, kind: Kind, kvs: Sequence[KeyValue]) -> None:
+        self._kind = kind
+        self._kvs = kvs
+
+    def __len__(self) -> int:
+        return len(self._kvs)
+
+    def __getitem__(self, at: Any) -> Any:
+        return (
+            Encoded(self._kind, self._kvs[at])
+            if isinstance(at, slice)
+            else encoded(self._kind, self._kvs[at])
+        )
+
+    def __iter__(self) -> Iterator[bytes]:
+        kind = self._kind
+        return (with_revision(kind, kv.key, kv.value, kv.mod_revision) for kv in self._kvs)
 
 
 @dataclass(frozen=True, slots=True)

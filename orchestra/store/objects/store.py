@@ -19,7 +19,7 @@ from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.feeds import Feeds
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.listing import EncodedPage, Filter, Page
+from orchestra.store.objects.listing import Encoded, EncodedPage, Filter, Page
 from orchestra.store.objects.watch import ObjectWatch
 from orchestra.store.objects.writing import Writer
 
@@ -131,8 +131,7 @@ class ObjectStore(Writer):
         wanted = Filter(kind, namespace, labels, fields)
         now = self.clock.wall_ns() // NS_PER_SECOND if expiring else 0
         found = await self._lister.page(wanted, limit, continue_, revision=revision, exact=exact, now=now)
-        items = [encoded_bytes(kind, kv) for kv in found.kvs]
-        return EncodedPage(items, found.revision, found.continue_, found.remaining)
+        return EncodedPage(Encoded(kind, found.kvs), found.revision, found.continue_, found.remaining)
 
     def watch(
         self,
