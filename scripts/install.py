@@ -1,7 +1,7 @@
 """Installs the programs of others that tests and benchmarks run, unless they are there already.
 
 Judges go into a cache (ORCHESTRA_TOOLS, by default ~/.cache/orchestra) and need no root. So do Go, Node.js and
-etcd, from conda-forge, where the machine lacks them. The other programs are Debian's: root installs them with
+etcd, from conda-forge, where the machine lacks them, and Kubernetes' programs. The other programs are Debian's: root installs them with
 apt, after a question unless CI is set or there is no terminal.
 
 This file imports only the standard library, so that it can work while scripts/setup makes .venv.
@@ -50,6 +50,13 @@ DEBIAN = {
         "openssl": "openssl",
         "pg_ctlcluster": "postgresql",
     },
+    "conformance-images": {
+        "gcc": "gcc",
+        "curl": "curl",
+        "dig": "bind9-dnsutils",
+        "nc.openbsd": "netcat-openbsd",
+        "openssl": "openssl",
+    },
     "ssh": {"ssh": "openssh-client", "sshd": "openssh-server", "sudo": "sudo", "tcsh": "tcsh"},
     "vm": {
         "qemu-system-x86_64": "qemu-system-x86",
@@ -75,9 +82,16 @@ GO_PROGRAMS = {
     "s3": (_JUDGES, "./s3"),
     "etcd-benchmark": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/v3/tools/benchmark"),
 }
-NAMES = [*DEBIAN, *GO_PROGRAMS, "grpc-js"]
+# Programs of Kubernetes and its clients, each with its package on conda-forge. Their versions matter, so those
+# that the machine has are not used.
+PINNED = {
+    "kubectl": "kubernetes-client ==1.34.3",
+    "kube-apiserver": "kubernetes-server ==1.34.3",
+}
+NAMES = [*DEBIAN, *GO_PROGRAMS, *PINNED, "grpc-js", "conformance-suite"]
+_NOT_FOR_TESTS = ("http", "vm", "vm-arm64", "etcd-benchmark", "conformance-images", "conformance-suite")
 # The name `tests` stands for these.
-FOR_TESTS = [name for name in NAMES if name not in ("http", "vm", "vm-arm64", "etcd-benchmark")]
+FOR_TESTS = [name for name in NAMES if name not in _NOT_FOR_TESTS]
 # For each program that conda-forge can bring: its package, the argument that prints its version, and the oldest
 # version that will do.
 _CONDA = {
@@ -85,6 +99,7 @@ _CONDA = {
     "node": ("nodejs 22.*", "--version", (20,)),
     "etcd": ("etcd 3.4.*", "--version", (3, 4)),
 }
+_UNOPTIMIZED = "-N -l -dwarf=false"
 # Services are called as their programs are, except these.
 _SERVICES = {"pg_ctlcluster": "postgresql", "sshd": "ssh"}
 
@@ -95,7 +110,7 @@ class NotInstalled(Exception):
 
 def search_path() -> str:
     """Returns PATH with the cache in front, and with the sbin folders, which an ordinary user's PATH lacks."""
-    cached = [str(TOOLS / "conda" / name / "bin") for name in _CONDA]
+    cached = [str(TOOLS / "conda" / name / "bin") for name in (*PINNED, *_CONDA)]
     return os.pathsep.join([*cached, os.environ["PATH"], "/usr/sbin", "/sbin"])
 
 
@@ -190,6 +205,18 @@ def _provide(program: str) -> None:
         version = re.search(r"(\d+)\.(\d+)", said)
         if version and tuple(map(int, version.groups())) >= oldest:
             return
+    _from_conda(program, package)
+
+
+def _pinned(program: str) -> None:
+    """Brings a program from conda-forge into the cache, unless the cache has that very version."""
+    stamp = TOOLS / "conda" / program / "package"
+    if not (stamp.exists() and stamp.read_text() == PINNED[program]):
+        _from_conda(program, PINNED[program])
+        stamp.write_text(PINNED[program])
+
+
+def _from_conda(program: str, package: str) -> None:
     _say(f"fetching {package} from conda-forge into {TOOLS} (once)")
     # It is a process of its own because py-rattler's threads crash a Python that shuts down.
     code = "import sys; from scripts.install import fetch; fetch(*sys.argv[1:])"
@@ -226,6 +253,11 @@ def _make(name: str, sources: Iterable[Path], make: Callable[[], None]) -> None:
         stamp.write_text(digest)
 
 
+def _go(module: Path, verb: str, *words: object) -> None:
+    environment = {**os.environ, "CGO_ENABLED": "0", "GOGC": "400"}
+    _run("nice", "go", verb, "-buildvcs=false", *words, cwd=module, env=environment)
+
+
 def _go_program(name: str) -> None:
     module, package = GO_PROGRAMS[name]
 
@@ -233,22 +265,46 @@ def _go_program(name: str) -> None:
         _provide("go")
         _say(f"building {name} (once)")
         # Nobody debugs or times a judge, so its build saves that work. A benchmark's program is optimized.
-        compiler = "-dwarf=false -N -l" if module == _JUDGES else "-dwarf=false"
-        flags = ("-buildvcs=false", f"-gcflags=all={compiler}", "-ldflags=-s -w")
-        _run(
-            "nice",
-            "go",
+        compiler = _UNOPTIMIZED if module == _JUDGES else "-dwarf=false"
+        _go(
+            module,
             "build",
-            *flags,
+            f"-gcflags=all={compiler}",
+            "-ldflags=-s -w",
             "-o",
             TOOLS / f"{name}.new",
             package,
-            cwd=module,
-            env={**os.environ, "CGO_ENABLED": "0", "GOGC": "400"},
         )
         (TOOLS / f"{name}.new").replace(TOOLS / name)
 
     _make(name, [*module.glob("go.*"), *module.glob("*/*.go")], build)
+
+
+def _conformance_suite() -> None:
+    """Builds Kubernetes' own suite, the program that runs it, and the programs of its images."""
+    module, folder = ROOT / "scripts/official/suite", TOOLS / "conformance-suite"
+    version = PINNED["kubectl"].partition("==")[2]
+    flags = (
+        f"-gcflags=all={_UNOPTIMIZED}",
+        f"-ldflags=-s -w -X k8s.io/component-base/version.gitVersion=v{version}",
+    )
+    programs = {
+        "ginkgo": "github.com/onsi/ginkgo/v2/ginkgo",
+        "agnhost": "k8s.io/kubernetes/test/images/agnhost",
+        "nonewprivs": "k8s.io/kubernetes/test/images/nonewprivs",
+        "sample-apiserver": "k8s.io/sample-apiserver",
+        "etcd": "go.etcd.io/etcd/server/v3",
+    }
+
+    def build() -> None:
+        _provide("go")
+        _say("building the conformance suite (once; it takes about ten minutes of a core, and 3 GB of disk)")
+        folder.mkdir(exist_ok=True)
+        _go(module, "test", "-c", "-vet=off", *flags, "-o", folder / "e2e.test", ".")
+        for name, package in programs.items():
+            _go(module, "build", *flags, "-o", folder / name, package)
+
+    _make(folder.name, module.iterdir(), build)
 
 
 def _grpc_js() -> None:
@@ -280,6 +336,8 @@ def main() -> int:
     steps = [partial(_from_debian, [name for name in names if name in DEBIAN])]
     steps += [partial(_provide, "etcd")] * ("etcd" in names)
     steps += [partial(_go_program, name) for name in names if name in GO_PROGRAMS]
+    steps += [partial(_pinned, name) for name in names if name in PINNED]
+    steps += [_conformance_suite] * ("conformance-suite" in names)
     steps += [_grpc_js] * ("grpc-js" in names)
     TOOLS.mkdir(parents=True, exist_ok=True)
     status = 0

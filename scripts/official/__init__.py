@@ -1,0 +1,1 @@
+"""Runs the official conformance suite of Kubernetes, unchanged, against Orchestra. See scripts/conformance."""

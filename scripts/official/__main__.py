@@ -1,0 +1,100 @@
+"""Runs the [Conformance] specs of Kubernetes 1.34 against a new cluster, and prints the count for each area.
+
+It needs root, and runs in a network of its own that has no way out. The status is 1 if a spec has failed.
+"""
+
+import argparse
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from scripts.install import search_path
+from scripts.official import results
+from scripts.official.cluster import NotStarted, cluster
+from scripts.official.images import SUITE
+
+_INSIDE = "ORCHESTRA_CONFORMANCE_INSIDE"
+
+
+def _options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("./scripts/conformance", description=__doc__)
+    parser.add_argument("--focus", default="", metavar="REGEX", help="run only the specs whose names match")
+    parser.add_argument("--skip", default="", metavar="REGEX", help="leave out the specs whose names match")
+    parser.add_argument("--procs", type=int, default=12, help="specs at a time (default: %(default)s)")
+    parser.add_argument("--masters", type=int, default=1, choices=(1, 3, 5), help="(default: %(default)s)")
+    parser.add_argument("--logs", type=Path, help="the folder for logs and reports (default: a new one)")
+    parser.add_argument("command", nargs="*", help="after --: runs beside the cluster in place of the suite")
+    return parser.parse_args()
+
+
+def _run_suite(options: argparse.Namespace, logs: Path) -> list[results.Spec]:
+    report = logs / "suite.json"
+    report.unlink(missing_ok=True)
+    chosen = [f"--{flag}={text}" for flag, text in (("focus", options.focus), ("skip", options.skip)) if text]
+    ginkgo = [
+        SUITE / "ginkgo",
+        "--no-color",
+        "--timeout=6h",
+        f"--json-report={report.name}",
+        f"--output-dir={logs}",
+    ]
+    with (logs / "suite.log").open("wb") as log:
+        command = [
+            *ginkgo,
+            f"--procs={options.procs}",
+            "--label-filter=Conformance",
+            *chosen,
+            SUITE / "e2e.test",
+        ]
+        subprocess.run(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, check=False)
+    if not report.exists():
+        raise NotStarted(f"the suite has written no report: see {log.name}")
+    return list(results.read(report))
+
+
+def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
+    with cluster(work, logs, options.masters) as kubeconfig:
+        os.environ.update(KUBECONFIG=str(kubeconfig), KUBECACHEDIR=str(work / "kubectl"))
+        if options.command:
+            return subprocess.run(options.command, check=False).returncode
+        print(f"conformance: the cluster is up, and the suite runs; its output is in {logs}", flush=True)
+        # Ginkgo runs the specs that need the cluster to themselves at the end, one by one.
+        specs = _run_suite(options, logs)
+    shutil.rmtree(logs / "failed", ignore_errors=True)
+    for spec in (each for each in specs if each.failure):
+        (logs / "failed").mkdir(exist_ok=True)
+        path = logs / "failed" / f"{re.sub('[^A-Za-z0-9]+', '-', spec.name).strip('-')[:200]}.log"
+        path.write_text(f"{spec.name}\n{spec.failure}\n\n{spec.output}")
+    print(results.summary(specs))
+    return int(not specs or any(spec.failure for spec in specs))
+
+
+def main() -> int:
+    """Starts itself again in namespaces of its own, and runs the suite there."""
+    options = _options()
+    if os.geteuid():
+        sys.exit("conformance: the nodes need root")
+    if _INSIDE not in os.environ:
+        kept = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
+        path = os.pathsep.join((str(Path(sys.executable).parent), search_path()))
+        words = ["unshare", "--net", "--mount", *sys.orig_argv]
+        os.execvpe(words[0], words, {**kept, _INSIDE: "1", "PATH": path})
+    logs = (options.logs or Path(tempfile.mkdtemp(prefix="conformance-logs-"))).absolute()
+    logs.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix="conformance-", ignore_cleanup_errors=True) as work:
+        # The contexts of whoever runs this are not for this cluster.
+        os.environ["HOME"] = work
+        try:
+            return _run(options, Path(work), logs)
+        except NotStarted as error:
+            sys.exit(f"conformance: {error}; the logs are in {logs}")
+        except KeyboardInterrupt:
+            return 130
+
+
+if __name__ == "__main__":
+    sys.exit(main())

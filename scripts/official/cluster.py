@@ -1,0 +1,158 @@
+"""The cluster under test: masters, a registry, and two nodes that each have a network and a name of their own.
+
+It is made inside the caller's network and mount namespaces, which have no way out.
+"""
+
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from scripts.official import images
+
+_LAN = "192.168.77"
+_REGISTRY = f"{_LAN}.1:5000"
+_NODES = 2
+_START_SECONDS = 120
+_STOP_SECONDS = 60
+_ORCHESTRA = str(Path(sys.executable).with_name("orchestra"))
+# The suite's processes starve a small machine for seconds at a time. That must not count as a node's death.
+_MASTER_FLAGS = ("--node-eviction-grace=40s",)
+
+
+class NotStarted(Exception):
+    """The cluster has not come up. The message says what was missing."""
+
+
+def _ip(*lines: str, inside: str = "") -> None:
+    place = ("-n", inside) if inside else ()
+    subprocess.run(["ip", *place, "-batch", "-"], input="\n".join(lines), text=True, check=True)
+
+
+def _said(*words: str) -> str:
+    """Returns what a program prints, or "" if it fails."""
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    return "" if done.returncode else done.stdout.strip()
+
+
+def _until(what: str, look: Callable[[], object]) -> object:
+    deadline = time.monotonic() + _START_SECONDS
+    while not (found := look()):
+        if time.monotonic() > deadline:
+            raise NotStarted(f"{what} after {_START_SECONDS} s")
+        time.sleep(0.3)
+    return found
+
+
+@contextmanager
+def _running(log: Path, *words: object) -> Iterator[None]:
+    with log.open("wb") as file:
+        process = subprocess.Popen(
+            list(map(str, words)), stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True
+        )
+    try:
+        yield
+    finally:
+        process.terminate()
+        try:
+            process.wait(_STOP_SECONDS)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            process.wait()
+
+
+@contextmanager
+def cluster(work: Path, logs: Path, masters: int) -> Iterator[Path]:
+    """Runs the cluster, and yields an administrator's kubeconfig. Raises: NotStarted."""
+    with ExitStack() as stack:
+
+        def start(name: str, *words: object) -> None:
+            stack.enter_context(_running(logs / f"{name}.log", *words))
+
+        _make_network(work, masters)
+        _start_registry(work, start)
+        _start_masters(work, masters, start)
+        join = _until("no master answers", lambda: _said(_ORCHESTRA, "token", "create"))
+        for number in range(1, _NODES + 1):
+            _start_node(work, number, str(join), start)
+        _until(
+            "the nodes are not ready", lambda: _said(_ORCHESTRA, "get", "nodes").count(" Ready ") == _NODES
+        )
+        yield _kubeconfig(work)
+
+
+def _make_network(work: Path, masters: int) -> None:
+    subprocess.run(["mount", "--mkdir", "-t", "tmpfs", "netns", "/run/netns"], check=True)
+    (work / "resolv.conf").write_text("nameserver 127.0.0.1\n")
+    subprocess.run(["mount", "--bind", work / "resolv.conf", "/etc/resolv.conf"], check=True)
+    addresses = (f"address add {_LAN}.{number}/24 dev lan" for number in range(1, masters + 1))
+    _ip("link set lo up", "link add lan address 02:00:00:00:77:01 up type bridge", *addresses)
+
+
+def _start_registry(work: Path, start: Callable[..., None]) -> None:
+    """Starts a registry that the nodes ask in place of every other."""
+    storage = {"filesystem": {"rootdirectory": str(images.STORAGE)}}
+    settings = {"version": "0.1", "log": {"level": "error"}, "http": {"addr": _REGISTRY}, "storage": storage}
+    (work / "registry.yaml").write_text(json.dumps(settings))
+    start("registry", "docker-registry", "serve", work / "registry.yaml")
+    _until("the registry does not answer", lambda: _said("curl", "-sf", f"http://{_REGISTRY}/v2/"))
+    images.provide(_REGISTRY)
+    mirrors = {
+        "mirrors": {"*": {"endpoint": [f"http://{_REGISTRY}"]}},
+        "disable-default-registry-endpoint": True,
+    }
+    (work / "registries.yaml").write_text(json.dumps(mirrors))
+
+
+def _start_masters(work: Path, count: int, start: Callable[..., None]) -> None:
+    hosts = {f"m{number}": f"{_LAN}.{number}" for number in range(1, count + 1)}
+    peers = ",".join(f"{name}={host}:7071" for name, host in hosts.items())
+    together = ("--initial-cluster", peers, "--token", os.urandom(16).hex()) if count > 1 else ()
+    for name, host in hosts.items():
+        flags = ("--name", name, "--listen", f"{host}:7070", "--data-dir", work / name)
+        start(name, _ORCHESTRA, "master", *flags, *together, *_MASTER_FLAGS)
+    os.environ["ORCHESTRA_SERVER"] = ",".join(f"{host}:7070" for host in hosts.values())
+
+
+def _start_node(work: Path, number: int, join: str, start: Callable[..., None]) -> None:
+    name = f"n{number}"
+    _ip(f"netns add {name}", f"link add {name} up master lan type veth peer eth0 netns {name}")
+    cable = (
+        "link set eth0 up",
+        f"address add {_LAN}.{10 + number}/24 dev eth0",
+        f"route add default via {_LAN}.1",
+    )
+    _ip("link set lo up", *cable, inside=name)
+    machine = ("nsenter", f"--net=/run/netns/{name}", "unshare", "--mount", "--uts")
+    boot = ("sh", "-c", 'hostname "$0" && mount -t tmpfs logs /var/log && exec "$@"', name)
+    flags = (
+        "--join",
+        join,
+        "--data-dir",
+        work / name,
+        "--registries",
+        work / "registries.yaml",
+        "--stop-pods",
+    )
+    start(name, *machine, *boot, _ORCHESTRA, "agent", *flags)
+
+
+def _kubeconfig(work: Path) -> Path:
+    keys, path = work / "admin", work / "kubeconfig"
+    _said(_ORCHESTRA, "user", "create", "admin", "--groups", "system:masters", "--certificate-dir", str(keys))
+    server = {"server": f"https://{_LAN}.1:7070", "certificate-authority": str(keys / "ca.crt")}
+    user = {"client-certificate": str(keys / "client.crt"), "client-key": str(keys / "client.key")}
+    settings = {
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "suite",
+        "contexts": [{"name": "suite", "context": {"cluster": "suite", "user": "admin"}}],
+        "clusters": [{"name": "suite", "cluster": server}],
+        "users": [{"name": "admin", "user": user}],
+    }
+    path.write_text(json.dumps(settings))
+    return path

@@ -1,0 +1,186 @@
+"""Makes stand-ins for the images that the conformance specs name, because the public ones may be out of reach.
+
+The suite's own programs come from its Go module. Everything else is this machine's busybox and Debian's tools.
+"""
+
+import hashlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from scripts.install import TOOLS
+
+SUITE = TOOLS / "conformance-suite"
+# The registry's folder, which lasts from one run to the next.
+STORAGE = TOOLS / "conformance-registry"
+_TEST = "e2e-test-images"
+_USERS = "root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n"
+_GROUPS = "root:x:0:\nnobody:x:65534:\n"
+_PAUSE = """#include <signal.h>
+#include <unistd.h>
+static void leave(int number) { _exit(0); }
+int main(void) {
+    signal(SIGINT, leave);
+    signal(SIGTERM, leave);
+    for (;;) pause();
+}
+"""
+
+
+def _run(*words: object, **options: object) -> str:
+    return subprocess.run(
+        list(map(str, words)), check=True, stdout=subprocess.PIPE, text=True, **options
+    ).stdout
+
+
+class _Maker:
+    """Stacks layers in an OCI layout, and pushes the images to a registry."""
+
+    def __init__(self, folder: Path, registry: str) -> None:
+        self._layout, self._registry = folder / "layout", registry
+        # The files of the next layer.
+        self.root = folder / "root"
+        self.root.mkdir()
+        _run("umoci", "init", "--layout", self._layout)
+        _run("umoci", "new", "--image", f"{self._layout}:empty")
+        _run(
+            "umoci",
+            "config",
+            "--image",
+            f"{self._layout}:empty",
+            "--config.env",
+            "PATH=/usr/local/bin:/usr/bin:/bin",
+        )
+
+    def _place(self, path: str) -> Path:
+        (place := self.root / path.lstrip("/")).parent.mkdir(parents=True, exist_ok=True)
+        return place
+
+    def write(self, files: Mapping[str, str]) -> None:
+        for path, text in files.items():
+            self._place(path).write_text(text)
+
+    def link(self, links: Mapping[str, str]) -> None:
+        for path, target in links.items():
+            self._place(path).symlink_to(target)
+
+    def copy(self, source: str | Path, path: str, mode: int = 0o755) -> None:
+        shutil.copyfile(source, place := self._place(path))
+        place.chmod(mode)
+
+    def borrow(self, *programs: str) -> None:
+        """Adds programs of this machine, with the libraries that they load."""
+        for name in programs:
+            program = shutil.which(name)
+            self.copy(program, f"usr/local/bin/{name.removesuffix('.openbsd')}")
+            for library in re.findall(r"(?<!\S)/\S+", _run("ldd", program)):
+                self.copy(library, library)
+
+    def layer(self, base: str, tag: str, *, entry: str = "", cmd: Sequence[str] = (), user: str = "") -> None:
+        """Makes the image `tag` of the image `base` and the files so far."""
+        _run("umoci", "insert", "--image", f"{self._layout}:{base}", "--tag", tag, self.root, "/")
+        settings = [("entrypoint", entry), ("user", user), *(("cmd", word) for word in cmd)]
+        words = [f"--config.{name}={value}" for name, value in settings if value]
+        _run("umoci", "config", "--image", f"{self._layout}:{tag}", *words)
+        shutil.rmtree(self.root)
+        self.root.mkdir()
+
+    def push(self, tag: str, *names: str) -> None:
+        # With these, skopeo keeps its cache beside the layout.
+        environment = {
+            **os.environ,
+            "_CONTAINERS_ROOTLESS_UID": "1",
+            "XDG_DATA_HOME": str(self._layout.parent),
+        }
+        for name in names:
+            source, target = f"oci:{self._layout}:{tag}", f"docker://{self._registry}/{name}"
+            _run("skopeo", "copy", "--quiet", "--dest-tls-verify=false", source, target, env=environment)
+
+
+def provide(registry: str) -> None:
+    """Pushes all images to the registry that serves STORAGE, unless it has them from the same sources."""
+    stamp = STORAGE / "stamp"
+    digest = hashlib.sha256(
+        Path(__file__).read_bytes() + SUITE.with_suffix(".stamp").read_bytes()
+    ).hexdigest()
+    if stamp.exists() and stamp.read_text() == digest:
+        return
+    with tempfile.TemporaryDirectory() as folder:
+        maker = _Maker(Path(folder), registry)
+        for make in (_pause, _busybox, _web_servers, _agnhost, _others):
+            make(maker)
+    stamp.write_text(digest)
+
+
+def _pause(maker: _Maker) -> None:
+    _run("gcc", "-Os", "-s", "-static", "-o", maker.root / "pause", "-xc", "-", input=_PAUSE)
+    maker.layer("empty", "pause", entry="/pause", user="65535:65535")
+    maker.push("pause", "pause:3.10.1")
+
+
+def _busybox(maker: _Maker) -> None:
+    maker.copy(shutil.which("busybox"), "bin/busybox")
+    _run(maker.root / "bin/busybox", "--install", maker.root / "bin")
+    for folder in ("root", "tmp", "var/run"):
+        (maker.root / folder).mkdir(parents=True)
+    (maker.root / "tmp").chmod(0o1777)
+    maker.write({"etc/passwd": _USERS, "etc/group": _GROUPS})
+    # Debian's busybox drops variables with names such as data-1, so the `sh` on PATH is bash. /bin/sh stays
+    # busybox, whose error message one spec compares.
+    maker.borrow("bash")
+    maker.link({"usr/local/bin/sh": "bash", "bin/bash": "/usr/local/bin/bash", "usr/bin/env": "/bin/env"})
+    maker.layer("empty", "busybox", cmd=["sh"])
+    maker.push("busybox", f"{_TEST}/busybox:1.37.0-1")
+
+
+def _web_servers(maker: _Maker) -> None:
+    """The specs need a page on port 80 that they can move away, and two tags of each server to roll between."""
+    pages = "/usr/local/apache2/htdocs"
+    maker.write({f"{pages}/index.html": "<html><body><h1>It works!</h1></body></html>\n"})
+    maker.layer("busybox", "web", cmd=["sh", "-c", f'trap "exit 0" TERM; httpd -f -h {pages} & wait'])
+    names = ("httpd:2.4.38-4", "httpd:2.4.39-4", "nginx:1.14-4", "nginx:1.15-4")
+    maker.push("web", *(f"{_TEST}/{name}" for name in names))
+
+
+def _agnhost(maker: _Maker) -> None:
+    maker.borrow("curl", "dig", "getent", "nc.openbsd", "ip", "ss")
+    # busybox's shell would prefer its own nc.
+    maker.link({"bin/sh": "/usr/local/bin/bash"})
+    maker.write({"etc/nsswitch.conf": "hosts: files dns\n"})
+    (maker.root / "uploads").mkdir()
+    maker.layer("busybox", "tools", cmd=["bash"])
+    maker.push("tools", f"{_TEST}/jessie-dnsutils:1.7")
+
+    maker.copy(SUITE / "agnhost", "agnhost")
+    maker.link({"agnhost-2": "agnhost"})
+    key, certificate = maker.root / "localhost.key", maker.root / "localhost.crt"
+    request = ("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost", "-days", "3650")
+    _run("openssl", *request, "-keyout", key, "-out", certificate, stderr=subprocess.DEVNULL)
+    key.chmod(0o644)
+    own = "user-defined-in-image"
+    groups = f"{own}:x:1000:\ngroup-defined-in-image:x:50000:{own}\n"
+    maker.write({"etc/passwd": f"{_USERS}{own}:x:1000:1000::/:/bin/sh\n", "etc/group": _GROUPS + groups})
+    maker.layer("tools", "agnhost", entry="/agnhost", cmd=["pause"])
+    maker.push("agnhost", f"{_TEST}/agnhost:2.56")
+
+    for pet in ("nautilus", "kitten"):
+        maker.write({"data.json": json.dumps({"image": f"{pet}.jpg"})})
+        maker.layer("agnhost", pet, cmd=["test-webserver"])
+        maker.push(pet, f"{_TEST}/{pet}:1.7")
+
+
+def _others(maker: _Maker) -> None:
+    maker.copy(SUITE / "nonewprivs", "usr/local/bin/nnp", 0o4755)
+    maker.layer("busybox", "nonewprivs", cmd=["nnp"])
+    maker.push("nonewprivs", f"{_TEST}/nonewprivs:1.3")
+    maker.copy(SUITE / "sample-apiserver", "sample-apiserver")
+    maker.layer("busybox", "sample", entry="/sample-apiserver")
+    maker.push("sample", f"{_TEST}/sample-apiserver:1.29.2")
+    maker.copy(SUITE / "etcd", "usr/local/bin/etcd")
+    maker.layer("busybox", "etcd", cmd=["etcd"])
+    maker.push("etcd", "etcd:3.6.4-0")

@@ -1,0 +1,45 @@
+"""Reads Ginkgo's reports, and counts the specs of each area."""
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+
+class Spec(NamedTuple):
+    """One spec that was to run. `failure` is empty if it has passed."""
+
+    name: str
+    seconds: float
+    failure: str
+    output: str
+
+    @property
+    def area(self) -> str:
+        """The group of Kubernetes that owns the spec, such as `apps`."""
+        found = re.search(r"\[sig-([a-z-]+)\]", self.name)
+        return found[1] if found else "the suite itself"
+
+
+def read(report: Path) -> Iterator[Spec]:
+    """Yields the specs of a report. One that has skipped itself has not passed, nor has a failed set-up."""
+    for spec in json.loads(report.read_text())[0]["SpecReports"] or ():
+        failure, state = spec.get("Failure", {}).get("Message", ""), spec["State"]
+        is_spec, was_chosen = spec["LeafNodeType"] == "It", state != "skipped" or failure
+        if was_chosen and (is_spec or state != "passed"):
+            name = " ".join(
+                [*(spec["ContainerHierarchyTexts"] or ()), spec["LeafNodeText"] or spec["LeafNodeType"]]
+            )
+            why = "" if state == "passed" else failure or state
+            yield Spec(name, spec["RunTime"] / 1e9, why, spec.get("CapturedGinkgoWriterOutput", ""))
+
+
+def summary(specs: Sequence[Spec]) -> str:
+    """Returns the failures, each with its first words, and then the count for each area."""
+    failed = sorted(spec for spec in specs if spec.failure)
+    lines = [f"FAILED {spec.name}\n       {' '.join(spec.failure.split())[:300]}" for spec in failed]
+    run, missed = Counter(spec.area for spec in specs), Counter(spec.area for spec in failed)
+    lines += ["", *(f"{area:<18}{count - missed[area]:>4} of {count}" for area, count in sorted(run.items()))]
+    return "\n".join([*lines, f"{'all':<18}{len(specs) - len(failed):>4} of {len(specs)}"])
