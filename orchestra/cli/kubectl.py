@@ -4,13 +4,11 @@ from collections.abc import Mapping
 from typing import Final
 
 FLAGS: Final[Mapping[str, str]] = {
-    "force-conflicts": "what is applied always wins, so leave it out",
     "kubeconfig": "name the file in ORCHESTRA_CONFIG",
     "kustomize": "let kustomize write the manifests: kustomize build DIR | orchestra apply -f -",
     "prune": "apply deletes nothing: use orchestra delete",
     "record": "use orchestra annotate with kubernetes.io/change-cause=TEXT",
     "version": "use orchestra version",
-    "server-side": "the server always does the merging, so leave it out",
 }
 VERBS: Final[Mapping[str, str]] = {
     "autoscale": "the number of replicas is set with orchestra scale",

@@ -235,7 +235,8 @@ def read_line(
         if command.run is not None:
             _configure_logging(options.v)
         settings = settle(server=options.server, namespace=options.namespace, context=options.context)
-        return Line(command, Session(parsed, settings, out=out, err=err), bool(options.v), errors)
+        session = Session(parsed, settings, verb=name.split()[0], out=out, err=err)
+        return Line(command, session, bool(options.v), errors)
     except BrokenPipeError:
         raise
     except Exception as error:  # noqa: BLE001 - the last place that can turn a defect into a sentence

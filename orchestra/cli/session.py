@@ -42,8 +42,15 @@ class Session:
     """
 
     def __init__(
-        self, parsed: Parsed, settings: Settings, *, out: TextIO | None = None, err: TextIO | None = None
+        self,
+        parsed: Parsed,
+        settings: Settings,
+        *,
+        verb: str = "",
+        out: TextIO | None = None,
+        err: TextIO | None = None,
     ) -> None:
+        self._verb = verb
         self.options: Any = parsed.options
         self.words = parsed.words
         self.trailing = parsed.trailing
@@ -66,10 +73,17 @@ class Session:
             self._client = Client(
                 self.settings.server,
                 credentials=self.credentials,
+                field_manager=self._field_manager,
                 on_warning=lambda text: self.warn(f"Warning: {text}"),
                 **({"deadline_seconds": seconds} if seconds else {}),
             )
         return self._client
+
+    @property
+    def _field_manager(self) -> str:
+        """The name under which writes are recorded. Each verb has its own, as with kubectl."""
+        name = "client-side-apply" if self._verb in ("apply", "diff") else self._verb
+        return getattr(self.options, "field_manager", "") or f"orchestra-{name}".removesuffix("-")
 
     @cached_property
     def credentials(self) -> Credentials:

@@ -6,6 +6,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from orchestra.base.errors import BadRequest, Expired, InternalError
+from orchestra.client.applying import ApplyCalls
 from orchestra.client.backups import BackupCalls
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, UNARY_SECONDS_DEFAULT, Connection
 from orchestra.client.credentials import Credentials, find_credentials, find_server
@@ -37,7 +38,7 @@ _OUTCOMES: dict[int, Outcome] = {
 }
 
 
-class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, UsageCalls):
+class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, UsageCalls):
     """A connection to a cluster, given by one or several masters' addresses: `Client("a:7070,b:7070")`.
 
     It switches to another address when a master cannot be reached. Returned objects belong to the caller, who
@@ -346,7 +347,11 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         Raises: NotFound, Conflict, PreconditionFailed.
         """
         request = api.UpdateScaleRequest(
-            kind=_number(kind), scale=scale, current_replicas=current_replicas, dry_run=dry_run
+            kind=_number(kind),
+            scale=scale,
+            current_replicas=current_replicas,
+            dry_run=dry_run,
+            field_manager=self._field_manager,
         )
         return await self._connection.unary(
             lambda endpoint: endpoint.objects.UpdateScale, request, write=True, timeout=timeout

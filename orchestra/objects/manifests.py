@@ -6,7 +6,7 @@ Works on bytes, from a file, standard input or the network.
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from orchestra.base.errors import Violation
@@ -51,6 +51,8 @@ class ManifestObject:
     obj: kinds.ApiObject
     source: str
     line: int
+    # Its JSON form.
+    data: Any = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,14 +78,17 @@ class _Item:
     path: TreePath
 
 
-def load_documents(data: bytes, source: str, *, by_name: bool = False, strict: bool = True) -> ManifestResult:
+def load_documents(
+    data: bytes, source: str, *, by_name: bool = False, strict: bool = True, partial: bool = False
+) -> ManifestResult:
     """Reads all objects of a text, with any number of documents. Mistakes are returned, never raised.
 
     by_name: the caller needs only kinds, namespaces and names; mistakes elsewhere are not reported.
     Without `strict`, an unknown field is left out with a warning, and is no mistake.
+    partial: an object may be a part of one, for server-side apply. The rules of its kind do not apply.
     Bound: 16 MiB of text, 64 levels, 250,000 values in a document, 100,000 more by aliases, 200 mistakes.
     """
-    loader, budget = _Loader(source, by_name, strict), Budget()
+    loader, budget = _Loader(source, by_name, strict, partial), Budget()
     is_whole = True
     try:
         for document in read_documents(data, budget):
@@ -103,13 +108,14 @@ def load_documents(data: bytes, source: str, *, by_name: bool = False, strict: b
 class _Loader:
     """Collects the objects and mistakes of one source."""
 
-    def __init__(self, source: str, by_name: bool, strict: bool) -> None:
+    def __init__(self, source: str, by_name: bool, strict: bool, partial: bool) -> None:
         self.objects: list[ManifestObject] = []
         self.problems: list[Problem] = []
         self.warnings: list[Problem] = []
         self._source = source
         self._by_name = by_name
         self._strict = strict
+        self._is_whole = not (by_name or partial)
 
     def take(self, document: Document) -> bool:
         """Adds one document. Returns False when there are too many mistakes to go on."""
@@ -195,15 +201,15 @@ class _Loader:
         if obj is None:
             return
         undecoded = [(*item.path, *problem.path) for problem in problems]
-        found = _check_name(obj) if self._by_name else validate_create(_as_created(obj))
+        found = validate_create(_as_created(obj)) if self._is_whole else _check_name(obj)
         violations = [each for each in found if not each.lenient]
         for violation in violations:
             path = (*item.path, *_steps(violation.path))
             if not undecoded or _is_independent(root, path, violation, undecoded):
                 self._add(root.line_at(path), render_path(path), violation.message)
         if not violations and not problems and is_valid:
-            self.objects.append(ManifestObject(obj, self._source, item.node.line))
-            warnings = [] if self._by_name else found + warnings_of(obj)
+            self.objects.append(ManifestObject(obj, self._source, item.node.line, item.data))
+            warnings = found + warnings_of(obj) if self._is_whole else []
             for warning in warnings[: PROBLEMS_MAX - len(self.warnings)]:
                 path = (*item.path, *_steps(warning.path))
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), warning.message))

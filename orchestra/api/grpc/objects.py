@@ -22,12 +22,16 @@ from orchestra.objects.generic.lifecycle import check_has
 from orchestra.objects.kinds import POD, ApiObject, Kind, kind_numbered, unwrap, wrap
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta, policy
-from orchestra.store.objects import ObjectBatch, ObjectStore
+from orchestra.security.access.calls import CALLER
+from orchestra.store.objects import ObjectBatch, ObjectStore, WriteOptions
+from orchestra.store.objects.encoding import public
+from orchestra.store.objects.patching import parse_patch
 
 # Half of a response's limit, so that one more object of the largest size still fits.
 LIST_BYTES_MAX: Final = RESPONSE_BYTES_MAX // 2
 WATCH_RESPONSE_BYTES: Final = 1024 * 1024
 BOOKMARK_SECONDS: Final = 5.0
+_MANAGER_CHARS_MAX: Final = 128
 
 _PATCH_TYPES: Final = {
     api.PatchRequest.MERGE: "merge",
@@ -90,8 +94,10 @@ class ObjectsService:
                     yield response
 
     async def Create(self, request: api.CreateRequest, context: Context) -> Any:
-        created = await self._objects.create(requested_object(request.object), dry_run=request.dry_run)
-        return envelope_of(created)
+        created = await self._objects.create(
+            requested_object(request.object), dry_run=request.dry_run, how=_how(request)
+        )
+        return envelope_of(public(created))
 
     async def Update(self, request: api.UpdateRequest, context: Context) -> Any:
         return await self._update(request, request.subresource)
@@ -104,14 +110,19 @@ class ObjectsService:
             requested_object(request.object),
             subresource=subresource,
             dry_run=request.dry_run,
+            how=_how(request),
         )
-        return envelope_of(updated)
+        return envelope_of(public(updated))
 
     async def Patch(self, request: api.PatchRequest, context: Context) -> Any:
         kind = requested_kind(request.kind)
+        if request.type == api.PatchRequest.APPLY:
+            return envelope_of(public(await self._server_apply(kind, request)))
+        if request.force:
+            raise BadRequest("force is only for a patch of the type APPLY")
         patch_type = _PATCH_TYPES.get(request.type)
         if patch_type is None:
-            raise BadRequest("the patch's type is not given: one of MERGE, JSON, STRATEGIC")
+            raise BadRequest("the patch's type is not given: one of MERGE, JSON, STRATEGIC, APPLY")
         patched = await self._objects.patch(
             kind,
             _scope(kind, request.namespace),
@@ -120,14 +131,30 @@ class ObjectsService:
             request.patch,
             subresource=request.subresource,
             dry_run=request.dry_run,
+            how=_how(request),
         )
-        return envelope_of(patched)
+        return envelope_of(public(patched))
+
+    async def _server_apply(self, kind: Kind, request: api.PatchRequest) -> ApiObject:
+        if not request.field_manager:
+            raise BadRequest("a patch of the type APPLY needs a field_manager")
+        applied, _ = await self._objects.server_apply(
+            kind,
+            _scope(kind, request.namespace),
+            request.name,
+            parse_patch(request.patch),
+            force=request.force,
+            subresource=request.subresource,
+            dry_run=request.dry_run,
+            how=_how(request),
+        )
+        return applied
 
     async def Apply(self, request: api.ApplyRequest, context: Context) -> Any:
         applied, outcome = await self._objects.apply(
-            requested_object(request.object), dry_run=request.dry_run
+            requested_object(request.object), dry_run=request.dry_run, how=_how(request)
         )
-        return api.ApplyResponse(object=wrap(applied), outcome=_OUTCOMES[outcome])
+        return api.ApplyResponse(object=wrap(public(applied)), outcome=_OUTCOMES[outcome])
 
     async def Delete(self, request: api.DeleteRequest, context: Context) -> Any:
         kind = requested_kind(request.kind)
@@ -135,13 +162,13 @@ class ObjectsService:
             kind, _scope(kind, request.namespace), request.name, _options(request)
         )
         deleted = await shown_after_delete(kind, deleted)
-        return api.DeleteResponse(object=wrap(deleted), removed=removed)
+        return api.DeleteResponse(object=wrap(public(deleted)), removed=removed)
 
     async def Evict(self, request: policy.Eviction, context: Context) -> api.DeleteResponse:
         namespace, name = request.metadata.namespace, request.metadata.name
         pod, removed = await self._objects.evict(namespace, name, request.deleteOptions)
         pod = await shown_if_readable(POD, pod)
-        return api.DeleteResponse(object=wrap(pod), removed=removed)
+        return api.DeleteResponse(object=wrap(public(pod)), removed=removed)
 
     async def DeleteCollection(self, request: api.DeleteCollectionRequest, context: Context) -> Any:
         kind = requested_kind(request.kind)
@@ -158,7 +185,11 @@ class ObjectsService:
     async def UpdateScale(self, request: api.UpdateScaleRequest, context: Context) -> autoscaling.Scale:
         current = request.current_replicas if request.HasField("current_replicas") else None
         return await self._objects.update_scale(
-            requested_kind(request.kind), request.scale, current_replicas=current, dry_run=request.dry_run
+            requested_kind(request.kind),
+            request.scale,
+            current_replicas=current,
+            dry_run=request.dry_run,
+            how=_how(request),
         )
 
 
@@ -204,6 +235,12 @@ def requested_kind(number: int) -> Kind:
     if number == api.KIND_UNSPECIFIED:
         raise BadRequest("the request names no kind: set kind to a value of orchestra.api.v1.Kind")
     return kind_numbered(number)
+
+
+def _how(request: Any) -> WriteOptions:
+    """The options of a write. Earlier releases took any field manager, so an unfit name is cut to fit."""
+    manager = "".join(filter(str.isprintable, request.field_manager[:_MANAGER_CHARS_MAX]))
+    return WriteOptions(manager or "unknown", warn=CALLER.get().warn)
 
 
 def _scope(kind: Kind, namespace: str) -> str:

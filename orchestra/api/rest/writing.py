@@ -97,7 +97,7 @@ class Writing:
             raise BadRequest(f"error strict decoding YAML: {', '.join(remarks)}")
         for remark in remarks if how.unknown_fields == "Warn" else ():
             call.warn(remark)
-        return await self._objects.server_apply(  # type: ignore[attr-defined, no-any-return]
+        return await self._objects.server_apply(
             *named, tree, force=query.flag("force"), subresource=target.subresource, dry_run=dry_run, how=how
         )
 

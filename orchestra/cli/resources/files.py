@@ -2,8 +2,9 @@
 
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from orchestra.base.errors import Reported, UsageError
 from orchestra.objects.kinds import NAMESPACE, ApiObject, kind_of
@@ -22,6 +23,8 @@ class Loaded:
     objects: list[ApiObject]
     problems: list[str]
     warnings: list[str]
+    # The JSON form of each object as it is written, by the object's id().
+    manifests: dict[int, Any] = field(default_factory=dict)
 
 
 def expand(names: Sequence[str], recursive: bool = False) -> Iterator[str]:
@@ -68,12 +71,17 @@ def read_bytes(name: str) -> bytes:
 
 
 def load(
-    names: Sequence[str], *, recursive: bool = False, by_name: bool = False, validate: str = "strict"
+    names: Sequence[str],
+    *,
+    recursive: bool = False,
+    by_name: bool = False,
+    validate: str = "strict",
+    partial: bool = False,
 ) -> Loaded:
     """Loads the objects and the mistakes of all files.
 
     by_name: the caller needs only kinds, namespaces and names; mistakes elsewhere are not reported.
-    `validate` is the value of --validate.
+    `validate` is the value of --validate. partial: a manifest need not be a whole object.
     Raises: Reported, with the mistakes, for a file that could not be read to its end.
     """
     loaded = Loaded([], [], [])
@@ -84,7 +92,10 @@ def load(
         validate = "strict"
     for name in expand(names, recursive):
         source = "standard input" if name == "-" else name
-        result = load_documents(read_bytes(name), source, by_name=by_name, strict=validate in _STRICT)
+        result = load_documents(
+            read_bytes(name), source, by_name=by_name, strict=validate in _STRICT, partial=partial
+        )
+        loaded.manifests.update((id(found.obj), found.data) for found in result.objects)
         loaded.objects.extend(found.obj for found in result.objects)
         loaded.problems.extend(map(str, result.problems))
         loaded.warnings.extend(f"Warning: {warning}" for warning in result.warnings)

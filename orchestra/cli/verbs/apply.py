@@ -2,7 +2,6 @@
 
 from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Unavailable, UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
 from orchestra.cli.flags import (
     DRY_RUN,
     FIELD_MANAGER,
@@ -14,31 +13,22 @@ from orchestra.cli.flags import (
     VALIDATE,
     Flag,
 )
+from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, refusal
 from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.files import load, namespaces_first, set_namespaces
-from orchestra.cli.resources.finding import filenames
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SERVICE, ApiObject, kind_of
-from orchestra.objects.selectors import parse_label_selector
 
 
 async def _apply(session: Session) -> int:
-    session.take_no_words()
-    if not filenames(session):
-        raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = Changes(session)
-    loaded = load(filenames(session), recursive=session.options.recursive, validate=session.options.validate)
+    applier = Applier(session)
+    loaded, objects = applier.loaded, applier.objects
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to apply")
     failed = list(loaded.problems)
-    objects = namespaces_first(loaded.objects)
-    set_namespaces(objects, session.settings.namespace, session.settings.namespace_given)
-    if session.options.selector:
-        selector = parse_label_selector(session.options.selector)
-        objects = [obj for obj in objects if selector.matches(obj.metadata.labels)]
     session.warn_all((*loaded.warnings, *failed))
     for obj in objects:
-        failed += await _one(session, changes, obj)
+        failed += await _one(session, applier, changes, obj)
     changes.finish()
     if session.options.wait and not (failed or changes.client_only or changes.server_only):
         from orchestra.client.waiting.readiness import wait_for_object
@@ -51,7 +41,7 @@ async def _apply(session: Session) -> int:
     return 1 if failed else 0
 
 
-async def _one(session: Session, changes: Changes, obj: ApiObject) -> list[str]:
+async def _one(session: Session, applier: Applier, changes: Changes, obj: ApiObject) -> list[str]:
     """Applies one object. Returns the error lines, which are printed."""
     kind = kind_of(obj)
     if not obj.metadata.name:
@@ -66,13 +56,13 @@ async def _one(session: Session, changes: Changes, obj: ApiObject) -> list[str]:
                 except NotFound:
                     changes.report(obj, "created")
                 return []
-            answer, outcome = await session.client.apply(obj, dry_run=changes.server_only)
+            answer, outcome = await applier.apply(obj, dry_run=changes.server_only)
             changes.report(answer, outcome)
             return []
         except ApiError as error:
             if isinstance(error, Unavailable | DeadlineExceeded):
                 raise
-            lines = sentences(error)
+            lines = refusal(error)
     session.warn_all(lines)
     return lines
 
@@ -91,6 +81,8 @@ COMMANDS = (
             OUTPUT,
             MANAGED_FIELDS,
             FIELD_MANAGER,
+            SERVER_SIDE,
+            FORCE_CONFLICTS,
             Flag("wait", "Wait until workloads, pods and services are ready.", shape="bool"),
             Flag("timeout", "How long --wait waits for each object; 0: two minutes.", shape="duration"),
             Flag(
@@ -108,6 +100,8 @@ COMMANDS = (
         cat web.yaml | orchestra apply -f -
         # Validate on the server, and store nothing
         orchestra apply -f web.yaml --dry-run=server
+        # Own the manifest's fields under a name, and stop at fields that others own
+        orchestra apply --server-side --field-manager=ci -f web.yaml
         """,
         _apply,
     ),

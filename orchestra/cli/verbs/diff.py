@@ -23,14 +23,12 @@ from orchestra.base.errors import (
 )
 from orchestra.base.systems import command_words, file_name_for
 from orchestra.cli.command import Command
-from orchestra.cli.errors import sentences
-from orchestra.cli.flags import FILENAME, MANAGED_FIELDS, RECURSIVE, SELECTOR
+from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, RECURSIVE, SELECTOR
 from orchestra.cli.printing.structured import manifest
-from orchestra.cli.resources.files import load, namespaces_first, set_namespaces
-from orchestra.cli.resources.finding import filenames, scope
+from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, refusal
+from orchestra.cli.resources.finding import scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SECRET, ApiObject, kind_of
-from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.syntax.yaml_writer import yaml_text
 
 DIFFERENT, FAILED = 1, 2
@@ -81,24 +79,16 @@ async def _diff(session: Session) -> int:
 
 
 async def _compare(session: Session) -> int:
-    session.take_no_words()
-    if not filenames(session):
-        raise UsageError("must specify -f: a file, a folder, or - for standard input")
-    loaded = load(filenames(session), recursive=session.options.recursive)
-    objects = namespaces_first(loaded.objects)
-    set_namespaces(objects, session.settings.namespace, session.settings.namespace_given)
-    if session.options.selector:
-        selector = parse_label_selector(session.options.selector)
-        objects = [obj for obj in objects if selector.matches(obj.metadata.labels)]
-    session.warn_all(loaded.problems)
-    failed, pairs = bool(loaded.problems), []
-    for obj in objects:
+    applier = Applier(session)
+    session.warn_all(applier.loaded.problems)
+    failed, pairs = bool(applier.loaded.problems), []
+    for obj in applier.objects:
         try:
-            live, merged = await _states(session, obj)
+            live, merged = await _states(session, applier, obj)
         except (Unavailable, DeadlineExceeded):
             raise
         except ApiError as error:
-            session.warn_all(sentences(error))
+            session.warn_all(refusal(error))
             failed = True
             continue
         before, after = compared(live, merged, managed_fields=session.options.show_managed_fields)
@@ -116,7 +106,7 @@ async def _compare(session: Session) -> int:
     return FAILED if failed else DIFFERENT if pairs else 0
 
 
-async def _states(session: Session, obj: ApiObject) -> tuple[ApiObject | None, ApiObject]:
+async def _states(session: Session, applier: Applier, obj: ApiObject) -> tuple[ApiObject | None, ApiObject]:
     """The live object, None if there is none, and the object as apply would leave it.
 
     It reads again when another client has changed the object between the two requests.
@@ -129,7 +119,7 @@ async def _states(session: Session, obj: ApiObject) -> tuple[ApiObject | None, A
             live = await session.client.get(kind, scope(kind, obj.metadata.namespace), obj.metadata.name)
         except NotFound:
             live = None
-        merged, _ = await session.client.apply(obj, dry_run=True)
+        merged, _ = await applier.apply(obj, dry_run=True)
         if live is None or live.metadata.resourceVersion == merged.metadata.resourceVersion:
             break
     return live, merged
@@ -162,10 +152,11 @@ COMMANDS = (
         "Show what apply would change. Exits with 1 if there are differences, with 2 on errors. "
         "$ORCHESTRA_EXTERNAL_DIFF or $KUBECTL_EXTERNAL_DIFF names a program to compare with.",
         "-f FILENAME [options]",
-        (FILENAME, RECURSIVE, SELECTOR, MANAGED_FIELDS),
+        (FILENAME, RECURSIVE, SELECTOR, MANAGED_FIELDS, FIELD_MANAGER, SERVER_SIDE, FORCE_CONFLICTS),
         """
         orchestra diff -f web.yaml
         cat web.yaml | orchestra diff -f -
+        orchestra diff --server-side -f web.yaml
         """,
         _diff,
     ),

@@ -9,7 +9,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, FILENAME, OUTPUT, RECURSIVE, SELECTOR, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, FILENAME, OUTPUT, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.descriptions import text_of
 from orchestra.cli.printing.output import output_of
 from orchestra.cli.printing.tabs import align
@@ -244,7 +244,7 @@ def _restart_patch(session: Session) -> object:
 
 _SOME = (FILENAME, RECURSIVE, SELECTOR)
 _USAGE = "(TYPE NAME | TYPE/NAME) [options]"
-_CHANGING = (*_SOME, DRY_RUN, OUTPUT)
+_CHANGING = (*_SOME, DRY_RUN, FIELD_MANAGER, OUTPUT)
 
 COMMANDS = (
     Command(

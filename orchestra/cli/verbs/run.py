@@ -2,7 +2,7 @@
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
-from orchestra.cli.flags import DRY_RUN, MANAGED_FIELDS, OUTPUT, QUIET, Flag
+from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, QUIET, Flag
 from orchestra.cli.resources import generated
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
@@ -93,6 +93,7 @@ COMMANDS = (
                 shape="bool",
             ),
             DRY_RUN,
+            FIELD_MANAGER,
             Flag("env", "A variable of the container's environment (NAME=value).", shape="array"),
             Flag("image", "The image to run; without one the command runs from the node's files."),
             Flag("labels", "Labels of the pod (k=v,k=v; default: run=NAME).", "l"),

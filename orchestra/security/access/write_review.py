@@ -40,6 +40,7 @@ from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Operation, Plugin, Request
+from orchestra.store.objects.encoding import public
 
 # The single rights that one role of somebody who is no cluster-admin may have. `admin` has about 400.
 _RIGHTS_MAX: Final = 5000
@@ -79,7 +80,7 @@ class AuditedObject(_CallerPlugin):
 
     async def admit(self, request: Request) -> None:
         if self._gate.audit.level == REQUEST:
-            CALLER.get().annotate("requestObject", to_manifest(request.obj))
+            CALLER.get().annotate("requestObject", to_manifest(public(request.obj)))
 
 
 class RightToCreate(_CallerPlugin):

@@ -17,7 +17,7 @@ from orchestra.store.objects.admission.contract import Operation, Plugin
 from orchestra.store.objects.admission.facts import Facts
 from orchestra.store.objects.committing import Committer, WriteConflict, Written
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.managers import record_managers
+from orchestra.store.objects.managers import Managers
 from orchestra.store.objects.operations import Write
 
 # For this many combinations of kind, operation and subresource the chain keeps which plugins want them.
@@ -33,8 +33,15 @@ class Chain:
     """Takes one attempt of a write from the wanted object to the store."""
 
     def __init__(
-        self, plugins: Sequence[Plugin], facts: Facts, committer: Committer, store: GuardedStore, clock: Clock
+        self,
+        plugins: Sequence[Plugin],
+        managers: Managers,
+        facts: Facts,
+        committer: Committer,
+        store: GuardedStore,
+        clock: Clock,
     ) -> None:
+        self._managers = managers
         self._facts = facts
         self._committer = committer
         self._store = store
@@ -69,7 +76,7 @@ class Chain:
     async def _steps(self, request: Write, kv: KeyValue | None) -> Written | WriteConflict:
         plugins = self._chosen(request.kind, request.operation, request.subresource)
         request.set_defaults()
-        record_managers(request)
+        self._managers.record(request)
         for plugin in plugins.mutating:
             await plugin.mutate(request)
         if not request.prepare(self._clock.wall_ns()):

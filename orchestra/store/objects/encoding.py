@@ -4,6 +4,9 @@ A stored object has no metadata.resourceVersion: it is the key's mod revision. S
 decode it: the revision is inserted into the encoded metadata. (Appending a second `metadata` field would be
 simpler, and protobuf merges it, but some clients, like protobuf.js, keep the last one only and lose the
 name.)
+
+Stored and decoded objects have their managed fields packed (`orchestra.objects.ownership.packing`). Encoded
+objects that are sent have them expanded, and `public` does the same for a decoded one.
 """
 
 from collections import OrderedDict
@@ -12,7 +15,9 @@ from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import InternalError
 from orchestra.base.varint import read_varint, varint
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import SECRET, ApiObject, Kind
+from orchestra.objects.ownership.packing import MARK, encoded_entries, expanded, pack_of
 from orchestra.store.mvcc.model import KeyValue
 
 # The size of the cache, counted in encoded objects; decoded ones take about seven times as much memory.
@@ -28,8 +33,8 @@ _RESOURCE_VERSION_TAG = 0x32
 _FIELD_HEADS = tuple(bytes((_RESOURCE_VERSION_TAG, digits)) for digits in range(21))
 
 
-def with_revision(kind: Kind, key: bytes, value: bytes, revision: int) -> bytes:
-    """The encoded object with its resourceVersion.
+def with_revision(kind: Kind, key: bytes, value: bytes, revision: int, *, packed: bool = False) -> bytes:
+    """The encoded object with its resourceVersion, and unless `packed` with Kubernetes' managed fields.
 
     Raises: InternalError for bytes that do not begin with metadata: Orchestra did not write them.
     """
@@ -48,8 +53,11 @@ def with_revision(kind: Kind, key: bytes, value: bytes, revision: int) -> bytes:
     end = start + size
     if value[0] != _METADATA_TAG or end > len(value):
         raise _foreign(kind, key)
+    metadata = value[start:end]
+    if value[end - 1] == MARK and not packed:
+        metadata = expanded(metadata)
     # At the end of metadata, where it overrides a resourceVersion that another program stored.
-    return b"".join((_METADATA, varint(size + len(field)), value[start:end], field, value[end:]))
+    return b"".join((_METADATA, varint(len(metadata) + len(field)), metadata, field, value[end:]))
 
 
 class UnreadableObject(InternalError):
@@ -88,7 +96,13 @@ def encoded(kind: Kind, kv: KeyValue) -> bytes:
 
 def public(obj: ApiObject) -> ApiObject:
     """A decoded object as a door sends it: with its managed fields in Kubernetes' form."""
-    return obj
+    pack = pack_of(obj.metadata)
+    if not pack:
+        return obj
+    shown = copy_of(obj)
+    shown.metadata.ClearField("managedFields")
+    shown.metadata.MergeFromString(encoded_entries(pack))
+    return shown
 
 
 def stored(obj: ApiObject) -> bytes:
@@ -127,7 +141,7 @@ class Decoder:
             self._objects.move_to_end((key, revision))
             return found[0]
         try:
-            obj = kind.message.FromString(with_revision(kind, key, value, revision))
+            obj = kind.message.FromString(with_revision(kind, key, value, revision, packed=True))
         except DecodeError as error:
             raise _foreign(kind, key) from error
         self.decoded += 1

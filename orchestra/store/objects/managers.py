@@ -1,9 +1,45 @@
-"""The chain's step that records who manages which field."""
+"""The chain's step that records who manages which field. `orchestra.objects.ownership` decides that."""
 
-from orchestra.store.objects.admission.contract import Request
+from orchestra.base.clock import Clock
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.kinds import Kind
+from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.ownership import recording
+from orchestra.objects.ownership.scopes import Scope
+from orchestra.store.objects.operations import Create, Update, Write
+from orchestra.store.objects.options import WriteOptions
 
 
-def record_managers(request: Request) -> None:
-    """Sets the managed fields of `request.obj`, which has its defaults and nothing yet of admission."""
-    if request.old is None:
-        request.obj.metadata.ClearField("managedFields")
+class Managers:
+    """Tells the rules of ownership in which form and at what time a write is made."""
+
+    def __init__(self, kinds: Registry, clock: Clock) -> None:
+        self._kinds = kinds
+        self._clock = clock
+
+    def record(self, request: Write) -> None:
+        """Sets `request.managers` by its object, which has its defaults and nothing yet of admission.
+
+        An apply brings its managers along. Deletes, bindings and allocations leave them as they are.
+        """
+        if request.managers is None and isinstance(request, Create | Update):
+            scope = self.scope(request.kind, request.subresource, request.how)
+            request.managers = recording.pack_after(scope, request.obj, request.old)
+
+    def scope(self, kind: Kind, subresource: str, how: WriteOptions) -> Scope:
+        """The scope of a write that is made now."""
+        return Scope(
+            how.manager,
+            how.view or self.form(kind, kind.api_version) or Resource(kind),
+            subresource,
+            self._clock.wall_ns() // NS_PER_SECOND,
+            lambda api_version: self.form(kind, api_version),
+            writes_metadata=how.strict or subresource in ("", "scale"),
+        )
+
+    def form(self, kind: Kind, api_version: str) -> Resource | None:
+        """The form in which a kind is served in one version; None if it is not."""
+        group, _, version = api_version.rpartition("/")
+        found = self._kinds.find(group, version, kind.plural)
+        return found if found is not None and found.stored is kind else None

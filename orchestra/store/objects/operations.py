@@ -14,6 +14,7 @@ from orchestra.objects.generic.validation import (
     validate_update,
     warnings_of,
 )
+from orchestra.objects.ownership import recording
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
 
 
@@ -66,6 +67,7 @@ class Create(Write):
         self.obj = lifecycle.prepare_create(
             self.obj, now_ns=now_ns, uid=self.uid, name_suffix=self.name_suffix
         )
+        recording.settle(self.obj, None, self.managers or b"")
         return True
 
     def violations(self) -> list[Violation]:
@@ -97,6 +99,7 @@ class Update(Write):
         self.obj = lifecycle.prepare_update(wanted, old, subresource=part, now_ns=now_ns)
         if part and self.how.strict:
             strict.write_metadata(self.obj, wanted.metadata, part)
+        recording.settle(self.obj, old, self.managers or b"")
         self.removes = lifecycle.finalizers_done(self.obj)
         return bool(self.obj != old)
 

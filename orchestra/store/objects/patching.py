@@ -21,14 +21,15 @@ from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.patches import json_patch, load_patch, merge_patch, strategic_merge, three_way
 from orchestra.objects.strategies.secret import fold_string_data
 from orchestra.objects.workloads.templates import forget_copied_requests
 from orchestra.pb import core
+from orchestra.store.objects.encoding import public
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.scaling import check_scalable, scale_of, scaled
 
-LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 # The longest last-applied annotation: all annotations together may have 256 KiB.
 LAST_APPLIED_LENGTH_MAX = 64 * 1024
 # Longer strings are left out of an annotation that would be too long.
@@ -121,7 +122,7 @@ def _patched(
     repeated: Sequence[str],
 ) -> ApiObject:
     """type_: the apiVersion and the kind of `old`."""
-    shown = {"apiVersion": type_[0], "kind": type_[1], **to_json(old, fill_required=patch_type == "json")}
+    shown = {"apiVersion": type_[0], "kind": type_[1], **_as_patched(old, patch_type)}
     if patch_type == "json":
         # A JSON patch addresses the object as `get` prints it, and may address an empty spec or status.
         for part in ("spec", "status"):
@@ -136,6 +137,9 @@ def _patched(
         raise BadRequest(f'unknown patch type "{patch_type}": use one of {", ".join(PATCH_TYPES)}')
     if isinstance(body, dict):
         body = dict(body)
+        if isinstance(metadata := body.get("metadata"), dict) and metadata.get("managedFields") == []:
+            # Both forms remove the managed fields, and a message cannot tell the first from no list.
+            body["metadata"] = {**metadata, "managedFields": [{}]}
         if (body.pop("apiVersion", None) or type_[0], body.pop("kind", None) or type_[1]) != type_:
             raise BadRequest(f"a patch must not change apiVersion or kind of a {type_[1]}")
     decoded = decode(type(old), body, strict=how.unknown_fields != "Ignore")
@@ -144,6 +148,15 @@ def _patched(
     if how.strict:
         clear_zeros(decoded.message)
     return decoded.message
+
+
+def _as_patched(old: ApiObject, patch_type: str) -> dict[str, Any]:
+    """The JSON that a patch changes. Only a JSON patch can read managed fields; the others replace them."""
+    if patch_type == "json":
+        return to_json(public(old))
+    shown = to_json(old, fill_required=False)
+    shown.get("metadata", {}).pop("managedFields", None)
+    return shown
 
 
 def _judge(

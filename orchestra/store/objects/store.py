@@ -15,16 +15,16 @@ from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import scaling
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.namespaces import PERMANENT
+from orchestra.store.objects.applying import ApplyingWriter
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.feeds import Feeds
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import Encoded, EncodedPage, Filter, Page
 from orchestra.store.objects.watch import ObjectWatch
-from orchestra.store.objects.writing import Writer
 
 
-class ObjectStore(Writer):
+class ObjectStore(ApplyingWriter):
     """Typed objects: get, list and watch, and the verbs of `Writer`.
 
     Returned objects are shared: copy one before changing it. Their metadata.resourceVersion is the key's mod
@@ -50,7 +50,12 @@ class ObjectStore(Writer):
         self.kinds = kinds or Registry()
         self._plugins = plugins
         super().__init__(
-            GuardedStore(store, guards), decoder or Decoder(), clock, rng or random.Random(), plugins
+            GuardedStore(store, guards),
+            decoder or Decoder(),
+            clock,
+            rng or random.Random(),
+            plugins,
+            self.kinds,
         )
         self._feeds = Feeds(store, self.decoder)
 

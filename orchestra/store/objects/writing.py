@@ -12,6 +12,7 @@ from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, Internal
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.kinds import EVENT, POD, SERVICE, ApiObject, Kind, kind_of
+from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import autoscaling, core, meta
@@ -27,6 +28,7 @@ from orchestra.store.objects.encoding import Decoder, UnreadableObject, stored
 from orchestra.store.objects.evicting import BY_API, Cause, Evictor
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import Filter, Lister
+from orchestra.store.objects.managers import Managers
 from orchestra.store.objects.node_ports import NodePorts
 from orchestra.store.objects.operations import Allocate, Bind, Create, Delete, Update
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
@@ -47,6 +49,7 @@ class Writer:
         clock: Clock,
         rng: random.Random,
         plugins: Sequence[Plugin],
+        kinds: Registry,
     ) -> None:
         self.clock = clock
         self.rng = rng
@@ -57,7 +60,8 @@ class Writer:
         self._cluster_ips = ClusterIps(store, decoder, rng, self._with_identity)
         self._committer = Committer(store, decoder, clock, rng)
         built_in = admission.built_in(self._facts, NodePorts(store, rng), self._cluster_ips)
-        self._chain = Chain((*built_in, *plugins), self._facts, self._committer, store, clock)
+        self._managers = Managers(kinds, clock)
+        self._chain = Chain((*built_in, *plugins), self._managers, self._facts, self._committer, store, clock)
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
         self._evictor = Evictor(store, decoder, clock)
 

@@ -43,6 +43,8 @@ class Request:
     how: WriteOptions = DEFAULT_OPTIONS
     # The options of a delete.
     options: meta.DeleteOptions | None = None
+    # The packed managed fields that a create or an update stores. They enter `obj` after `Plugin.mutate`.
+    managers: bytes | None = None
     # What the write's transaction takes, frees and relies on. Plugins add to it.
     claims: Claims = NO_CLAIMS
     # Whether the write removes the object from the store: a delete may not, and an update may. It is known

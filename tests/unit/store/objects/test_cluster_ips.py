@@ -149,7 +149,8 @@ async def test_a_health_check_port_is_a_node_port(objects):
 
 async def test_the_clusters_ranges_stay_valid(objects):
     made = await objects.create(default_cidr())
-    assert await objects.update(service_cidr("kubernetes", "10.96.0.0/16")) == made
+    updated = await objects.update(service_cidr("kubernetes", "10.96.0.0/16"))
+    assert (updated.metadata.annotations, updated.spec) == (made.metadata.annotations, made.spec)
     with pytest.raises(Forbidden, match="holds the cluster's ranges"):
         await objects.delete(SERVICE_CIDR, "", "kubernetes")
     with pytest.raises(Forbidden, match="overlaps the pod range"):

@@ -59,6 +59,6 @@ async def test_foreign_data_is_refused_with_its_key(
     with pytest.raises(InternalError, match=foreign):
         await objects.get_encoded(kinds.POD, "default", "x")
     with pytest.raises(InternalError, match=foreign):
-        await objects.list_encoded(kinds.POD)
+        list((await objects.list_encoded(kinds.POD)).items)
     with pytest.raises(InternalError, match=foreign):
         await objects.get(kinds.POD, "default", "x")

@@ -1,0 +1,81 @@
+"""What `apply` and `diff` share: the manifests of -f, and the two ways to apply one."""
+
+from typing import Any, Final
+
+from orchestra.base.errors import ApiError, Conflict, UsageError
+from orchestra.cli.errors import sentences
+from orchestra.cli.flags import Flag
+from orchestra.cli.resources.files import Loaded, load, namespaces_first, set_namespaces
+from orchestra.cli.resources.finding import filenames
+from orchestra.cli.session import Session
+from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.selectors import parse_label_selector
+
+SERVER_SIDE: Final = Flag(
+    "server-side",
+    "Record who owns each field, and refuse to change those of other managers. A manifest may be partial.",
+    shape="bool",
+)
+FORCE_CONFLICTS: Final = Flag(
+    "force-conflicts", "With --server-side: take fields from their other managers.", shape="bool"
+)
+
+_ADVICE: Final = (
+    "These fields have other managers. There are three ways on:",
+    "* To take the fields over, repeat the command with --force-conflicts.",
+    "* To leave them to their managers, remove them from the manifest.",
+    "* To share them, give them their present values in the manifest.",
+)
+
+
+class Applier:
+    """The objects that a command line names, in the order in which they are applied."""
+
+    def __init__(self, session: Session) -> None:
+        """Reads the files. Raises: UsageError, Reported."""
+        options = session.options
+        session.take_no_words()
+        if options.force_conflicts and not options.server_side:
+            raise UsageError("--force-conflicts only works with --server-side")
+        if options.server_side and getattr(options, "dry_run", "") == "client":
+            raise UsageError(
+                "--dry-run=client doesn't work with --server-side (did you mean --dry-run=server instead?)"
+            )
+        if not filenames(session):
+            raise UsageError("must specify -f: a file, a folder, or - for standard input")
+        self._session = session
+        self.loaded: Loaded = load(
+            filenames(session),
+            recursive=options.recursive,
+            validate=getattr(options, "validate", "strict"),
+            partial=options.server_side,
+        )
+        self.objects = namespaces_first(self.loaded.objects)
+        set_namespaces(self.objects, session.settings.namespace, session.settings.namespace_given)
+        if options.selector:
+            selector = parse_label_selector(options.selector)
+            self.objects = [obj for obj in self.objects if selector.matches(obj.metadata.labels)]
+
+    async def apply(self, obj: ApiObject, *, dry_run: bool) -> tuple[ApiObject, str]:
+        """Applies one of the objects. Returns the result, and the word that says what happened."""
+        client, options = self._session.client, self._session.options
+        if not options.server_side:
+            return await client.apply(obj, dry_run=dry_run)
+        # The manifest as it is written: a message has no room for null, or for an empty list.
+        manifest: dict[str, Any] = self.loaded.manifests[id(obj)]
+        if kind_of(obj).namespaced:
+            manifest = {**manifest, "metadata": {**manifest["metadata"], "namespace": obj.metadata.namespace}}
+        answer = await client.server_apply(
+            manifest,
+            force=options.force_conflicts,
+            field_manager=options.field_manager or "orchestra",
+            dry_run=dry_run,
+        )
+        return answer, "serverside-applied"
+
+
+def refusal(error: ApiError) -> list[str]:
+    """The lines for an apply that failed, with the ways out of a conflict between managers."""
+    if isinstance(error, Conflict) and error.violations:
+        return [f"error: {error.message}", *_ADVICE]
+    return sentences(error)

@@ -1,0 +1,65 @@
+"""Managed fields of the scale subresource: a Scale has the entries of those who own its object's replicas."""
+
+from typing import Any, Final
+
+from orchestra.objects.ownership import sets
+from orchestra.objects.ownership.entries import Entries, Entry, Owner
+from orchestra.objects.ownership.scopes import Scope
+from orchestra.pb import autoscaling
+
+_REPLICAS: Final = sets.named("spec.replicas")
+
+
+class _ScaleForm:
+    """A Scale as the only form of a kind of its own."""
+
+    api_version = "autoscaling/v1"
+    kind = "Scale"
+    message = autoscaling.Scale
+
+    def from_stored(self, obj: Any) -> Any:
+        return obj
+
+    def to_stored(self, obj: Any) -> Any:
+        return obj
+
+
+SCALE: Final = _ScaleForm()
+
+
+def scope_of_scale(scope: Scope) -> Scope:
+    """The scope in which the Scale of an object is written."""
+    return scope._replace(form=SCALE, form_of=lambda _: None)
+
+
+def scale_with(replicas: int) -> autoscaling.Scale:
+    """As much of a Scale as can be owned. Its JSON leaves out zero replicas, so that nobody owns those."""
+    return autoscaling.Scale(spec=autoscaling.ScaleSpec(replicas=replicas or None))
+
+
+def _in(version: str, owner: Owner) -> Owner:
+    return owner._replace(api_version=owner.api_version and version)
+
+
+def to_scale(entries: Entries) -> Entries:
+    """The entries of an object's Scale."""
+    return {
+        _in(SCALE.api_version, owner): Entry(SCALE.api_version, _REPLICAS, entry.seconds)
+        for owner, entry in entries.items()
+        if sets.intersection(_REPLICAS, entry.fields)
+    }
+
+
+def from_scale(scope: Scope, entries: Entries, of_scale: Entries) -> Entries:
+    """An object's entries, in which the replicas belong to those who own them in its Scale."""
+    version = scope.form.api_version
+    owners = [_in(version, owner) for owner in to_scale(of_scale)]
+    found = {
+        owner: entry if owner in owners else entry.owning(sets.difference(entry.fields, _REPLICAS))
+        for owner, entry in entries.items()
+    }
+    for owner in owners:
+        # As in Kubernetes, such an entry has no time.
+        entry = found.get(owner, Entry(version, {}))
+        found[owner] = entry.owning(sets.union(entry.fields, _REPLICAS))
+    return {owner: entry for owner, entry in found.items() if entry.fields}

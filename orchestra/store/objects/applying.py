@@ -1,0 +1,112 @@
+"""Server-side apply as a verb of the store."""
+
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound
+from orchestra.objects.generic import lifecycle
+from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.ownership import recording
+from orchestra.objects.ownership.applies import configuration
+from orchestra.objects.ownership.scales import SCALE
+from orchestra.objects.ownership.scopes import Scope
+from orchestra.store.objects import scaling
+from orchestra.store.objects.committing import modified
+from orchestra.store.objects.operations import Create, Update
+from orchestra.store.objects.options import WriteOptions
+from orchestra.store.objects.retrying import WRITE_TRIES_AT_ONCE
+from orchestra.store.objects.writing import Writer
+
+
+class ApplyingWriter(Writer):
+    """The Writer with one more verb."""
+
+    async def server_apply(
+        self,
+        kind: Kind,
+        namespace: str,
+        name: str,
+        body: Any,
+        *,
+        force: bool,
+        subresource: str = "",
+        dry_run: bool = False,
+        how: WriteOptions,
+    ) -> tuple[ApiObject, bool]:
+        """Makes `how.manager` the owner of the fields of a manifest.
+
+        Returns the object, and whether it is new.
+        body: in the form of `how.view`, or without one in any form of the kind; a Scale for "scale".
+        force: takes fields from other managers.
+        Raises: Conflict, with a violation for each field that others own; BadRequest; Invalid; NotFound.
+        """
+        if not how.manager:
+            raise BadRequest("a server-side apply needs the name of a field manager")
+        if subresource == "scale":
+            scaling.check_scalable(kind, name)
+        else:
+            lifecycle.check_has(kind, subresource, name)
+        if how.view is None and isinstance(body, dict):
+            how = replace(how, view=self._managers.form(kind, str(body.get("apiVersion"))))
+        scope = self._managers.scope(kind, subresource, how)
+        config = configuration(SCALE if subresource == "scale" else scope.form, body)
+
+        async def change(old: ApiObject) -> Update:
+            new, managers = _applied(scope, old, config, force)
+            _check_place(kind, new, namespace, name)
+            return Update(kind, new, old, subresource, dry_run, how, managers=managers)
+
+        def create() -> Create:
+            new, managers = _applied(scope, None, config, force)
+            if new.metadata.uid:
+                raise Conflict(
+                    f'Operation cannot be fulfilled on {kind.resource} "{name}": uid mismatch: the provided '
+                    f"object specified uid {new.metadata.uid}, and no existing object was found",
+                    kind=kind.resource,
+                    name=name,
+                )
+            _check_place(kind, new, namespace, name)
+            return Create(kind, new, dry_run=dry_run, how=how, managers=managers, uid=self.new_uid())
+
+        for _ in range(WRITE_TRIES_AT_ONCE):
+            try:
+                return (await self._retrier.run(kind, namespace, name, change)).obj, False
+            except NotFound as error:
+                if subresource or (error.kind, error.name) != (kind.resource, name):
+                    raise
+            with suppress(AlreadyExists):
+                return await self._retrier.create(create), True
+        raise modified(kind, name)
+
+
+def _applied(
+    scope: Scope, old: ApiObject | None, config: dict[str, Any], force: bool
+) -> tuple[ApiObject, bytes]:
+    if scope.subresource != "scale":
+        return recording.applied(scope, old, config, force=force)
+    scale, managers = recording.applied_to_scale(scope, old, scaling.scale_of(old), config, force=force)
+    new = scaling.scaled(old, scale, None)
+    new.metadata.name, new.metadata.namespace = scale.metadata.name, scale.metadata.namespace
+    return new, managers
+
+
+def _check_place(kind: Kind, obj: ApiObject, namespace: str, name: str) -> None:
+    """Gives the object the request's namespace. Raises: BadRequest if it names another place."""
+    metadata = obj.metadata
+    if not kind.namespaced:
+        metadata.ClearField("namespace")
+    elif metadata.namespace in ("", namespace):
+        metadata.namespace = namespace
+    else:
+        raise BadRequest(
+            "the namespace of the provided object does not match the namespace sent on the request"
+        )
+    if not metadata.name:
+        raise BadRequest(
+            f"the name of the object ({name} based on URL) was undeterminable: name must be provided"
+        )
+    if metadata.name != name:
+        raise BadRequest(
+            f"the name of the object ({metadata.name}) does not match the name on the URL ({name})"
+        )
