@@ -25,6 +25,7 @@ from orchestra.security.access.sealed_store import SealedStore
 from orchestra.security.access.write_review import caller_plugins
 from orchestra.security.pki.keys import derived_key, key_id
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.admission import for_the_api
 from orchestra.store.replication.datadir import WAL
 
 log = get_logger("master")
@@ -86,7 +87,8 @@ async def start_access(
     """
     gate, keys = backend.gate, backend.gate.keys
     sealed = SealedStore(backend.store, keys)
-    objects = ObjectStore(sealed, clock=clock, rng=random.Random(), plugins=caller_plugins(gate, sealed))
+    plugins = (*for_the_api(), *caller_plugins(gate, sealed))
+    objects = ObjectStore(sealed, clock=clock, rng=random.Random(), plugins=plugins)
     records, policy = Records(backend.store, keys, clock, backend.names), Policy(objects)
     await records.load()
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:

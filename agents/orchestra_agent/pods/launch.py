@@ -100,7 +100,7 @@ def container_spec(
     run = int(name.rpartition("/")[2])
     message_path, message_mounts = make_message_file(container, context.directory, run, mounted=mounted)
     environment.setdefault(VARIABLE, message_path)
-    if context.account is not None and not (mounted and any(map(_covers_account, mounts))):
+    if context.account is not None and not (mounted and _covers_account(pod, container)):
         source = str(context.account)
         mounts.append(VolumeMount(source, pod_account.MOUNT_PATH, True, source))
         environment.setdefault(pod_account.VARIABLE, pod_account.MOUNT_PATH if mounted else source)
@@ -139,12 +139,15 @@ def container_spec(
     )
 
 
-def _covers_account(mount: VolumeMount) -> bool:
-    """Whether a volume is at or above the place of the token, which would change the volume's files."""
-    return any(
-        f"{path}/".startswith(f"{mount.target.rstrip('/')}/")
-        for path in (pod_account.MOUNT_PATH, pod_account.MOUNT_PATH.removeprefix("/var"))
-    )
+def _covers_account(pod: core.Pod, container: core.Container) -> bool:
+    """Whether a volume is at the place of the token, or above it with files that the token would change."""
+    scratch = {each.name for each in pod.spec.volumes if each.volumeSource.HasField("emptyDir")}
+    for mount in container.volumeMounts:
+        target = os.path.normpath(f"/{mount.mountPath.lstrip('/')}").rstrip("/")
+        for path in (pod_account.MOUNT_PATH, pod_account.MOUNT_PATH.removeprefix("/var")):
+            if path == target or (path.startswith(f"{target}/") and mount.name not in scratch):
+                return True
+    return False
 
 
 def _in_volume(directory: str, mounts: Sequence[VolumeMount]) -> str:

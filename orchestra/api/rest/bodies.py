@@ -7,8 +7,7 @@ from typing import Final, TypeVar
 
 from orchestra.aio.rpc.web import Request
 from orchestra.aio.waiting import in_thread
-from orchestra.api.rest.status import TooLarge
-from orchestra.base.errors import BadRequest, TooManyRequests
+from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
 
 T = TypeVar("T")
 

@@ -6,8 +6,8 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from orchestra.api.rest.formats import JSON, MAGIC, PROTOBUF, YAML, Type
-from orchestra.api.rest.status import TooLarge, UnsupportedMediaType
-from orchestra.base.errors import BadRequest
+from orchestra.api.rest.status import UnsupportedMediaType
+from orchestra.base.errors import BadRequest, TooLarge
 from orchestra.objects.codec import decode, render_path
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.zeros import clear_zeros

@@ -3,7 +3,16 @@
 import math
 from typing import Final
 
-from orchestra.base.errors import ApiError, BadRequest, Expired, Invalid, NotFound, Violation, invalid
+from orchestra.base.errors import (
+    ApiError,
+    BadRequest,
+    Expired,
+    Invalid,
+    NotFound,
+    TooLarge,
+    Violation,
+    invalid,
+)
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import Status
 
@@ -42,12 +51,6 @@ class UnsupportedMediaType(BadRequest):
     reason = "UnsupportedMediaType"
 
 
-class TooLarge(BadRequest):
-    """The request's body is over the limit."""
-
-    reason = "RequestEntityTooLarge"
-
-
 def no_such_path() -> NotFound:
     """Returns the error for a path that the server does not have, in the words that clients look for."""
     return NotFound("the server could not find the requested resource")
@@ -60,7 +63,9 @@ def invalid_options(kind: str, field: str, message: str, reason: str) -> Invalid
 
 def failure(error: ApiError, group: str = "") -> Status:
     """Returns the Status of an error. `group` is that of the request's path, for an error that names none."""
-    reason = _REASONS.get(error.reason, error.reason)
+    reason = (
+        "RequestEntityTooLarge" if isinstance(error, TooLarge) else _REASONS.get(error.reason, error.reason)
+    )
     status = Status(
         status="Failure", message=_text(error.message), reason=reason, code=_CODES.get(reason, 500)
     )

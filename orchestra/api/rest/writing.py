@@ -52,15 +52,15 @@ class Writing:
         return showing.written(created, 201)
 
     async def update(self, call: Call) -> Reply:
-        """Replaces an object, or the part of it that the subresource names."""
+        """Replaces an object, or the part of it that the subresource names. Some kinds it also creates."""
         showing, how = Showing(call, self._objects.clock), write_options(call, "UpdateOptions")
         dry_run = is_dry_run(call.query.all("dryRun"), "UpdateOptions")
         obj = await call.read_object("UpdateOptions")
         call.place(obj)
-        updated = await self._objects.update(
+        updated, is_new = await self._objects.put(
             call.resource.to_stored(obj), subresource=call.target.subresource, dry_run=dry_run, how=how
         )
-        return showing.written(updated)
+        return showing.written(updated, 201 if is_new else 200)
 
     async def patch(self, call: Call) -> Reply:
         """Patches an object or its subresource. A server-side apply may create it."""
@@ -122,12 +122,13 @@ class Writing:
         """Deletes what the selectors choose, and answers with those objects."""
         showing, kind = Showing(call, self._objects.clock, is_list=True), call.resource.stored
         how, options = write_options(call, "DeleteOptions"), await delete_options(call)
-        page = await self._objects.list(kind, call.target.namespace, **selection(call))
+        deleted: list[ApiObject] = []
+        revision = self._objects.store.revision
         await self._objects.delete_collection(
-            kind, call.target.namespace, options=options, how=how, **selection(call)
+            kind, call.target.namespace, options=options, how=how, deleted=deleted.append, **selection(call)
         )
-        items = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in page.items]
-        return await showing.many(meta.ListMeta(resourceVersion=str(page.revision)), items)
+        items = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in deleted]
+        return await showing.many(meta.ListMeta(resourceVersion=str(revision)), items)
 
     async def get_scale(self, call: Call) -> Reply:
         """Answers with an object's Scale."""
@@ -173,6 +174,14 @@ class Writing:
             raise invalid(
                 "Binding", metadata.name, [Violation("target.name", "Required value", "FieldValueRequired")]
             )
-        if not dry_run:
-            await self._objects.bind(metadata.namespace, metadata.name, metadata.uid, node.name, how=how)
+        await self._objects.bind(
+            metadata.namespace,
+            metadata.name,
+            metadata.uid,
+            node.name,
+            annotations=metadata.annotations,
+            resource_version=metadata.resourceVersion,
+            dry_run=dry_run,
+            how=how,
+        )
         return call.reply(success(201), 201, STATUS, form)

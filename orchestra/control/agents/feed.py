@@ -19,6 +19,7 @@ from orchestra.control.controllers.plans.selections import Selections
 from orchestra.objects.kinds import CONFIG_MAP, ENDPOINT_SLICE, POD, SECRET, SERVICE, ApiObject, kind_of
 from orchestra.objects.pods.readiness import gates_of, is_doubted
 from orchestra.objects.pods.references import Reference, config_references
+from orchestra.objects.pods.token_volume import for_agent
 from orchestra.store.informer import BY_NODE, Informers
 
 # Index of EndpointSlices by the uids of the pods that they list as terminating.
@@ -103,7 +104,7 @@ class Feed:
         for config in self._referenced(pods).values():
             snapshot[_key(config)] = order(config)
         session = self._sessions.get(node)
-        for pod in pods:
+        for pod in map(for_agent, pods):
             snapshot[_key(pod)] = order(session.clock.pod_for_node(pod) if session is not None else pod)
         return snapshot
 
@@ -199,7 +200,8 @@ class Feed:
     def _send_pod(self, node: str, pod: ApiObject, *, removed: bool = False) -> None:
         session = self._sessions.get(node)
         if session is not None:
-            session.outbox.push(_key(pod), order(session.clock.pod_for_node(pod), removed=removed))
+            sent = pod if removed else session.clock.pod_for_node(for_agent(pod))
+            session.outbox.push(_key(pod), order(sent, removed=removed))
 
     def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is not None:

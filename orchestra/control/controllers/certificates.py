@@ -11,12 +11,12 @@ from orchestra.control.controllers.contract import DONE, ControllerContext, Outc
 from orchestra.control.controllers.writes import OwnWrites, delete_options, unless_gone
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, NAMESPACE, ApiObject
+from orchestra.objects.pods.token_volume import ROOT_CA
 from orchestra.objects.strategies import certificate_signing_request as requests
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta
 from orchestra.pb.certificates import CertificateSigningRequest
 
-ROOT_CA: Final = "kube-root-ca.crt"
 # A request is deleted this long after its creation or its last condition, whichever is later.
 _KEPT_NS: Final = 86400 * NS_PER_SECOND
 
@@ -25,10 +25,7 @@ class Authority(Protocol):
     """The cluster's certificate authority."""
 
     def notify(self, method: Callable[[], None]) -> None:
-        """Registers a bound method to be called when the certificates may have changed.
-
-        It replaces the method that was registered before.
-        """
+        """Registers a bound method to be called when the certificates may have changed."""
         ...
 
     def certificates(self) -> bytes:
@@ -37,6 +34,14 @@ class Authority(Protocol):
 
     async def sign(self, request: CertificateSigningRequest) -> bytes:
         """Issues a client certificate for a request. Repeating the call is safe. Raises: ApiError."""
+        ...
+
+    async def token_key(self) -> str:
+        """Returns the id of the key that signs new tokens. Raises: ApiError."""
+        ...
+
+    def token(self, key: str, account: core.ServiceAccount, secret: core.Secret) -> str:
+        """Signs a token of the account that ends with the Secret."""
         ...
 
 

@@ -34,6 +34,7 @@ from orchestra.control.controllers.service_accounts import ServiceAccountsReconc
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.controllers.stateful_sets import StatefulSetReconciler
 from orchestra.control.controllers.storage_classes import StorageClassesReconciler
+from orchestra.control.controllers.token_secrets import TokenSecretsReconciler
 from orchestra.control.controllers.volume_sights import WhyUnplaced
 from orchestra.control.controllers.volumes import VolumesReconciler
 from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER
@@ -100,6 +101,7 @@ class ControllerGroup:
             self.controllers += (
                 Controller("certificate-signer", SigningReconciler(context, authority), 1),
                 Controller("root-ca-publisher", RootCaReconciler(context, authority), 2),
+                Controller("serviceaccount-token", TokenSecretsReconciler(context, authority), 1),
             )
         if api_endpoints is not None:
             self.controllers += (

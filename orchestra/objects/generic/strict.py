@@ -9,7 +9,7 @@ from typing import Final
 
 from orchestra.base.errors import BadRequest, Conflict, Violation, invalid
 from orchestra.objects.copying import copy_of
-from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN, PROPAGATION_POLICIES
+from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.findings import Findings
@@ -128,20 +128,13 @@ def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
 def delete_options(
     obj: ApiObject, options: meta.DeleteOptions | None, warn: Callable[[str], None]
 ) -> meta.DeleteOptions:
-    """Checks the options of a delete, and returns them with the kind's default policy.
+    """Checks the preconditions of a delete, and returns its options with the kind's default policy.
 
-    Raises: Invalid, Conflict.
+    Raises: Conflict.
     """
     kind, metadata = kind_of(obj), obj.metadata
     checked: meta.DeleteOptions = copy_of(options or meta.DeleteOptions())
-    policy, found = checked.propagationPolicy, Findings()
-    if policy and checked.HasField("orphanDependents"):
-        found.invalid(
-            "propagationPolicy", policy, "orphanDependents and deletionPropagation cannot be both set"
-        )
-    found.one_of("propagationPolicy", policy, PROPAGATION_POLICIES)
-    if found.violations:
-        raise invalid("DeleteOptions.meta.k8s.io", "", found.violations)
+    policy = checked.propagationPolicy
     for field, word, fate in (
         ("uid", "UID", "deleted and then recreated"),
         ("resourceVersion", "ResourceVersion", "modified"),

@@ -39,9 +39,10 @@ def default_of(classes: Iterable[scheduling.PriorityClass]) -> scheduling.Priori
     return min(defaults, key=lambda each: (each.value, each.metadata.name), default=None)
 
 
-def admit(pod: core.Pod, found: scheduling.PriorityClass | None) -> None:
+def admit(pod: core.Pod, found: scheduling.PriorityClass | None) -> str:
     """Sets a new pod's priority, in place. found: the class that the pod names, or else the default one.
 
+    Returns "", or why Kubernetes would refuse a pod without a class that keeps its own preemption policy.
     Raises: Forbidden if the class does not exist, or the pod's own priority differs from it.
     """
     spec = pod.spec
@@ -54,16 +55,28 @@ def admit(pod: core.Pod, found: scheduling.PriorityClass | None) -> None:
             f"the integer value of priority ({spec.priority}) must not be provided in pod spec; priority "
             f"admission controller computed {value} from the given PriorityClass name",
         )
-    if found is None:
-        return
-    policy = found.preemptionPolicy or _PREEMPTION_DEFAULT
-    if spec.preemptionPolicy and spec.preemptionPolicy != policy:
-        raise _forbidden(
-            pod,
-            f"the string value of PreemptionPolicy ({spec.preemptionPolicy}) must not be provided in pod "
-            f"spec; priority admission controller computed {policy} from the given PriorityClass name",
-        )
-    spec.priorityClassName, spec.priority, spec.preemptionPolicy = found.metadata.name, value, policy
+    spec.priority = value
+    policy = (found.preemptionPolicy if found is not None else "") or _PREEMPTION_DEFAULT
+    if found is not None:
+        spec.priorityClassName = found.metadata.name
+    if spec.preemptionPolicy in ("", policy):
+        spec.preemptionPolicy = policy
+        return ""
+    why = (
+        f"the string value of PreemptionPolicy ({spec.preemptionPolicy}) must not be provided in pod spec; "
+        f"priority admission controller computed {policy} from the given PriorityClass name"
+    )
+    if found is not None:
+        raise _forbidden(pod, why)
+    return why
+
+
+def keep(spec: core.PodSpec, old: core.PodSpec) -> None:
+    """Gives an updated pod the priority and the preemption policy that the update leaves out."""
+    if old.HasField("priority") and not spec.HasField("priority"):
+        spec.priority = old.priority
+    if old.preemptionPolicy and not spec.preemptionPolicy:
+        spec.preemptionPolicy = old.preemptionPolicy
 
 
 def _forbidden(pod: core.Pod, why: str) -> Forbidden:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Final, TypeAlias
 
 from orchestra.objects.pods.static_pods import mirrored
+from orchestra.objects.pods.token_volume import left_to_agent
 from orchestra.objects.pods.trust_bundles import config_name
 from orchestra.pb import core
 
@@ -49,8 +50,10 @@ def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
 
 
 def _of_volumes(spec: core.PodSpec) -> Iterator[Reference]:
+    provided = left_to_agent(spec)
     for volume in spec.volumes:
-        yield from volume_references(volume.volumeSource)
+        if volume.name != provided:
+            yield from volume_references(volume.volumeSource)
 
 
 def _of_environment(container: core.Container | core.EphemeralContainerCommon) -> Iterator[Reference]:

@@ -3,14 +3,16 @@
 from collections.abc import Iterator
 from typing import Final
 
-from orchestra.objects.pods.images import images_of
-from orchestra.objects.pods.static_pods import mirrored
 from orchestra.pb import core
 
 # Every namespace has this account, for pods that name none.
 DEFAULT: Final = "default"
 TOKEN_SECONDS: Final = 3600
 TOKEN_SECONDS_MIN: Final = 600
+# The type of a Secret that holds an account's token, and the annotations that name the account.
+TOKEN_TYPE: Final = "kubernetes.io/service-account-token"
+ACCOUNT_NAME: Final = "kubernetes.io/service-account.name"
+ACCOUNT_UID: Final = "kubernetes.io/service-account.uid"
 
 
 def account_of(pod: core.Pod) -> str:
@@ -18,9 +20,15 @@ def account_of(pod: core.Pod) -> str:
     return pod.spec.serviceAccountName or DEFAULT
 
 
-def inherits_pull_secrets(pod: core.Pod) -> bool:
-    """Whether a new pod gets its account's imagePullSecrets. One without images is spared the lookup."""
-    return bool(images_of(pod.spec)) and not pod.spec.imagePullSecrets and not mirrored(pod)
+def wants_token(spec: core.PodSpec, account: core.ServiceAccount | None) -> bool:
+    """Whether a new pod gets the token's volume. The pod decides that, or else its account.
+
+    If an account other than the default one is still to be made, the agent asks it later.
+    """
+    for each in (spec, account):
+        if each is not None and each.HasField("automountServiceAccountToken"):
+            return each.automountServiceAccountToken
+    return account is not None or spec.serviceAccountName == DEFAULT
 
 
 def projected_tokens(pod: core.Pod) -> Iterator[core.ServiceAccountTokenProjection]:

@@ -4,6 +4,7 @@ from functools import lru_cache
 
 from orchestra.objects import names
 from orchestra.objects.pods.network import is_network_sysctl
+from orchestra.objects.pods.token_volume import encoded_alike
 from orchestra.objects.validation.affinity import validate_affinity, validate_spread_constraints
 from orchestra.objects.validation.containers import (
     validate_container,
@@ -29,7 +30,7 @@ _CACHED_BYTES_MAX = 16 * 1024
 
 def validate_pod(found: Findings, pod: core.Pod) -> None:
     """Checks a pod."""
-    data: bytes = pod.spec.SerializeToString(deterministic=True)
+    data = encoded_alike(pod.spec)
     if len(data) > _CACHED_BYTES_MAX or not _is_valid_spec(data):
         validate_pod_spec(found, pod.spec, "spec")
 

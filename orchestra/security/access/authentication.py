@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import BadRequest, Unauthorized, Unavailable
 from orchestra.base.local_sockets import is_local
-from orchestra.objects.kinds import POD, SERVICE_ACCOUNT
+from orchestra.objects.kinds import POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.keys import MasterKeys, authority_id
 from orchestra.security.access.local_callers import LocalCallers
@@ -174,6 +174,8 @@ class Authenticator:
         bound = [(policy.cache(SERVICE_ACCOUNT), claims.account, claims.account_uid)]
         if claims.pod:
             bound.append((policy.cache(POD), claims.pod, claims.pod_uid))
+        if claims.secret:
+            bound.append((policy.cache(SECRET), claims.secret, claims.secret_uid))
         for cache, name, uid in bound:
             found = cache.get(claims.namespace, name)
             if found is None or found.metadata.uid != uid:

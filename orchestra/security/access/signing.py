@@ -13,13 +13,15 @@ from orchestra.objects.strategies.certificate_signing_request import (
     decisions_of,
     has_condition,
 )
+from orchestra.pb import core
 from orchestra.pb.certificates import CertificateSigningRequest
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.credentials import Credentials
+from orchestra.security.access.credentials import TTL_SECONDS_MAX, Credentials
 from orchestra.security.access.records import Records
 from orchestra.security.auth.model import Attributes
 from orchestra.security.pki.certificates import issue_requested, lookup_key
+from orchestra.security.pki.web_tokens import AUDIENCE, Claims, sign
 
 _SECONDS_MAX: Final = 365 * 86400
 
@@ -61,19 +63,32 @@ class MasterAuthority:
 
     def __init__(self, records: Records) -> None:
         self._records = records
-        self._listener: WeakMethod[Callable[[], None]] | None = None
+        self._listeners: list[WeakMethod[Callable[[], None]]] = []
         records.keys.subscribe(self._changed)
 
     def notify(self, method: Callable[[], None]) -> None:
-        """Sets the method to call when the keys change.
+        """Adds a method to call when the keys change.
 
         It is held weakly, so that the caches of a leader's term are freed when the term ends.
         """
-        self._listener = WeakMethod(method)
+        self._listeners = [*(each for each in self._listeners if each()), WeakMethod(method)]
 
     def _changed(self) -> None:
-        if self._listener is not None and (method := self._listener()):
-            method()
+        for listener in self._listeners:
+            if method := listener():
+                method()
+
+    async def token_key(self) -> str:
+        """Returns the id of the key that signs new tokens. Raises: NotSupported, Unavailable."""
+        await self._records.keys.ready()
+        return self._records.keys.trust.authorities[-1].id
+
+    def token(self, key: str, account: core.ServiceAccount, secret: core.Secret) -> str:
+        """Signs a token of the account that ends with the Secret."""
+        its, now = account.metadata, self._records.now_seconds()
+        claims = Claims(key, its.namespace, its.name, its.uid, (AUDIENCE,), now, now + TTL_SECONDS_MAX)
+        bound = claims._replace(secret=secret.metadata.name, secret_uid=secret.metadata.uid)
+        return sign(bound, self._records.keys.keyring.token_keys[key])
 
     def certificates(self) -> bytes:
         """Returns the CA certificates that clients trust, as PEM. An open cluster has none."""

@@ -41,6 +41,8 @@ class Claims(NamedTuple):
     pod: str = ""
     pod_uid: str = ""
     holder: str = ""
+    secret: str = ""
+    secret_uid: str = ""
 
 
 def sign(claims: Claims, private_key: bytes) -> str:
@@ -51,6 +53,8 @@ def sign(claims: Claims, private_key: bytes) -> str:
     }
     if claims.pod:
         bound["pod"] = {"name": claims.pod, "uid": claims.pod_uid}
+    if claims.secret:
+        bound["secret"] = {"name": claims.secret, "uid": claims.secret_uid}
     content = {
         "iss": AUDIENCE,
         "sub": service_account_user(claims.namespace, claims.account).name,
@@ -86,11 +90,11 @@ def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
     try:
         found = jwt.decode(token, key_of, registry=_REGISTRY)
         content, bound = found.claims, found.claims["kubernetes.io"]
-        account, pod = bound["serviceaccount"], bound.get("pod", {})
+        account, pod, secret = bound["serviceaccount"], bound.get("pod", {}), bound.get("secret", {})
         return Claims(
             found.header["kid"], bound["namespace"], account["name"], account["uid"], tuple(content["aud"]),
             content["iat"], content["exp"], pod.get("name", ""), pod.get("uid", ""),
-            content["orchestra.dev/holder"],
+            content["orchestra.dev/holder"], secret.get("name", ""), secret.get("uid", ""),
         )  # fmt: skip
     except (JoseError, ValueError, KeyError, TypeError, AttributeError):
         raise Unauthorized(

@@ -59,7 +59,8 @@ class Writer:
         self._facts = Facts(store, decoder)
         self._cluster_ips = ClusterIps(store, decoder, rng, self._with_identity)
         self._committer = Committer(store, decoder, clock, rng)
-        built_in = admission.built_in(self._facts, NodePorts(store, rng), self._cluster_ips)
+        self._suffix = partial(lifecycle.random_suffix, rng.choices)
+        built_in = admission.built_in(self._facts, NodePorts(store, rng), self._cluster_ips, self._suffix)
         self._managers = Managers(kinds, clock)
         self._chain = Chain((*built_in, *plugins), self._managers, self._facts, self._committer, store, clock)
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
@@ -85,7 +86,7 @@ class Writer:
             raise InternalError("resourceVersion should not be set on objects to be created")
 
         def request() -> Create:
-            uid, suffix = self.new_uid(), lifecycle.random_suffix(self.rng.choices)
+            uid, suffix = self.new_uid(), self._suffix()
             return Create(kind, copy_of(obj), dry_run=dry_run, how=how, uid=uid, name_suffix=suffix)
 
         return await self._retrier.create(request)

@@ -21,12 +21,13 @@ from enum import Enum
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines, pods_to_evict
 from orchestra.control.controllers.plans.pods import is_deleting, is_ready
+from orchestra.objects.pods import tolerations
 from orchestra.objects.pods.fencing import LEASE_MS, at_most_one, is_pinned, safe_after_ns
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 
-NOT_READY_TAINT = "node.kubernetes.io/not-ready"
-UNREACHABLE_TAINT = "node.kubernetes.io/unreachable"
+NOT_READY_TAINT = tolerations.NOT_READY_TAINT
+UNREACHABLE_TAINT = tolerations.UNREACHABLE_TAINT
 UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"
 # The taint of each condition that agents report.
 PRESSURE_TAINTS: Mapping[str, str] = {
@@ -235,7 +236,7 @@ def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...
         # Tolerations do not keep a pod that is being deleted.
         until_ns: int | None = 0
         if not is_deleting(pod):
-            until_ns = tolerated_until_ns(pod.spec.tolerations, taints, seen, now_ns)
+            until_ns = tolerated_until_ns(tolerations.written(pod), taints, seen, now_ns)
         if until_ns is None:
             continue
         at_ns = max(until_ns, floor_ns)
@@ -261,13 +262,13 @@ def tolerates(toleration: core.Toleration, taint: core.Taint) -> bool:
 
 
 def tolerated_until_ns(
-    tolerations: Iterable[core.Toleration],
+    of_pod: Iterable[core.Toleration],
     taints: Sequence[core.Taint],
     seen_ns: Mapping[tuple[str, str], int],
     now_ns: int,
 ) -> int | None:
     """Until when a pod tolerates the taints: 0 if not at all, None without limit."""
-    known = list(tolerations)
+    known = list(of_pod)
     until: int | None = None
     for taint in taints:
         covering = [toleration for toleration in known if tolerates(toleration, taint)]

@@ -4,28 +4,35 @@ A new plugin is a class derived from `contract.Plugin`, and a line in `built_in`
 Source: Kubernetes, "Admission Control".
 """
 
+from collections.abc import Callable
+
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.facts import Facts
 from orchestra.store.objects.admission.namespaces import NamespaceLifecycle, PodSecurity
 from orchestra.store.objects.admission.network import ServiceAddresses, ServiceRanges
+from orchestra.store.objects.admission.nodes import NewNodeTaint
 from orchestra.store.objects.admission.pods import (
+    DefaultTolerations,
     OneDefaultPriorityClass,
     PodAccount,
     PodPriority,
     PodRuntimeClass,
 )
 from orchestra.store.objects.admission.policies import LimitRanger
-from orchestra.store.objects.admission.volumes import ClaimGrowth, DefaultStorageClass
+from orchestra.store.objects.admission.volumes import ClaimGrowth, DefaultStorageClass, StorageProtection
 from orchestra.store.objects.cluster_ips import ClusterIps
 from orchestra.store.objects.node_ports import NodePorts
 
 
-def built_in(facts: Facts, ports: NodePorts, addresses: ClusterIps) -> tuple[Plugin, ...]:
+def built_in(
+    facts: Facts, ports: NodePorts, addresses: ClusterIps, suffix: Callable[[], str]
+) -> tuple[Plugin, ...]:
     """The plugins of every store. A master's own ones follow them, and quotas come last of all."""
     return (
         NamespaceLifecycle(facts),
         LimitRanger(facts),
-        PodAccount(facts),
+        DefaultTolerations(),
+        PodAccount(facts, suffix),
         PodSecurity(facts),
         PodPriority(facts),
         OneDefaultPriorityClass(facts),
@@ -35,3 +42,8 @@ def built_in(facts: Facts, ports: NodePorts, addresses: ClusterIps) -> tuple[Plu
         ServiceRanges(facts),
         ServiceAddresses(ports, addresses),
     )
+
+
+def for_the_api() -> tuple[Plugin, ...]:
+    """The plugins that begin a controller's work, for a store whose cluster has the controllers."""
+    return NewNodeTaint(), StorageProtection()

@@ -1,40 +1,89 @@
-"""Admission of pods: what they get from their ServiceAccount, their PriorityClass and their RuntimeClass."""
+"""Admission of pods: what they get from their account, their classes, and by default."""
 
+from collections.abc import Callable
 from operator import attrgetter
 
 from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS, SERVICE_ACCOUNT
-from orchestra.objects.pods import priorities, runtime_classes
-from orchestra.objects.pods.service_accounts import account_of, inherits_pull_secrets
-from orchestra.store.objects.admission.contract import CREATE, UPDATE, Request
-from orchestra.store.objects.admission.facts import InformedPlugin
+from orchestra.objects.pods import priorities, runtime_classes, token_volume, tolerations
+from orchestra.objects.pods.service_accounts import DEFAULT, account_of, wants_token
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.store.objects.admission.contract import CREATE, UPDATE, Plugin, Request
+from orchestra.store.objects.admission.facts import Facts, InformedPlugin
 
 _IS_DEFAULT = attrgetter("globalDefault")
 
 
-class PodAccount(InformedPlugin):
-    """Gives a new pod the pull secrets of its ServiceAccount."""
+class DefaultTolerations(Plugin):
+    """Gives a pod the two default tolerations."""
 
     kinds = (POD,)
+    operations = (CREATE, UPDATE)
 
     async def mutate(self, request: Request) -> None:
-        pod = request.obj
-        if inherits_pull_secrets(pod):
-            account = await self._facts.one(request, SERVICE_ACCOUNT, account_of(pod), request.namespace)
-            if account is not None:
-                pod.spec.imagePullSecrets.extend(each for each in account.imagePullSecrets if each.name)
+        tolerations.add_defaults(request.obj, request.old)
+
+
+class PodAccount(InformedPlugin):
+    """Gives a new pod its ServiceAccount, with the token's volume and the pull secrets.
+
+    `suffix` returns the random end of a name.
+    """
+
+    kinds = (POD,)
+    operations = (CREATE, UPDATE)
+
+    def __init__(self, facts: Facts, suffix: Callable[[], str]) -> None:
+        super().__init__(facts)
+        self._suffix = suffix
+
+    async def mutate(self, request: Request) -> None:
+        if request.old is None:
+            if not mirrored(request.obj):
+                await self._complete(request)
+        elif not request.how.strict:
+            _keep_account(request)
+
+    async def _complete(self, request: Request) -> None:
+        spec, name, namespace = request.obj.spec, account_of(request.obj), request.namespace
+        spec.serviceAccountName = spec.serviceAccount = name
+        account = await self._facts.one(request, SERVICE_ACCOUNT, name, namespace)
+        # A new namespace's first pod may be faster than the controller that makes the default account.
+        if account is None and name != DEFAULT:
+            request.refuse_if_strict(
+                f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
+            )
+        if wants_token(spec, account):
+            token_volume.mount(spec, token_volume.PREFIX + self._suffix())
+        if account is not None and account.imagePullSecrets and not spec.imagePullSecrets:
+            spec.imagePullSecrets.extend(each for each in account.imagePullSecrets if each.name)
+
+
+def _keep_account(request: Request) -> None:
+    """Lets a program replace a pod by the manifest that it created it from, as 0.4.0 did."""
+    spec, old = request.obj.spec, request.old.spec
+    if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
+        spec.serviceAccountName = spec.serviceAccount = DEFAULT
+    if token_volume.named(spec) is None and (name := token_volume.left_to_agent(old)):
+        token_volume.mount(spec, name)
 
 
 class PodPriority(InformedPlugin):
-    """Gives a new pod the priority and the preemption policy of its class, or of the default class."""
+    """Gives a new pod the priority and the preemption policy of its class. An update keeps both."""
 
     kinds = (POD,)
+    operations = (CREATE, UPDATE)
 
     async def mutate(self, request: Request) -> None:
-        if name := request.obj.spec.priorityClassName:
+        spec = request.obj.spec
+        if request.old is not None:
+            priorities.keep(spec, request.old.spec)
+            return
+        if name := spec.priorityClassName:
             found = priorities.SYSTEM.get(name) or await self._facts.one(request, PRIORITY_CLASS, name)
         else:
             found = priorities.default_of(await self._facts.all(request, PRIORITY_CLASS, only=_IS_DEFAULT))
-        priorities.admit(request.obj, found)
+        if why := priorities.admit(request.obj, found):
+            request.refuse_if_strict(why)
 
 
 class OneDefaultPriorityClass(InformedPlugin):

@@ -1,9 +1,9 @@
 """Admission of claims and volumes."""
 
-from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS
-from orchestra.objects.volumes import storage_bytes
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS
+from orchestra.objects.volumes import CLAIM_PROTECTION, VOLUME_PROTECTION, storage_bytes
 from orchestra.objects.volumes.matching import default_class, lacks_class
-from orchestra.store.objects.admission.contract import UPDATE, Request
+from orchestra.store.objects.admission.contract import UPDATE, Plugin, Request
 from orchestra.store.objects.admission.facts import InformedPlugin
 
 
@@ -18,6 +18,18 @@ class DefaultStorageClass(InformedPlugin):
             claim.spec.storageClassName = name
 
 
+class StorageProtection(Plugin):
+    """Gives a new claim or volume the finalizer that keeps it while it is in use."""
+
+    kinds = (PERSISTENT_VOLUME_CLAIM, PERSISTENT_VOLUME)
+    needs_caller = True
+
+    async def mutate(self, request: Request) -> None:
+        finalizer = VOLUME_PROTECTION if request.kind is PERSISTENT_VOLUME else CLAIM_PROTECTION
+        if finalizer not in request.obj.metadata.finalizers:
+            request.obj.metadata.finalizers.append(finalizer)
+
+
 class ClaimGrowth(InformedPlugin):
     """Lets a claim grow only if its class allows that."""
 
@@ -29,6 +41,8 @@ class ClaimGrowth(InformedPlugin):
         had = max(storage_bytes(old.spec.resources.requests), storage_bytes(old.status.capacity))
         if storage_bytes(claim.spec.resources.requests) <= had:
             return
+        if old.status.phase != "Bound":
+            request.refuse_if_strict("Only bound persistent volume claims can be expanded")
         name = claim.spec.storageClassName
         storage_class = await self._facts.one(request, STORAGE_CLASS, name) if name else None
         if storage_class is None or not storage_class.allowVolumeExpansion:

@@ -33,7 +33,7 @@ async def test_a_pod_has_the_priority_of_its_class(objects: ObjectStore) -> None
     assert (made.spec.priority, made.spec.preemptionPolicy) == (1000, "PreemptLowerPriority")
     assert (await created(objects, "b", "high", 1000)).spec.priority == 1000
     assert (await created(objects, "c", "system-node-critical")).spec.priority == 2_000_001_000
-    assert not (await created(objects, "d")).spec.HasField("priority")
+    assert (await created(objects, "d")).spec.priority == 0
     with pytest.raises(Forbidden, match='pods "e" is forbidden: no PriorityClass with name low was found'):
         await created(objects, "e", "low")
     with pytest.raises(Forbidden, match=r"value of priority \(5\) must not be provided in pod spec"):

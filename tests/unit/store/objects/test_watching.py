@@ -32,9 +32,11 @@ async def test_the_existing_objects_come_in_chunks(objects: ObjectStore) -> None
     count = CHUNK_KEYS * 2 + 7
     await _fill(objects, count)
     with objects.watch(POD) as watch:
-        batches = [await _next(watch) for _ in range(3)]
+        batches = [await _next(watch)]
+        while not batches[-1].initial_end:
+            batches.append(await _next(watch))
     assert sum(len(batch.events) for batch in batches) == count
-    assert [batch.initial_end for batch in batches] == [False, False, True]
+    assert max(len(batch.events) for batch in batches) <= CHUNK_KEYS
 
 
 @EVERY_KIND

@@ -1,0 +1,17 @@
+"""Admission of Nodes."""
+
+from orchestra.objects.kinds import NODE
+from orchestra.objects.pods.tolerations import NOT_READY_TAINT
+from orchestra.store.objects.admission.contract import Plugin, Request
+
+
+class NewNodeTaint(Plugin):
+    """Keeps pods off a Node that a caller creates, until its agent connects. An agent's own Node is ready."""
+
+    kinds = (NODE,)
+    needs_caller = True
+
+    async def mutate(self, request: Request) -> None:
+        taints = request.obj.spec.taints
+        if not any((each.key, each.effect) == (NOT_READY_TAINT, "NoSchedule") for each in taints):
+            taints.add(key=NOT_READY_TAINT, effect="NoSchedule")
