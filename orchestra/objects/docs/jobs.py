@@ -20,23 +20,33 @@ JOB_SPEC_DOCS = {
         "template": "The template of the pods. Its restartPolicy is Never or OnFailure.",
         "ttlSecondsAfterFinished": "The job and its pods are deleted this long after it has finished.",
     },
-    "PodFailurePolicy": {"rules": "The first rule that matches decides. Without one the failure counts."},
+    "PodFailurePolicy": {
+        "": "What the failure of a pod means for its job.",
+        "rules": "The first rule that matches decides. Without one the failure counts.",
+    },
     "PodFailurePolicyRule": {
+        "": "What to do about the failures that match.",
         "action": "FailJob, FailIndex, Ignore (retry without counting) or Count.",
         "onExitCodes": "Matches by the exit codes of containers that failed.",
         "onPodConditions": "Matches a pod that has one of these conditions.",
     },
     "PodFailurePolicyOnExitCodesRequirement": {
+        "": "Matches a pod by its containers' exit codes.",
         "containerName": "Only this container. Default: any.",
         "operator": "In or NotIn.",
         "values": "Exit codes.",
     },
     "PodFailurePolicyOnPodConditionsPattern": {
+        "": "Matches a pod by one of its conditions.",
         "status": "True (default), False or Unknown.",
         "type": "The type of the condition, such as DisruptionTarget.",
     },
-    "SuccessPolicy": {"rules": "The job succeeds when one rule is met. Its other pods are stopped."},
+    "SuccessPolicy": {
+        "": "When an indexed job has succeeded.",
+        "rules": "The job succeeds when one rule is met. Its other pods are stopped.",
+    },
     "SuccessPolicyRule": {
+        "": "A set or a number of indexes that must succeed.",
         "succeededCount": "How many indexes must succeed; among succeededIndexes, if that is set.",
         "succeededIndexes": "The indexes that must succeed: 1,3-5.",
     },

@@ -38,6 +38,7 @@ META_DOCS: Mapping[str, Mapping[str, str]] = {
         "matchLabels": "Labels with their exact values.",
     },
     "LabelSelectorRequirement": {
+        "": "A condition on one label.",
         "key": "The label.",
         "operator": "In, NotIn, Exists or DoesNotExist.",
         "values": "The values, for In and NotIn.",
@@ -50,5 +51,15 @@ META_DOCS: Mapping[str, Mapping[str, str]] = {
         "reason": "The reason of the last transition, in one word for programs.",
         "status": "True, False or Unknown.",
         "type": "The name of the condition.",
+    },
+    "ManagedFieldsEntry": {
+        "": "The fields that one client has set, which server-side apply merges by.",
+        "apiVersion": "The version of the kind that the fields are named in.",
+        "fieldsType": "The format of the set of fields. It is always FieldsV1.",
+        "fieldsV1": "The fields as a tree: f: is a field, k: a list's item by its keys, v: one by its value.",
+        "manager": "The client's name.",
+        "operation": "Apply for a server-side apply, Update for any other write.",
+        "subresource": "The subresource that was written, such as status. Empty for the object itself.",
+        "time": "When this client last changed the object.",
     },
 }

@@ -52,6 +52,17 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "topologySpreadConstraints": "How evenly pods are spread over nodes or zones. The scheduler ignores "
         "it, and spreads the pods of one owner over nodes.",
         "volumes": "The volumes that containers can mount.",
+        "evictionResponders": "Programs that are asked to end the pod when its eviction is requested.",
+        "hostUsers": "Whether the pod shares the node's users and groups. Default true.",
+        "os": "The operating system that the containers need.",
+        "overhead": "What the runtime needs beside the containers. It is copied from the runtime class.",
+        "resourceClaims": "The claims on devices that the containers can name.",
+        "resources": "Requests and limits for all containers together.",
+        "runtimeClassName": "The RuntimeClass that says how the pod is run.",
+        "schedulingGroup": "The group that the pod is placed with.",
+        "serviceAccount": "The deprecated name of serviceAccountName.",
+        "subdomain": "The name of a headless service. The pod gets the name "
+        "HOSTNAME.SUBDOMAIN.NAMESPACE.svc.",
     },
     "Container": {
         "": "A container of a pod.",
@@ -111,11 +122,16 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "resourceFieldRef": "A limit or request of a container.",
         "secretKeyRef": "A key of a secret.",
     },
-    "ResourceClaim": {"": "A request for devices, which pods name in spec.resourceClaims."},
+    "ResourceClaim": {
+        "name": "The name of an entry of the pod's resourceClaims.",
+        "request": "One request of the claim. Default: all.",
+        "": "A request for devices, which pods name in spec.resourceClaims.",
+    },
     "ResourceRequirements": {
         "": "The requests and limits of resources.",
         "limits": "The maximum that the container can use: cpu (500m is half a core), memory (64Mi).",
         "requests": "What the scheduler reserves for the container. Default: the limits.",
+        "claims": "The pod's claims on devices that the container uses.",
     },
     "Probe": {
         "": "A health check of a container.",
@@ -137,6 +153,7 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "path": "The path of the request. Default /.",
         "port": "The port, by number or name.",
         "scheme": "HTTP (the default) or HTTPS.",
+        "protocol": "The version of HTTP. Default: HTTP/1.1.",
     },
     "TCPSocketAction": {
         "": "A TCP connection to the container.",
@@ -188,5 +205,68 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "restartCount": "How often the container was restarted.",
         "started": "Whether the startup probe has succeeded.",
         "state": "waiting, running or terminated.",
+    },
+    "HostAlias": {
+        "": "A line for the pod's /etc/hosts.",
+        "hostnames": "The names.",
+        "ip": "The address that the names stand for.",
+    },
+    "PodDNSConfig": {
+        "": "Additions to the pod's /etc/resolv.conf.",
+        "nameservers": "Addresses of name servers.",
+        "options": "Options of the resolver, such as ndots.",
+        "searches": "Domains that are appended to short names.",
+    },
+    "PodDNSConfigOption": {
+        "": "An option of the resolver.",
+        "name": "The option's name.",
+        "value": "The option's value, if it has one.",
+    },
+    "PodReadinessGate": {
+        "": "A condition that must be True before the pod is ready.",
+        "conditionType": "The condition's type.",
+    },
+    "PodOS": {
+        "": "The operating system that a pod needs.",
+        "name": "linux or windows.",
+    },
+    "PodResourceClaim": {
+        "": "A claim on devices, under a name that containers refer to.",
+        "name": "The claim's name in this pod.",
+        "resourceClaimName": "A ResourceClaim that exists.",
+        "resourceClaimTemplateName": "A ResourceClaimTemplate, from which the pod gets a claim of its own.",
+    },
+    "EvictionResponder": {
+        "": "A program that is asked to end a pod.",
+        "name": "The program's name.",
+        "priority": "Programs with a higher number are asked first.",
+    },
+    "HTTPHeader": {
+        "": "A header of the request.",
+        "name": "The header's name.",
+        "value": "The header's value.",
+    },
+    "GRPCAction": {
+        "": "Calls the container's gRPC health service.",
+        "mode": "Plaintext (the default), or TLS without checking the certificate.",
+        "port": "The port's number.",
+        "service": "The service to ask about. Default: the whole server.",
+    },
+    "LifecycleHandler": {
+        "": "What a hook does. It has one of these fields.",
+        "exec": "Runs a command in the container.",
+        "httpGet": "Sends an HTTP request.",
+        "sleep": "Waits for a time.",
+        "tcpSocket": "Deprecated: do not use it in a hook.",
+    },
+    "ContainerRestartRule": {
+        "": "What to do when the container ends in a certain way.",
+        "action": "What to do, such as Restart.",
+        "exitCodes": "The exit codes that the rule is for.",
+    },
+    "ContainerRestartRuleOnExitCodes": {
+        "": "Matches exit codes.",
+        "operator": "In or NotIn.",
+        "values": "The exit codes.",
     },
 }

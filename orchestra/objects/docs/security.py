@@ -61,4 +61,23 @@ SECURITY_DOCS: Mapping[str, Mapping[str, str]] = {
         "resourceName": "cpu or memory.",
         "restartPolicy": "NotRequired (the default) or RestartContainer.",
     },
+    "SELinuxOptions": {
+        "": "The SELinux label of a container.",
+        "level": "The label's level.",
+        "role": "The label's role.",
+        "type": "The label's type.",
+        "user": "The label's user.",
+    },
+    "WindowsSecurityContextOptions": {
+        "": "Settings for containers on Windows. They have no effect on Linux.",
+        "gmsaCredentialSpec": "The credentials of a group managed service account.",
+        "gmsaCredentialSpecName": "The name of such credentials.",
+        "hostProcess": "Whether the container runs as a process of the host.",
+        "runAsUserName": "The user to run as.",
+    },
+    "AppArmorProfile": {
+        "": "The AppArmor profile of a container.",
+        "localhostProfile": "The name of a profile on the node, for the type Localhost.",
+        "type": "RuntimeDefault, Localhost or Unconfined.",
+    },
 }

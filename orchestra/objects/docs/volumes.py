@@ -19,6 +19,7 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
         "subPath": "A path in the volume to mount instead of its root. A file mounted this way does not "
         "follow updates of the volume.",
         "subPathExpr": "Like subPath, with $(NAME) replaced by the value of a variable.",
+        "bindMountOptions": "Further options of the mount: noexec, nodev and nosuid.",
     },
     "Volume": {
         "": "Files that the pod's containers can mount.",
@@ -87,6 +88,7 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
         "secret": "The keys of a secret.",
         "clusterTrustBundle": "A file of ClusterTrustBundles, chosen by name or by signer and labels.",
         "serviceAccountToken": "A token of the pod's ServiceAccount, renewed while the pod runs.",
+        "podCertificate": "A key, and a certificate that a signer issues for the pod.",
     },
     "ConfigMapProjection": {
         "": "The keys of a config map.",
@@ -171,5 +173,37 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
         "divisor": "The unit of the value, such as 1m or 1Mi. Default 1.",
         "resource": "limits.cpu, requests.memory and others. An unset limit is the node's allocatable "
         "amount.",
+    },
+    "VolumeDevice": {
+        "": "Gives a container a claim's volume as a block device.",
+        "devicePath": "The device's path in the container.",
+        "name": "The volume's name.",
+    },
+    "ServiceAccountTokenProjection": {
+        "": "A token of the pod's service account, which is renewed before it expires.",
+        "audience": "Who the token is meant for. Default: the API server.",
+        "expirationSeconds": "How long a token is valid. Default 3600, at least 600.",
+        "path": "The file's path in the volume.",
+        "user": "The file's owner.",
+    },
+    "ClusterTrustBundleProjection": {
+        "": "The certificates of ClusterTrustBundles, in one file.",
+        "labelSelector": "Selects among the signer's bundles. Unset, it selects none.",
+        "name": "The name of one bundle.",
+        "optional": "Whether the pod starts if there is no such bundle.",
+        "path": "The file's path in the volume.",
+        "signerName": "The signer whose bundles are meant.",
+        "user": "The file's owner.",
+    },
+    "PodCertificateProjection": {
+        "": "A key, and a certificate that a signer issues for the pod.",
+        "certificateChainPath": "The file for the certificates.",
+        "credentialBundlePath": "One file for both the key and the certificates.",
+        "keyPath": "The file for the key.",
+        "keyType": "The key's type, such as ECDSAP256 or ED25519.",
+        "maxExpirationSeconds": "How long the certificate may be valid.",
+        "signerName": "The signer that is asked.",
+        "user": "The owner of the files.",
+        "userAnnotations": "Data for the signer.",
     },
 }

@@ -1,20 +1,46 @@
-"""Looks up what `explain` says of a message or a field.
+"""Looks up what `explain` and the OpenAPI documents say of a message or a field.
 
 It asks the kind's strategy first, and then the texts that several kinds share.
 """
 
 from collections.abc import Iterator, Mapping
 
+from orchestra.objects.docs.choices import CHOICES
+from orchestra.objects.docs.cluster import CLUSTER_DOCS
 from orchestra.objects.docs.devices import DEVICE_DOCS
+from orchestra.objects.docs.drivers import DRIVER_DOCS
 from orchestra.objects.docs.meta import META_DOCS
+from orchestra.objects.docs.network import NETWORK_DOCS
+from orchestra.objects.docs.nodes import NODE_DOCS
+from orchestra.objects.docs.placement import PLACEMENT_DOCS
 from orchestra.objects.docs.pod import POD_DOCS
+from orchestra.objects.docs.pod_status import POD_STATUS_DOCS
+from orchestra.objects.docs.references import REFERENCE_DOCS
 from orchestra.objects.docs.security import SECURITY_DOCS
+from orchestra.objects.docs.storage import STORAGE_DOCS
 from orchestra.objects.docs.volumes import VOLUME_DOCS
-from orchestra.objects.kinds import Kind
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, STATEFUL_SET, Kind
+from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 
 # By message and field.
-SHARED = (META_DOCS, POD_DOCS, VOLUME_DOCS, SECURITY_DOCS, DEVICE_DOCS)
+SHARED = (
+    META_DOCS,
+    POD_DOCS,
+    VOLUME_DOCS,
+    SECURITY_DOCS,
+    DEVICE_DOCS,
+    CLUSTER_DOCS,
+    DRIVER_DOCS,
+    NETWORK_DOCS,
+    NODE_DOCS,
+    PLACEMENT_DOCS,
+    POD_STATUS_DOCS,
+    REFERENCE_DOCS,
+    STORAGE_DOCS,
+)
+# Messages that have the fields of another one.
+_LIKE = {"EphemeralContainer": "Container"}
 # Fields of every object.
 _OBJECT = {
     "apiVersion": "The API group and version of the object, such as v1 or apps/v1.",
@@ -26,6 +52,9 @@ _OBJECT = {
 # Fields that mean the same in every message.
 _ANY = {
     "conditions": "Aspects of the state, each True, False or Unknown.",
+    "lastProbeTime": "When the condition was last checked.",
+    "lastUpdateTime": "When the condition was last written.",
+    "observedGeneration": "The generation of the object that this is based on.",
     "lastTransitionTime": "When the status last changed.",
     "message": "A description for humans.",
     "metadata": "The object's name, namespace, labels and other metadata.",
@@ -34,19 +63,35 @@ _ANY = {
 }
 
 
-def field_doc(kind: Kind, message: str, field: str) -> str:
+def field_doc(kind: Kind | Resource, message: str, field: str) -> str:
     """What a field of a message means in objects of a kind, "" if it is not documented."""
     for docs in _docs_of(kind):
         if found := docs.get(message, {}).get(field):
             return found
-    return (_OBJECT if message == kind.kind else _ANY).get(field, "")
+    if message in _LIKE:
+        return field_doc(kind, _LIKE[message], field)
+    if field == "type" and message.endswith("Condition"):
+        return "The name of the condition."
+    return (_OBJECT if message in (kind.kind, PERSISTENT_VOLUME_CLAIM.kind) else _ANY).get(field, "")
 
 
-def message_doc(kind: Kind, message: str) -> str:
+def message_doc(kind: Kind | Resource, message: str) -> str:
     """What a message is, "" if it is not documented."""
     return next((docs[message][""] for docs in _docs_of(kind) if "" in docs.get(message, {})), "")
 
 
-def _docs_of(kind: Kind) -> Iterator[Mapping[str, Mapping[str, str]]]:
+def choices(message: str, field: str) -> tuple[str, ...]:
+    """The values that a field or each of its items may have; none if any value may be right."""
+    return CHOICES.get(f"{_LIKE.get(message, message)}.{field}", ())
+
+
+def _docs_of(kind: Kind | Resource) -> Iterator[Mapping[str, Mapping[str, str]]]:
+    if isinstance(kind, Resource):
+        if kind.view is not None:
+            yield kind.view.docs
+        kind = kind.stored
     yield strategy_of(kind).docs
     yield from SHARED
+    if kind is STATEFUL_SET:
+        # Its claim templates are whole claims.
+        yield strategy_of(PERSISTENT_VOLUME_CLAIM).docs
