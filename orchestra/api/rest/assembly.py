@@ -6,6 +6,7 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.api.grpc.server import ApiServer
 from orchestra.api.rest.discovery import add_discovery
 from orchestra.api.rest.health import add_health
+from orchestra.api.rest.openapi import add_openapi
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.server import RestApi
 from orchestra.security.access.gate import Gate
@@ -28,5 +29,6 @@ def rest_api(
         return figures
 
     add_discovery(routes)
+    add_openapi(routes)
     add_health(routes, problem, metrics)
     return api

@@ -183,9 +183,9 @@ class Call:
         media = formats.YAML if form.media == formats.YAML else formats.JSON
         return Reply(200, (("content-type", media),), formats.document(form, value))
 
-    async def send(self, media: str, pieces: Iterable[bytes]) -> Reply | None:
+    async def send(self, media: str, pieces: Iterable[bytes], more: Headers = ()) -> Reply | None:
         """Answers with a body of any size, and lets other tasks run between its chunks."""
-        headers = (("content-type", media),)
+        headers = (("content-type", media), *more)
         held = b""
         for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_PIECES)):
             if count:

@@ -10,6 +10,7 @@ from orchestra.api.rest.status import UnsupportedMediaType
 from orchestra.base.errors import BadRequest, TooLarge
 from orchestra.objects.codec import decode, render_path
 from orchestra.objects.codec.problems import UNKNOWN
+from orchestra.objects.codec.wire import from_wire
 from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.syntax.documents import read_value
@@ -148,7 +149,7 @@ def _from_protobuf(body: bytes, type_: Type) -> ApiObject:
     try:
         envelope = Unknown.FromString(body[len(MAGIC) :])
         _check_type(envelope.typeMeta.apiVersion, envelope.typeMeta.kind, type_)
-        return type_.message.FromString(envelope.raw)
+        return from_wire(type_.message, envelope.raw)
     except DecodeError as error:
         raise unhandled(type_, f"the body is not valid protobuf: {error}") from None
 

@@ -10,11 +10,17 @@ from orchestra.cli.flags import Flag
 from orchestra.cli.resources.arguments import kind_word
 from orchestra.cli.session import Session
 from orchestra.objects.codec import Field, Schema, schema_of
-from orchestra.objects.generic.docs import field_doc, message_doc
+from orchestra.objects.generic.docs import choices, field_doc, message_doc
 from orchestra.objects.kinds import Kind
 
 _WIDTH = 80
-_TYPES = {"QUANTITY": "Quantity", "INT_OR_STRING": "IntOrString", "BOOL": "boolean", "RAW": "Object"}
+_TYPES = {
+    "QUANTITY": "Quantity",
+    "INT_OR_STRING": "IntOrString",
+    "BOOL": "boolean",
+    "RAW": "Object",
+    "STRINGS": "[]string",
+}
 _INTEGERS = ("INT32", "INT64", "UINT32", "UINT64")
 
 
@@ -66,9 +72,20 @@ def _fields(schema: Schema, *, top: bool) -> list[tuple[str, str, bool]]:
     return sorted([*rows, *(_top_fields() if top else ())])
 
 
+def _choices(schema: Schema, name: str) -> list[str]:
+    field = schema.by_name.get(name)
+    return [] if field is None or field.many else [each or '""' for each in choices(schema.name, name)]
+
+
+def _heading(schema: Schema, name: str, of: str, required: bool, level: int) -> Iterator[str]:
+    yield f"{'  ' * level}{name}\t<{of}>{' -required-' if required else ''}"
+    if values := _choices(schema, name):
+        yield f"{'  ' * level}enum: {', '.join(values[:4])}{', ....' * (len(values) > 4)}"
+
+
 def _recursive(schema: Schema, *, top: bool, level: int, above: tuple[str, ...]) -> Iterator[str]:
     for name, of, required in _fields(schema, top=top):
-        yield f"{'  ' * level}{name}\t<{of}>{' -required-' if required else ''}"
+        yield from _heading(schema, name, of, required, level)
         field = schema.by_name.get(name)
         inside = field.schema if field is not None else None
         if inside is not None and inside.name not in above:
@@ -89,7 +106,8 @@ def explain_text(kind: Kind, path: Sequence[str], *, recursive: bool = False) ->
     holder, field, inside = _walk(kind, path)
     doc = message_doc(kind, _short(inside)) if inside is not None else ""
     if field is not None:
-        lines += [f"FIELD: {field.name} <{type_name(field)}>", "", ""]
+        listed = [f"    {each}" for each in _choices(holder, field.name)]
+        lines += [f"FIELD: {field.name} <{type_name(field)}>", "ENUM:" if listed else "", *listed, ""]
         own = field_doc(kind, _short(holder), field.name)
         doc = own if not doc or own == doc else f"{own} {doc}".strip()
     lines += ["DESCRIPTION:", _paragraph(doc or "<no description>", 4), "    "]
@@ -101,7 +119,7 @@ def explain_text(kind: Kind, path: Sequence[str], *, recursive: bool = False) ->
         else:
             for name, of, required in _fields(inside, top=top):
                 doc = field_doc(kind, _short(inside), name)
-                lines.append(f"  {name}\t<{of}>{' -required-' if required else ''}")
+                lines += _heading(inside, name, of, required, 1)
                 lines += [_paragraph(doc or "<no description>", 4), ""]
     return "\n".join(lines) + "\n"
 

@@ -16,6 +16,7 @@ from orchestra.objects.docs.placement import PLACEMENT_DOCS
 from orchestra.objects.docs.pod import POD_DOCS
 from orchestra.objects.docs.pod_status import POD_STATUS_DOCS
 from orchestra.objects.docs.references import REFERENCE_DOCS
+from orchestra.objects.docs.requests import REQUEST_DOCS
 from orchestra.objects.docs.security import SECURITY_DOCS
 from orchestra.objects.docs.storage import STORAGE_DOCS
 from orchestra.objects.docs.volumes import VOLUME_DOCS
@@ -63,8 +64,11 @@ _ANY = {
 }
 
 
-def field_doc(kind: Kind | Resource, message: str, field: str) -> str:
-    """What a field of a message means in objects of a kind, "" if it is not documented."""
+def field_doc(kind: Kind | Resource | None, message: str, field: str) -> str:
+    """What a field of a message means in objects of a kind, "" if it is not documented.
+
+    Without a kind, only the shared texts count. The message "" stands for any whole object.
+    """
     for docs in _docs_of(kind):
         if found := docs.get(message, {}).get(field):
             return found
@@ -72,10 +76,11 @@ def field_doc(kind: Kind | Resource, message: str, field: str) -> str:
         return field_doc(kind, _LIKE[message], field)
     if field == "type" and message.endswith("Condition"):
         return "The name of the condition."
-    return (_OBJECT if message in (kind.kind, PERSISTENT_VOLUME_CLAIM.kind) else _ANY).get(field, "")
+    is_object = message in ("", PERSISTENT_VOLUME_CLAIM.kind) or (kind is not None and message == kind.kind)
+    return (_OBJECT if is_object else _ANY).get(field, "")
 
 
-def message_doc(kind: Kind | Resource, message: str) -> str:
+def message_doc(kind: Kind | Resource | None, message: str) -> str:
     """What a message is, "" if it is not documented."""
     return next((docs[message][""] for docs in _docs_of(kind) if "" in docs.get(message, {})), "")
 
@@ -85,13 +90,15 @@ def choices(message: str, field: str) -> tuple[str, ...]:
     return CHOICES.get(f"{_LIKE.get(message, message)}.{field}", ())
 
 
-def _docs_of(kind: Kind | Resource) -> Iterator[Mapping[str, Mapping[str, str]]]:
+def _docs_of(kind: Kind | Resource | None) -> Iterator[Mapping[str, Mapping[str, str]]]:
     if isinstance(kind, Resource):
         if kind.view is not None:
             yield kind.view.docs
         kind = kind.stored
-    yield strategy_of(kind).docs
+    if kind is not None:
+        yield strategy_of(kind).docs
     yield from SHARED
+    yield REQUEST_DOCS
     if kind is STATEFUL_SET:
         # Its claim templates are whole claims.
         yield strategy_of(PERSISTENT_VOLUME_CLAIM).docs

@@ -13,6 +13,7 @@ from orchestra.objects.codec import (
     decode,
     from_manifest,
     render_path,
+    served_json,
     to_json,
     to_manifest,
 )
@@ -122,7 +123,7 @@ def _patched(
     repeated: Sequence[str],
 ) -> ApiObject:
     """type_: the apiVersion and the kind of `old`."""
-    shown = {"apiVersion": type_[0], "kind": type_[1], **_as_patched(old, patch_type)}
+    shown = {"apiVersion": type_[0], "kind": type_[1], **_as_patched(old, patch_type, how)}
     if patch_type == "json":
         # A JSON patch addresses the object as `get` prints it, and may address an empty spec or status.
         for part in ("spec", "status"):
@@ -150,10 +151,10 @@ def _patched(
     return decoded.message
 
 
-def _as_patched(old: ApiObject, patch_type: str) -> dict[str, Any]:
+def _as_patched(old: ApiObject, patch_type: str, how: WriteOptions) -> dict[str, Any]:
     """The JSON that a patch changes. Only a JSON patch can read managed fields; the others replace them."""
     if patch_type == "json":
-        return to_json(public(old))
+        return (served_json if how.strict else to_json)(public(old))
     shown = to_json(old, fill_required=False)
     shown.get("metadata", {}).pop("managedFields", None)
     return shown

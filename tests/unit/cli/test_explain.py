@@ -37,6 +37,7 @@ def test_field_with_nested_fields() -> None:
             The port's name, which services and probes can refer to.
 
           protocol	<string>
+          enum: SCTP, TCP, UDP
             TCP (the default), UDP or SCTP.
 
     """).replace("%%%%", "    ")

@@ -1,0 +1,131 @@
+"""Writes the OpenAPI v2 document in the protobuf form that kubectl and helm ask for. Pure.
+
+Source of the field numbers: openapiv2/OpenAPIv2.proto in github.com/google/gnostic-models.
+"""
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, TypeAlias
+
+from orchestra.api.rest.calls import Route
+from orchestra.api.rest.openapi.definitions import Definitions, Json
+from orchestra.api.rest.openapi.documents import INFO
+from orchestra.api.rest.openapi.operations import paths
+from orchestra.base.varint import varint
+
+# Encodes the value of one key of a JSON object as fields of a message.
+_Encode: TypeAlias = Callable[[Any], bytes]
+
+
+def v2_protobuf(versions: Iterable[Sequence[Route]]) -> Iterator[bytes]:
+    """Yields the document of all groups. Most pieces are empty, because a message states its size first."""
+    definitions = Definitions(2)
+    yield _field(1, b"2.0") + _field(2, _text(1)(INFO["title"]) + _text(2)(INFO["version"]))
+    parts = []
+    for routes in versions:
+        for path, item in paths(routes, definitions):
+            parts.append(_field(2, _named(path, _path_item(item))))
+            yield b""
+    yield from _long_field(8, parts)
+    parts = []
+    for name, schema in definitions.all():
+        parts.append(_field(1, _named(name, _schema(schema))))
+        yield b""
+    yield from _long_field(9, parts)
+
+
+def _field(number: int, value: bytes) -> bytes:
+    return varint(number << 3 | 2) + varint(len(value)) + value
+
+
+def _long_field(number: int, parts: list[bytes]) -> Iterator[bytes]:
+    yield varint(number << 3 | 2) + varint(sum(map(len, parts)))
+    yield from parts
+
+
+def _named(name: str, value: bytes) -> bytes:
+    return _field(1, name.encode()) + _field(2, value)
+
+
+def _any(value: Any) -> bytes:
+    """Encodes any value. The field holds YAML, which JSON is too."""
+    return _field(2, json.dumps(value).encode())
+
+
+def _text(number: int) -> _Encode:
+    return _one(number, str.encode)
+
+
+def _flag(number: int) -> _Encode:
+    return lambda value: varint(number << 3) + varint(value)
+
+
+def _one(number: int, encode: _Encode) -> _Encode:
+    return lambda value: _field(number, encode(value))
+
+
+def _each(number: int, encode: _Encode = str.encode) -> _Encode:
+    return lambda values: b"".join([_field(number, encode(value)) for value in values])
+
+
+def _by_name(encode: _Encode) -> _Encode:
+    return lambda values: b"".join([_field(1, _named(name, encode(each))) for name, each in values.items()])
+
+
+def _message(fields: Mapping[str, _Encode], extensions: int) -> _Encode:
+    """`extensions` is the number of the field that takes the keys which begin with "x-"."""
+
+    def encode(value: Json) -> bytes:
+        return b"".join(
+            [
+                _field(extensions, _named(key, _any(inner))) if key.startswith("x-") else fields[key](inner)
+                for key, inner in value.items()
+            ]
+        )
+
+    return encode
+
+
+def _schema(value: Json) -> bytes:
+    return _SCHEMA(value)
+
+
+_SCHEMA: Final = _message(
+    {
+        "$ref": _text(1),
+        "format": _text(2),
+        "description": _text(4),
+        "required": _each(19),
+        "enum": _each(20, _any),
+        "additionalProperties": _one(21, _one(1, _schema)),
+        "type": _one(22, _text(1)),
+        "items": _one(23, _one(1, _schema)),
+        "properties": _one(25, _by_name(_schema)),
+    },
+    31,
+)
+_IN_BODY: Final = {"name": _text(2), "in": _text(3), "required": _flag(4), "schema": _one(5, _schema)}
+_ELSEWHERE: Final = {"required": _flag(1), "in": _text(2), "description": _text(3), "name": _text(4)}
+_PARAMETERS: Final = {
+    "body": _one(1, _message(_IN_BODY, 6)),
+    "query": _one(2, _one(3, _message({**_ELSEWHERE, "type": _text(6)}, 23))),
+    "path": _one(2, _one(4, _message({**_ELSEWHERE, "type": _text(5)}, 22))),
+}
+_parameter = _one(1, lambda value: _PARAMETERS[value["in"]](value))
+_response = _one(1, _message({"description": _text(1), "schema": _one(2, _one(1, _schema))}, 5))
+_operation = _message(
+    {
+        "tags": _each(1),
+        "description": _text(3),
+        "operationId": _text(5),
+        "produces": _each(6),
+        "consumes": _each(7),
+        "parameters": _each(8, _parameter),
+        "responses": _one(9, _by_name(_response)),
+    },
+    13,
+)
+_METHODS: Final = {"get": 2, "put": 3, "post": 4, "delete": 5, "patch": 8}
+_path_item = _message(
+    {"parameters": _each(9, _parameter), **{name: _one(at, _operation) for name, at in _METHODS.items()}}, 10
+)

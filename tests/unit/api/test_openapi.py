@@ -1,0 +1,161 @@
+"""The OpenAPI documents: what clients look for in them, and how they are sent."""
+
+import asyncio
+import gzip
+import json
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from orchestra.aio.rpc.contract import Origin
+from orchestra.aio.rpc.web import Headers, Reply, Request
+from orchestra.api.requests.objects import Watches
+from orchestra.api.rest.openapi import add_openapi
+from orchestra.api.rest.openapi.serving import V2_PROTOBUF
+from orchestra.api.rest.routes import Routes
+from orchestra.api.rest.server import RestApi
+from orchestra.base.clock import ManualClock
+from orchestra.base.varint import read_varint
+from orchestra.objects.kinds.resources import built_in
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.objects import ObjectStore
+
+TYPE = "x-kubernetes-group-version-kind"
+
+
+class Get(Request):
+    """A request without a socket, which keeps a response that comes in pieces."""
+
+    def __init__(self, target: str, headers: Headers) -> None:
+        super().__init__("GET", target, headers, Origin())
+        self.reply = Reply(0)
+
+    async def begin(self, status: int, headers: Headers) -> None:
+        self.has_begun, self.reply = True, Reply(status, headers)
+
+    async def write(self, data: bytes, seconds: float | None = None) -> None:
+        self.reply = self.reply._replace(body=self.reply.body + data)
+
+
+@pytest.fixture
+async def api() -> RestApi:
+    objects = ObjectStore(MemoryStore(clock=ManualClock()), clock=ManualClock())
+    routes = Routes(objects, Watches(objects))
+    add_openapi(routes)
+    return RestApi(routes, None)
+
+
+async def get(api: RestApi, target: str, **headers: str) -> Reply:
+    request = Get(target, [(name.replace("_", "-"), value) for name, value in headers.items()])
+    return await api.answer(request) or request.reply
+
+
+async def document(api: RestApi, target: str) -> Any:
+    reply = await get(api, target)
+    assert reply.status == 200
+    return json.loads(reply.body)
+
+
+def references(value: Any) -> set[str]:
+    return set(re.findall(r'"\$ref": "[^"]*/([^"/]*)"', json.dumps(value)))
+
+
+async def test_each_resource_is_where_kubectl_looks_for_it(api: RestApi) -> None:
+    index = (await document(api, "/openapi/v3"))["paths"]
+    documents = {root: await document(api, each["serverRelativeURL"]) for root, each in index.items()}
+    for each in documents.values():
+        assert references(each) == set(each["components"]["schemas"])
+    for resource in built_in():
+        root = f"apis/{resource.api_version}" if resource.group else "api/v1"
+        named = {"group": resource.group, "version": resource.version, "kind": resource.kind}
+        path = f"/{root}{'/namespaces/{namespace}' * resource.namespaced}/{resource.plural}/{{name}}"
+        patch = documents[root]["paths"][path]["patch"]
+        assert patch[TYPE] == named
+        assert {"fieldValidation", "dryRun"} <= {parameter["name"] for parameter in patch["parameters"]}
+        assert "application/strategic-merge-patch+json" in patch["requestBody"]["content"]
+        assert [schema.get(TYPE) for schema in documents[root]["components"]["schemas"].values()].count(
+            [named]
+        ) == 1
+
+
+async def test_the_schemas_say_how_the_server_merges(api: RestApi) -> None:
+    schemas = (await document(api, "/openapi/v3/apis/apps/v1"))["components"]["schemas"]
+    container = schemas["io.k8s.api.core.v1.Container"]
+    assert container["required"] == ["name"]
+    assert {
+        key: value for key, value in container["properties"]["ports"].items() if key != "description"
+    } == {
+        "type": "array",
+        "items": {"$ref": "#/components/schemas/io.k8s.api.core.v1.ContainerPort"},
+        "x-kubernetes-list-type": "map",
+        "x-kubernetes-list-map-keys": ["containerPort", "protocol"],
+        "x-kubernetes-patch-merge-key": "containerPort",
+        "x-kubernetes-patch-strategy": "merge",
+    }
+    protocol = schemas["io.k8s.api.core.v1.ContainerPort"]["properties"]["protocol"]
+    assert (protocol["default"], protocol["enum"]) == ("TCP", ["SCTP", "TCP", "UDP"])
+    spec = schemas["io.k8s.api.apps.v1.DeploymentSpec"]["properties"]
+    assert spec["strategy"]["x-kubernetes-patch-strategy"] == "retainKeys"
+    assert spec["selector"]["x-kubernetes-map-type"] == "atomic"
+    assert "httpGet" in schemas["io.k8s.api.core.v1.Probe"]["properties"]
+
+
+async def test_everything_is_described(api: RestApi) -> None:
+    whole = await document(api, "/openapi/v2")
+    assert references(whole) == set(whole["definitions"])
+    described = {}
+    for name, schema in whole["definitions"].items():
+        short = name.rpartition(".")[2]
+        described[name] = "description" in schema
+        for field, each in schema.get("properties", {}).items():
+            described[f"{name}.{field}"] = described[f"{short}.{field}"] = "description" in each
+    assert [name for name, is_so in described.items() if not is_so] == []
+    names = re.findall(r'"operationId": "(\w+)"', json.dumps(whole))
+    assert len(names) == len(set(names))
+
+
+def fields(data: bytes, number: int) -> Iterator[bytes]:
+    """The values of one field of an encoded message that has only strings and messages."""
+    at = 0
+    while at < len(data):
+        tag, at = read_varint(data, at)
+        size, at = read_varint(data, at)
+        if tag >> 3 == number:
+            yield data[at : at + size]
+        at += size
+    assert at == len(data)
+
+
+async def test_the_protobuf_form_has_the_same_paths_and_definitions(api: RestApi) -> None:
+    whole = await document(api, "/openapi/v2")
+    reply = await get(api, "/openapi/v2", accept=V2_PROTOBUF.replace("v2.v1", "v2@v1"))
+    assert dict(reply.headers)["content-type"] == V2_PROTOBUF
+    for part, number, items in (("paths", 8, 2), ("definitions", 9, 1)):
+        [encoded] = fields(reply.body, number)
+        assert [next(fields(each, 1)).decode() for each in fields(encoded, items)] == list(whole[part])
+
+
+async def test_clients_can_keep_a_document(api: RestApi) -> None:
+    url = (await document(api, "/openapi/v3"))["paths"]["api/v1"]["serverRelativeURL"]
+    plain, packed = await get(api, url), await get(api, url, accept_encoding="br, gzip")
+    assert gzip.decompress(packed.body) == plain.body
+    assert "immutable" in dict(plain.headers)["cache-control"]
+    again = await get(api, "/openapi/v3/api/v1", if_none_match=dict(plain.headers)["etag"])
+    assert (again.status, again.body) == (304, b"")
+    assert "immutable" not in dict(again.headers)["cache-control"]
+    stale = await get(api, "/openapi/v3/api/v1?hash=0")
+    assert (stale.status, dict(stale.headers)["location"]) == (307, "/openapi/v3/api/v1")
+    assert (await get(api, "/openapi/v3/apis/none/v1")).status == 404
+    assert (await get(api, url, accept="text/html")).status == 406
+
+
+async def test_other_tasks_run_while_a_document_is_made_and_its_client_may_leave(api: RestApi) -> None:
+    await get(api, "/openapi/v3/apis/none/v1")
+    left = asyncio.create_task(get(api, "/openapi/v2", accept_encoding="gzip"))
+    for _ in range(30):
+        await asyncio.sleep(0)
+    assert not left.done()
+    left.cancel()
+    assert "io.k8s.api.core.v1.Pod" in (await document(api, "/openapi/v2"))["definitions"]
