@@ -130,7 +130,7 @@ _schemas: dict[str, Schema] = {}
 
 def schema_of(message_type: type[Message] | Descriptor) -> Schema:
     """The schema of a message type, cached."""
-    descriptor: Any = message_type if isinstance(message_type, Descriptor) else message_type.DESCRIPTOR
+    descriptor: Any = message_type.DESCRIPTOR if isinstance(message_type, type) else message_type
     found = _schemas.get(descriptor.full_name)
     return found if found is not None else _build(descriptor)
 

@@ -99,8 +99,25 @@ def patched(
     """
     form = how.view
     shown = old if form is None else form.from_stored(old)
-    new = _patched(shown, ((form or kind).api_version, kind.kind), patch_type, patch, how, repeated)
+    # Most of a patch's cost is the way to JSON and back, so what it cannot change goes around that.
+    untouched = _untouched(shown, patch_type, patch)
+    rest = copy_of(shown) if untouched else shown
+    for part in untouched:
+        rest.ClearField(part)
+    new = _patched(rest, ((form or kind).api_version, kind.kind), patch_type, patch, how, repeated)
+    for part in untouched:
+        getattr(new, part).CopyFrom(getattr(shown, part))
     return new if form is None else form.to_stored(new)
+
+
+def _untouched(old: ApiObject, patch_type: str, patch: Any) -> list[str]:
+    """Those of an object's spec and status that a merge patch or a strategic one leaves alone."""
+    if patch_type == "json" or not isinstance(patch, dict) or any(str(key).startswith("$") for key in patch):
+        return []
+    fields = old.DESCRIPTOR.fields_by_name
+    return [
+        part for part in ("spec", "status") if part in fields and part not in patch and old.HasField(part)
+    ]
 
 
 def patched_scale(
