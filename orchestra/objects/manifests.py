@@ -184,12 +184,14 @@ class _Loader:
         ]
 
     def _take_item(self, root: Node, item: _Item, is_valid: bool) -> None:
-        obj, problems = decode_manifest(item.data)
+        data = item.data
+        obj, problems = decode_manifest(data)
         if problems and not self._strict:
             every, (obj, problems) = problems, decode_manifest(item.data, strict=False)
             for unknown in [one for one in every if one not in problems][: PROBLEMS_MAX - len(self.warnings)]:
                 path = (*item.path, *unknown.path)
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), unknown.message))
+                data = _without(data, unknown.path)
         if self._by_name:
             # Mistakes in metadata and at the top level count: they may hide the namespace, and the name would
             # then refer to another object.
@@ -208,11 +210,21 @@ class _Loader:
             if not undecoded or _is_independent(root, path, violation, undecoded):
                 self._add(root.line_at(path), render_path(path), violation.message)
         if not violations and not problems and is_valid:
-            self.objects.append(ManifestObject(obj, self._source, item.node.line, item.data))
+            self.objects.append(ManifestObject(obj, self._source, item.node.line, data))
             warnings = found + warnings_of(obj) if self._is_whole else []
             for warning in warnings[: PROBLEMS_MAX - len(self.warnings)]:
                 path = (*item.path, *_steps(warning.path))
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), warning.message))
+
+
+def _without(data: Any, path: TreePath) -> Any:
+    """An object's JSON form without one field. Aliases may share its parts, so that these are copied."""
+    rest = data.copy()
+    if len(path) == 1:
+        del rest[path[0]]
+    else:
+        rest[path[0]] = _without(data[path[0]], path[1:])
+    return rest
 
 
 def _check_name(obj: kinds.ApiObject) -> list[Violation]:

@@ -48,3 +48,9 @@ async def test_a_program_applies_a_message(shell: Shell) -> None:
     assert refused.value.violations == ((".data.a", 'conflict with "one"', "FieldManagerConflict"),)
     taken = await client.server_apply(other, force=True)
     assert [entry.manager for entry in taken.metadata.managedFields] == ["orchestra"]
+
+
+async def test_without_validation_an_unknown_field_is_left_out(shell: Shell) -> None:
+    path = shell.file("a.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: a, lables: {}}}")
+    code, out, err = await shell(f"apply --server-side --validate=false -f {path}")
+    assert (code, out, "unknown field" in err) == (0, "configmap/a serverside-applied\n", True)

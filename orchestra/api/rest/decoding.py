@@ -13,6 +13,7 @@ from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.wire import from_wire
 from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.ownership.recording import with_visible_reset
 from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.pb.rest_v1_pb2 import Unknown
@@ -134,7 +135,7 @@ def _from_tree(tree: Any, type_: Type) -> tuple[ApiObject, list[str]]:
     if not isinstance(tree, dict):
         raise unhandled(type_, "the body is no object")
     _check_type(tree.pop("apiVersion", None), tree.pop("kind", None), type_)
-    decoded = decode(type_.message, tree)
+    decoded = decode(type_.message, with_visible_reset(tree))
     unknown = [each for each in decoded.problems if each.reason == UNKNOWN]
     # Many unknown fields may have used up the room for other mistakes.
     problems = decode(type_.message, tree, strict=False).problems if unknown else decoded.problems

@@ -27,6 +27,7 @@ from orchestra.pb import meta
 MARK: Final = 0xFF
 # The most that an object's entries take in Kubernetes' form, as much as the store takes for a whole object.
 EXPANDED_BYTES_MAX: Final = 1536 * 1024
+ENTRIES_MAX: Final = 1000
 
 _END: Final = bytes((1, MARK))
 _HEAD: Final = struct.Struct("<qI")
@@ -39,7 +40,7 @@ _DAMAGED: Final = (ValueError, struct.error, zlib.error, DecodeError)
 
 
 class TooLarge(Exception):
-    """The entries take more than EXPANDED_BYTES_MAX."""
+    """There are more than ENTRIES_MAX entries, or they take more than EXPANDED_BYTES_MAX."""
 
 
 def pack_of(metadata: meta.ObjectMeta) -> bytes:
@@ -62,6 +63,8 @@ def set_pack(metadata: meta.ObjectMeta, pack: bytes) -> None:
 
 def packed(entries: Entries) -> bytes:
     """The pack of some entries; empty if there are none. Raises: TooLarge."""
+    if len(entries) > ENTRIES_MAX:
+        raise TooLarge
     records = [
         (entries[owner].seconds, entries[owner].piece or _deflated[_encoded(owner, entries[owner])])
         for owner in in_order(entries)
@@ -136,7 +139,7 @@ def _expand(pack: bytes) -> tuple[tuple[bytes, bytes], int]:
     head = b"\x0a" + varint(len(pack))
     head = b"\x3a" + varint(len(head) + len(pack)) + head
     head = _MANAGED_FIELDS_TAG + varint(len(head) + len(pack)) + head
-    entries = b""
+    entries = bytearray()
     try:
         for seconds, piece in _records(pack):
             entry = _inflated[piece] + _times[seconds]
@@ -144,8 +147,8 @@ def _expand(pack: bytes) -> tuple[tuple[bytes, bytes], int]:
             if len(entries) > 2 * EXPANDED_BYTES_MAX:
                 raise ValueError("no pack of ours is this large")
     except _DAMAGED:
-        entries = b""
-    return (head, entries), len(pack) + len(entries)
+        entries.clear()
+    return (head, bytes(entries)), len(pack) + len(entries)
 
 
 def _time(seconds: int) -> tuple[bytes, int]:

@@ -58,7 +58,7 @@ def _given(metadata: meta.ObjectMeta, live: bytes) -> Entries | None:
     One empty entry removes them all. Malformed ones are ignored, as they may come from an older client.
     """
     written = metadata.managedFields
-    if not written:
+    if not 0 < len(written) <= packing.ENTRIES_MAX:
         return None
     if len(written) == 1 and written[0] == _RESET:
         return {}
@@ -68,6 +68,14 @@ def _given(metadata: meta.ObjectMeta, live: bytes) -> Entries | None:
         return from_messages(written)
     except ValueError:
         return None
+
+
+def with_visible_reset(body: dict[str, Any]) -> dict[str, Any]:
+    """An object's JSON with `managedFields: []` as `[{}]`, which means the same and survives decoding."""
+    metadata = body.get("metadata")
+    if isinstance(metadata, dict) and metadata.get("managedFields") == []:
+        return {**body, "metadata": {**metadata, "managedFields": [{}]}}
+    return body
 
 
 def _created(scope: Scope, new: Any) -> bytes:

@@ -23,6 +23,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
+from orchestra.objects.ownership.recording import with_visible_reset
 from orchestra.objects.patches import json_patch, load_patch, merge_patch, strategic_merge, three_way
 from orchestra.objects.strategies.secret import fold_string_data
 from orchestra.objects.workloads.templates import forget_copied_requests
@@ -154,10 +155,7 @@ def _patched(
     else:
         raise BadRequest(f'unknown patch type "{patch_type}": use one of {", ".join(PATCH_TYPES)}')
     if isinstance(body, dict):
-        body = dict(body)
-        if isinstance(metadata := body.get("metadata"), dict) and metadata.get("managedFields") == []:
-            # Both forms remove the managed fields, and a message cannot tell the first from no list.
-            body["metadata"] = {**metadata, "managedFields": [{}]}
+        body = dict(with_visible_reset(body))
         if (body.pop("apiVersion", None) or type_[0], body.pop("kind", None) or type_[1]) != type_:
             raise BadRequest(f"a patch must not change apiVersion or kind of a {type_[1]}")
     decoded = decode(type(old), body, strict=how.unknown_fields != "Ignore")

@@ -226,8 +226,10 @@ async def test_roles_beyond_the_bound_get_a_clear_refusal(master):
 
 async def test_apply_needs_the_right_to_create(master):
     await master.good("create clusterrole patcher --verb patch --resource pods")
-    with pytest.raises(Forbidden, match='cannot create resource "pods"'):
-        await master.client(await master.user("ada", "patcher")).apply(samples.pod("p"))
+    client = master.client(await master.user("ada", "patcher"))
+    for apply in (client.apply, client.server_apply):
+        with pytest.raises(Forbidden, match='cannot create resource "pods"'):
+            await apply(samples.pod("p"))
 
 
 async def test_roles_aggregate_and_default_roles_come_back(master):

@@ -161,3 +161,14 @@ async def test_entries_that_grow_too_large_refuse_an_apply_and_no_other_write(ob
     more = json.dumps({"data": {f"{number:x<250}": "" for number in range(1200)}}).encode()
     after = await objects.patch(CONFIG_MAP, "default", "a", "merge", more, how=WriteOptions("four"))
     assert (len(after.data), managers(after)) == (3700, [])
+
+
+async def test_the_number_of_entries_is_bounded(objects: ObjectStore) -> None:
+    entry = {"operation": "Apply", "apiVersion": "v1", "fieldsType": "FieldsV1", "fieldsV1": {"f:data": {}}}
+    entries = [{**entry, "manager": str(number)} for number in range(1000)]
+    made = await objects.create(
+        message(manifest("ConfigMap", {"managedFields": entries})), how=WriteOptions("a")
+    )
+    assert len(managers(made)) == 1000
+    with pytest.raises(BadRequest, match="too large"):
+        await apply(objects, "one more", manifest("ConfigMap", immutable=False))
