@@ -13,6 +13,13 @@ from tests.contract.doors.door import Door
 EVERY_KIND = pytest.mark.parametrize(
     "kind", [kind for kind in KINDS if kind is not IP_ADDRESS], ids=lambda kind: kind.plural
 )
+# For what Kubernetes' REST API leaves to its clients, or answers in another way.
+NOT_OVER_REST = pytest.mark.parametrize("door", ["store", "grpc"], indirect=True)
+
+
+def is_rest(door: Door) -> bool:
+    """Whether the door follows Kubernetes even where gRPC keeps what its releases did."""
+    return getattr(door, "is_rest", False)
 
 
 def place(kind: Kind) -> str:

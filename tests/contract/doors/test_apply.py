@@ -16,10 +16,14 @@ from orchestra.store.objects.patching import LAST_APPLIED
 from tests.contract.doors.door import Door
 from tests.contract.doors.steps import (
     EVERY_KIND,
+    NOT_OVER_REST,
     change_metadata,
     own_labels,
 )
 from tests.unit.store.samples import deployment, sample
+
+# Over REST, kubectl itself computes the patch.
+pytestmark = NOT_OVER_REST
 
 
 @EVERY_KIND

@@ -16,6 +16,7 @@ from orchestra.store.objects.listing import CHUNK_KEYS
 from tests.contract.doors.door import Door
 from tests.contract.doors.steps import (
     EVERY_KIND,
+    NOT_OVER_REST,
     names,
     place,
 )
@@ -126,6 +127,7 @@ async def test_an_invalid_continue_token_is_refused(door: Door, token: str) -> N
         await door.list(POD, continue_=token)
 
 
+@NOT_OVER_REST
 async def test_a_negative_limit_is_refused(door: Door) -> None:
     with pytest.raises(BadRequest, match="limit"):
         await door.list(POD, limit=-1)

@@ -27,7 +27,7 @@ async def test_scale(door: Door) -> None:
     wanted.spec.replicas = -1
     with pytest.raises(Invalid, match="greater than or equal to 0"):
         await door.update_scale(DEPLOYMENT, wanted)
-    with pytest.raises(NotFound, match="scale"):
+    with pytest.raises(NotFound, match=r"scale|could not find the requested resource"):
         await door.get_scale(POD, "default", "web")
 
 

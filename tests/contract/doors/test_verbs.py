@@ -6,11 +6,13 @@ import pytest
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, Invalid, NotFound, PreconditionFailed
 from orchestra.objects import kinds
+from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DEPLOYMENT, NAMESPACE, POD, Kind
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.kv.memory import MemoryStore
 from tests.contract.doors.door import Door
-from tests.contract.doors.steps import EVERY_KIND, annotated, names, own_labels, place, remove
+from tests.contract.doors.steps import EVERY_KIND, annotated, is_rest, names, own_labels, place, remove
 from tests.unit.store.samples import deployment, pod, sample
 
 
@@ -73,6 +75,10 @@ async def test_update_is_optimistic(door: Door, store: MemoryStore, kind: Kind) 
         "please apply your changes to the latest version and try again"
     )
     second.metadata.ClearField("resourceVersion")
+    if is_rest(door) and strategy_of(kind).update_needs_version:
+        with pytest.raises(Invalid, match="must be specified for an update"):
+            await door.update(second)
+        second.metadata.resourceVersion = updated.metadata.resourceVersion
     unconditional = await door.update(second)
     assert unconditional.metadata.annotations["by"] == "second"
     revision = store.revision
@@ -81,6 +87,9 @@ async def test_update_is_optimistic(door: Door, store: MemoryStore, kind: Kind) 
     assert store.revision == revision, "what changes nothing is not written"
     assert (await door.get(kind, place(kind), "web")) == again
     missing = sample(kind, "nobody")
+    if is_rest(door) and strategy_of(kind).update_creates:
+        assert await door.update(missing) == await door.get(kind, place(kind), "nobody")
+        return
     with pytest.raises(NotFound, match=f'{kind.resource} "nobody" not found'):
         await door.update(missing)
 
@@ -89,16 +98,18 @@ async def test_update_is_optimistic(door: Door, store: MemoryStore, kind: Kind) 
 async def test_status_is_updated_separately(door: Door, kind: Kind) -> None:
     created = await door.create(sample(kind, "web"))
     if not kind.has_status:
-        with pytest.raises(NotFound, match='no subresource "status"'):
+        with pytest.raises(NotFound, match=r'no subresource "status"|could not find the requested resource'):
             await door.update(created, subresource="status")
         return
     wanted = annotated(created, by="status")
     wanted.metadata.labels["ignored"] = "yes"
     _change_status(kind, wanted)
     updated = await door.update(wanted, subresource="status")
-    assert updated.status == wanted.status
-    assert "by" not in updated.metadata.annotations, "a status update changes the status only"
-    assert "ignored" not in updated.metadata.labels
+    assert to_json(updated.status) == to_json(wanted.status)
+    # Kubernetes lets the writer of a status change some metadata too.
+    also = strategy_of(kind).status_metadata if is_rest(door) else ()
+    assert ("by" in updated.metadata.annotations) == ("annotations" in also)
+    assert ("ignored" in updated.metadata.labels) == ("labels" in also)
     assert updated.metadata.generation == created.metadata.generation
     cleared = copy_of(updated)
     cleared.status.Clear()
@@ -190,7 +201,7 @@ async def test_delete(door: Door, kind: Kind) -> None:
 
 async def test_delete_with_a_uid_spares_another_object_of_the_name(door: Door) -> None:
     created = await door.create(pod("web"))
-    with pytest.raises(PreconditionFailed, match="another"):
+    with pytest.raises((PreconditionFailed, Conflict), match="another"):
         await door.delete(POD, "default", "web", uid="another")
     assert (await door.delete(POD, "default", "web", uid=created.metadata.uid))[1]
 

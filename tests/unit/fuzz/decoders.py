@@ -53,7 +53,7 @@ from orchestra_agent.load_balancer import packets
 from orchestra_agent.load_balancer.election import Advertisement, Election
 from orchestra_agent.services.fallback.addresses import LoopbackAddresses, decode_assignments
 from tests.signing_requests import signing_request
-from tests.unit.fuzz import dns_messages, go_templates, image_formats
+from tests.unit.fuzz import dns_messages, go_templates, image_formats, rest_requests
 from tests.unit.store import samples
 
 KEY = derived_key("the same in every run", "")
@@ -314,6 +314,8 @@ TARGETS = {
         (loopback_files, [b'[130,[["a","b",7,1,{"80/TCP":18080},{"80/TCP":"why"}]]]']),
         (signing_requests, [base64.b64decode(signing_request("a").spec.request.split(b"-----")[2])]),
         (go_templates.go_templates, [text.encode() for text in go_templates.TEMPLATES]),
+        (rest_requests.rest_heads, rest_requests.HEADS),
+        (rest_requests.rest_bodies, rest_requests.BODIES),
         (wal_files, [WAL]),
         (image_formats.image_documents, image_formats.DOCUMENTS),
         (image_formats.registries_files, image_formats.REGISTRIES),

@@ -1,0 +1,18 @@
+"""A REST API on a new store in memory."""
+
+import random
+
+import pytest
+
+from orchestra.base.clock import ManualClock
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.objects import ObjectStore
+from tests.unit.api.rest.asking import Rest
+
+
+@pytest.fixture
+async def rest() -> Rest:
+    clock = ManualClock()
+    objects = ObjectStore(MemoryStore(clock=clock), clock=clock, rng=random.Random(7))
+    await objects.ensure_namespaces()
+    return Rest(objects)

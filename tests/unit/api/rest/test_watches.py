@@ -1,0 +1,58 @@
+"""What a watch over REST has beyond the contract of all doors: time-outs, bookmarks, Tables, and its end."""
+
+import asyncio
+
+from orchestra.api.rest.watching import BOOKMARK_SECONDS
+from tests.unit.store.samples import deployment, pod
+
+WATCH = "/api/v1/pods?watch=1"
+
+
+async def test_a_watch_ends_at_its_time_with_a_bookmark_of_the_present(rest):
+    await rest.objects.create(pod("a"))
+    async with rest.watching(f"{WATCH}&timeoutSeconds=5&allowWatchBookmarks=true") as watch:
+        await rest.objects.create(deployment("other"))
+        while await watch.pieces.get() is not None:
+            continue
+    assert [each["type"] for each in watch.events] == ["ADDED", "BOOKMARK"]
+    assert watch.events[0]["object"]["kind"] == watch.events[1]["object"]["kind"] == "Pod"
+
+
+async def test_only_a_watch_that_asks_gets_bookmarks(rest):
+    async with rest.watching(WATCH) as plain, rest.watching(f"{WATCH}&allowWatchBookmarks=1") as marked:
+        await rest.objects.create(deployment("other"))
+        await asyncio.sleep(BOOKMARK_SECONDS + 1)
+    assert plain.events == []
+    assert marked.events[-1]["object"]["metadata"] == {"resourceVersion": str(rest.objects.store.revision)}
+
+
+async def test_initial_events_end_with_their_annotation_or_are_left_out(rest):
+    await rest.objects.create(pod("a"))
+    target = f"{WATCH}&allowWatchBookmarks=1&resourceVersionMatch=NotOlderThan&sendInitialEvents="
+    async with rest.watching(f"{target}true") as whole, rest.watching(f"{target}false") as news:
+        await rest.objects.create(pod("b"))
+        await asyncio.sleep(1)
+    assert [each["type"] for each in whole.events] == ["ADDED", "BOOKMARK", "ADDED"]
+    assert whole.events[1]["object"]["metadata"]["annotations"] == {"k8s.io/initial-events-end": "true"}
+    assert news.events == whole.events[2:]
+
+
+async def test_a_watch_of_tables_sends_the_columns_once(rest):
+    async with rest.watching(WATCH, accept="application/json;as=Table;g=meta.k8s.io;v=v1") as watch:
+        for name in "ab":
+            await rest.objects.create(pod(name))
+        await asyncio.sleep(1)
+    tables = [each["object"] for each in watch.events]
+    assert [(bool(each["columnDefinitions"]), each["rows"][0]["cells"][0]) for each in tables] == [
+        (True, "a"),
+        (False, "b"),
+    ]
+
+
+async def test_a_master_that_stops_ends_its_watches_without_an_error(rest):
+    async with rest.watching(WATCH) as watch:
+        rest.api.stop()
+        while await watch.pieces.get() is not None:
+            continue
+    assert (watch.status, watch.body, watch.is_aborted) == (200, b"", False)
+    assert (await rest.ask("GET", WATCH)).status == 503
