@@ -5,6 +5,8 @@ share. A default never replaces a given value; "" counts as absent, and so does 
 pointer. Source: Kubernetes' pkg/apis/*/v1/defaults.go.
 """
 
+import re
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import Message
@@ -16,14 +18,29 @@ if TYPE_CHECKING:
     from orchestra.pb import resource, storage
 
 _FILE_MODE_DEFAULT = 0o644
+_PART = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
+_REPOSITORY = re.compile(
+    rf"(?![a-f0-9]{{64}}$)(?:(?:[-.\w]+|\[[\w:]+\])(?::\d+)?/)?{_PART}(?:/{_PART})*", re.ASCII
+)
+_SOURCE_DEFAULTS: Mapping[str, Mapping[str, str]] = {
+    "azureDisk": {"cachingMode": "ReadWrite", "fsType": "ext4", "kind": "Shared"},
+    "hostPath": {"type": ""},
+    "iscsi": {"iscsiInterface": "default"},
+    "rbd": {"pool": "rbd", "user": "admin", "keyring": "/etc/ceph/keyring"},
+    "scaleIO": {"storageMode": "ThinProvisioned", "fsType": "xfs"},
+}
 
 
 def set_pod_defaults(pod: core.Pod) -> None:
     """The defaults of a pod: those of its spec, and some that templates do not get."""
     set_pod_spec_defaults(pod.spec)
+    default_number(pod.spec, "enableServiceLinks", True)
+    if pod.spec.terminationGracePeriodSeconds < 0:
+        pod.spec.terminationGracePeriodSeconds = 1
     for container in (*pod.spec.containers, *pod.spec.initContainers):
         _requests(container)
-        _resize_policy(container)
+    if pod.spec.resources.limits or pod.spec.resources.requests:
+        _pod_resources(pod.spec)
     if pod.spec.hostNetwork:
         for container in (*pod.spec.containers, *pod.spec.initContainers):
             for port in container.ports:
@@ -41,12 +58,26 @@ def _requests(container: core.Container) -> None:
             container.resources.requests[name].CopyFrom(limit)
 
 
-def _resize_policy(container: core.Container) -> None:
-    """Lets cpu and memory be resized without a restart, unless the container has another policy."""
-    given = {policy.resourceName for policy in container.resizePolicy}
-    for name in ("cpu", "memory"):
-        if name not in given and (name in container.resources.requests or name in container.resources.limits):
-            container.resizePolicy.add(resourceName=name, restartPolicy="NotRequired")
+def _pod_resources(spec: core.PodSpec) -> None:
+    """Completes the resources of the pod as a whole with the sums of its containers, or else its limits."""
+    from orchestra.objects.pods.resources import containers_amounts, is_pod_level
+    from orchestra.objects.quantity import quantity_of_bytes, quantity_of_milli
+
+    try:
+        asked, most = containers_amounts(spec, "requests"), containers_amounts(spec, "limits")
+    except ValueError:
+        # Validation reports the amount.
+        return
+    requests, limits = spec.resources.requests, spec.resources.limits
+    for name, amount in most.items():
+        if name.startswith("hugepages-") and name not in requests and name not in limits:
+            limits[name].string = str(quantity_of_bytes(amount))
+    for name, quantity in (("cpu", quantity_of_milli), ("memory", quantity_of_bytes)):
+        if limits and name in asked and name not in requests:
+            requests[name].string = str(quantity(asked[name]))
+    for name, limit in limits.items():
+        if name not in requests and is_pod_level(name):
+            requests[name].CopyFrom(limit)
 
 
 def set_pod_spec_defaults(spec: core.PodSpec) -> None:
@@ -55,8 +86,6 @@ def set_pod_spec_defaults(spec: core.PodSpec) -> None:
     default_text(spec, "dnsPolicy", "ClusterFirst")
     default_text(spec, "schedulerName", "default-scheduler")
     default_number(spec, "terminationGracePeriodSeconds", 30)
-    if not spec.HasField("enableServiceLinks"):
-        spec.enableServiceLinks = True
     spec.securityContext.SetInParent()
     if spec.serviceAccountName or spec.serviceAccount:
         # serviceAccount is the deprecated name of serviceAccountName.
@@ -88,11 +117,11 @@ def _container(container: core.Container | core.EphemeralContainerCommon) -> Non
 
 
 def _pull_policy(image: str) -> str:
-    """Always for the tag `latest`, and for neither a tag nor a digest."""
-    if "@" in image:
-        return "IfNotPresent"
-    _, colon, tag = image.rpartition("/")[2].partition(":")
-    return "Always" if not colon or tag == "latest" else "IfNotPresent"
+    """Always for a valid reference with the tag `latest`, or with neither a tag nor a digest."""
+    name, at, _ = image.partition("@")
+    _, colon, tag = name.rpartition("/")[2].partition(":")
+    is_latest = tag == "latest" if colon else not at
+    return "Always" if is_latest and _REPOSITORY.fullmatch(name.removesuffix(":latest")) else "IfNotPresent"
 
 
 def _probe(probe: core.Probe) -> None:
@@ -118,7 +147,9 @@ def _http_get(handler: core.ProbeHandler | core.LifecycleHandler) -> None:
 def _volume(source: core.VolumeSource) -> None:
     if not source.ListFields():
         source.emptyDir.SetInParent()
-    default_host_path(source)
+    set_source_defaults(source)
+    if source.ephemeral.HasField("volumeClaimTemplate"):
+        default_text(source.ephemeral.volumeClaimTemplate.spec, "volumeMode", "Filesystem")
     if source.HasField("image"):
         default_text(source.image, "pullPolicy", _pull_policy(source.image.reference))
     for name in ("secret", "configMap", "downwardAPI", "projected"):
@@ -134,10 +165,15 @@ def _volume(source: core.VolumeSource) -> None:
             default_text(item.fieldRef, "apiVersion", "v1")
 
 
-def default_host_path(source: "core.VolumeSource | storage.PersistentVolumeSource") -> None:
-    """Sets the type of a host path."""
-    if source.HasField("hostPath") and not source.hostPath.HasField("type"):
-        source.hostPath.type = ""
+def set_source_defaults(source: "core.VolumeSource | storage.PersistentVolumeSource") -> None:
+    """The defaults of the types of storage that pods and PersistentVolumes share."""
+    for field, given in source.ListFields():
+        for name, value in _SOURCE_DEFAULTS.get(field.name, {}).items():
+            # For a disk of Azure, "" is a value.
+            if field.name != "azureDisk" or not given.HasField(name):
+                default_text(given, name, value)
+        if field.name == "azureDisk":
+            default_number(given, "readOnly", False)
 
 
 def set_device_claim_defaults(claim: "resource.DeviceClaim") -> None:

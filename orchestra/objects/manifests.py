@@ -123,6 +123,12 @@ class _Loader:
         # Paths with syntax errors.
         invalid = set[TreePath]()
         for problem in document.problems:
+            # A second `kind` shows that a separator is missing, and with it a whole object.
+            if problem.is_duplicate and not (self._strict and problem.path == ("kind",)):
+                if len(self.warnings) < PROBLEMS_MAX:
+                    message = f"{problem.message}; the last value counts"
+                    self.warnings.append(self._problem(problem.line, render_path(problem.path), message))
+                continue
             self._add(problem.line, render_path(problem.path), problem.message)
             invalid.add(problem.path)
         if document.root is not None:

@@ -20,6 +20,7 @@ _SYSCTL_PART = r"[a-z0-9]([-_a-z0-9]*[a-z0-9])?"
 _SYSCTL = re.compile(rf"({_SYSCTL_PART}[./])*{_SYSCTL_PART}")
 _PORT_NAME_CHARACTERS = re.compile(r"[-a-z0-9]+")
 _SIGNER_LENGTH_MAX = 571
+_HEADER_NAME = re.compile(r"[-A-Za-z0-9]+")
 
 
 def _too_long(limit: int) -> str:
@@ -106,6 +107,34 @@ def dns_subdomain(text: str) -> str | None:
     if len(text) > SUBDOMAIN_LENGTH_MAX:
         return _too_long(SUBDOMAIN_LENGTH_MAX)
     return None if _DNS_SUBDOMAIN.fullmatch(text) else _DNS_SUBDOMAIN_ERROR
+
+
+def search_domain(text: str) -> str | None:
+    """A search domain of a resolver. It may have underscores, and end in a dot."""
+    labels = (label.removeprefix("_") for label in text.removesuffix(".").split("."))
+    plain = ".".join(re.sub(r"(?<=.)_(?=.)", "-", label) for label in labels)
+    return None if text == "." else dns_subdomain(plain)
+
+
+def driver_name(text: str) -> str | None:
+    """The name of a driver of volumes or devices: a short domain in any case."""
+    return _too_long(LABEL_LENGTH_MAX) if len(text) > LABEL_LENGTH_MAX else dns_subdomain(text.lower())
+
+
+def header_name(text: str) -> str | None:
+    """The name of an HTTP header."""
+    rule = "a valid HTTP header must consist of alphanumeric characters or '-'"
+    return None if _HEADER_NAME.fullmatch(text) else _syntax(rule, _HEADER_NAME, "X-Header-Name")
+
+
+def local_path(text: str) -> str | None:
+    """A path that stays inside a folder."""
+    return "must be a relative path" if text.startswith("/") else no_backsteps(text)
+
+
+def no_backsteps(text: str) -> str | None:
+    """A path without the step `..`."""
+    return "must not contain '..'" if ".." in text.split("/") else None
 
 
 def path_segment(text: str) -> str | None:

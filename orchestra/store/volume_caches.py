@@ -1,7 +1,7 @@
 """The informers of pods, claims, volumes and classes, with the indexes that lead from one to the other."""
 
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS
-from orchestra.objects.volumes import are_bound, matching
+from orchestra.objects.volumes import are_bound, class_of, matching
 from orchestra.pb import core, storage
 from orchestra.store.informer import Informers
 
@@ -36,7 +36,7 @@ class VolumeCaches:
 
     def class_of(self, claim: storage.PersistentVolumeClaim) -> storage.StorageClass | None:
         """A claim's class, if it exists."""
-        return self.classes.get("", claim.spec.storageClassName)
+        return self.classes.get("", class_of(claim))
 
     def pods_with(self, key: str) -> list[core.Pod]:
         """The pods that name a claim."""

@@ -18,6 +18,8 @@ from orchestra.objects.times import format_duration, format_micros, format_secon
 _Convert: TypeAlias = Callable[[Any], Any] | None
 # Which fields the JSON has: those that are set, the required ones too, or those that Kubernetes writes.
 _Form: TypeAlias = Literal["set", "required", "served"]
+# The one field whose items Kubernetes writes with their apiVersion and kind.
+TYPED_FIELD = "volumeClaimTemplates"
 
 
 class _Plan:
@@ -129,7 +131,10 @@ def _converter(field: Field, form: _Form) -> _Convert:
 
 def _single(field: Field, form: _Form) -> _Convert:
     if field.schema is not None:
-        return _plan_of(field.schema, form).encode
+        encode = _plan_of(field.schema, form).encode
+        if form == "served" and field.name == TYPED_FIELD:
+            return lambda claim: {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **encode(claim)}
+        return encode
     if field.enum is not None:
         names = {value.number: value.name for value in field.enum.values}
         return lambda value: names.get(value, value)

@@ -17,7 +17,7 @@ from typing import Any, TypeAlias
 from google.protobuf.message import DecodeError, Message
 
 from orchestra.base.varint import read_varint, varint
-from orchestra.objects.codec.encode import served_converter, served_json, served_zero
+from orchestra.objects.codec.encode import TYPED_FIELD, served_converter, served_json, served_zero
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 
 # When more than this is remembered, all is forgotten. What is common comes back with the next object.
@@ -86,7 +86,7 @@ class _Texts(dict[bytes, str]):
         self._tag, self._head = varint(field.number << 3 | 2), f',"{field.name}":'
         self._omits_zero = field.plain and not field.written
         self._write: Callable[[bytes], str] = self._any
-        if field.schema is not None and not field.mapping:
+        if field.schema is not None and not field.mapping and field.name != TYPED_FIELD:
             self._write = self._messages if field.many else self._message
         elif field.shape is Shape.STRING and not field.many and not field.mapping:
             self._write = self._string

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from orchestra.base.errors import BadRequest, Conflict, NotFound, Violation, invalid
 from orchestra.objects.codec.zeros import keep_form, same
 from orchestra.objects.copying import copy_field, copy_of
+from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.deletion import DeletePlan, check_preconditions, finalizers_done, plan_delete
 from orchestra.objects.kinds import POD, ApiObject, Kind, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
@@ -185,8 +186,14 @@ def _content_replaced(kind: Kind, new: ApiObject, old: ApiObject, now_ns: int) -
     if kind.has_status:
         copy_field("status", updated, old)
     keep_form(updated, old)
-    strategy_of(kind).prepare_update(updated, old, now_ns)
-    if _has_generation(kind) and _content_differs(kind, updated, old):
+    strategy = strategy_of(kind)
+    strategy.prepare_update(updated, old, now_ns)
+    if has_spec(kind) and updated.spec != old.spec and same(updated.spec, with_defaults(old).spec):
+        # A default that is newer than the object is no change.
+        updated.spec.CopyFrom(old.spec)
+    if _has_generation(kind) and (
+        _content_differs(kind, updated, old) or strategy.is_new_generation(updated, old)
+    ):
         metadata.generation = old.metadata.generation + 1
     return updated
 

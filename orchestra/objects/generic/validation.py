@@ -6,10 +6,18 @@ what depends on other objects, such as a name that is taken. A check reports at 
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
+from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_metadata, validate_metadata_update
+
+
+def validate_written(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
+    """The violations of an object as its writer has sent it, which its defaults and `old` would hide."""
+    found = Findings()
+    strategy_of(kind_of(obj)).validate_written(found.lenient, obj, old)
+    return found.violations
 
 
 def validate_create(obj: ApiObject) -> list[Violation]:
@@ -36,7 +44,8 @@ def validate_update(new: ApiObject, old: ApiObject, subresource: str = "") -> li
     if subresource:
         strategy.subresources[subresource].validate(found, new, old)
     else:
-        strategy.validate_update(found, new, old)
+        has_new_spec = hasattr(old, "spec") and new.spec != old.spec
+        strategy.validate_update(found, new, with_defaults(old) if has_new_spec else old)
     return found.violations
 
 

@@ -32,7 +32,15 @@ def pod_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]
     Pod-level resources (spec.resources) take precedence. For limits use `pod_limits`, which leaves out
     resources that some container may use without limit.
     """
-    own = amounts_of(getattr(spec.resources, which))
+    total = containers_amounts(spec, which)
+    for name, amount in amounts_of(spec.overhead).items():
+        if which == "requests" or name in total:
+            total[name] = total.get(name, 0) + amount
+    return {**total, **amounts_of(getattr(spec.resources, which))}
+
+
+def containers_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]:
+    """The largest sum over containers that run at the same time."""
     running: Counter[str] = Counter()
     most: Counter[str] = Counter()
     for container in spec.initContainers:
@@ -44,11 +52,12 @@ def pod_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]
             most |= running + Counter(amounts)
     for container in spec.containers:
         running.update(amounts_of(getattr(container.resources, which)))
-    total = dict(running | most)
-    for name, amount in amounts_of(spec.overhead).items():
-        if which == "requests" or name in total:
-            total[name] = total.get(name, 0) + amount
-    return {**total, **own}
+    return dict(running | most)
+
+
+def is_pod_level(resource: str) -> bool:
+    """Whether a pod as a whole can have a request and a limit of the resource."""
+    return resource in ("cpu", "memory") or resource.startswith("hugepages-")
 
 
 def pod_limits(spec: core.PodSpec) -> dict[str, int]:

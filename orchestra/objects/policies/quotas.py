@@ -22,6 +22,7 @@ from orchestra.objects.policies.amounts import Amounts, from_integers, parsed, s
 from orchestra.objects.policies.scopes import in_scope
 from orchestra.objects.quantity import ZERO, quantity_of
 from orchestra.objects.times import ns_of
+from orchestra.objects.volumes import class_of
 from orchestra.pb import core
 
 _ONE: Final = quantity_of(1)
@@ -89,7 +90,7 @@ def _service(service: core.Service, now_ns: int) -> Amounts:
 def _claim(claim: ApiObject, now_ns: int) -> Amounts:
     size = parsed(claim.spec.resources.requests).get("storage", ZERO)
     used = {"persistentvolumeclaims": _ONE, "requests.storage": size}
-    return used | {claim.spec.storageClassName + _OF_CLASS + name: each for name, each in used.items()}
+    return used | {class_of(claim) + _OF_CLASS + name: each for name, each in used.items()}
 
 
 # The kinds whose use depends on their spec. Others are only counted.

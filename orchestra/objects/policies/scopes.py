@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, POD, ApiObject, Kind, kind_of
+from orchestra.objects.pods.label_keys import affinity_terms
 from orchestra.objects.pods.qos import qos_class
 from orchestra.pb import core
 
@@ -18,11 +19,7 @@ class Scope(NamedTuple):
 
 
 def _crosses_namespaces(pod: core.Pod) -> bool:
-    terms: list[core.PodAffinityTerm] = []
-    for affinity in (pod.spec.affinity.podAffinity, pod.spec.affinity.podAntiAffinity):
-        terms += affinity.requiredDuringSchedulingIgnoredDuringExecution
-        terms += (each.podAffinityTerm for each in affinity.preferredDuringSchedulingIgnoredDuringExecution)
-    return any(term.namespaces or term.HasField("namespaceSelector") for term in terms)
+    return any(term.namespaces or term.HasField("namespaceSelector") for term in affinity_terms(pod.spec))
 
 
 SCOPES: Final[Mapping[str, Scope]] = {

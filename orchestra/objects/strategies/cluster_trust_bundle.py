@@ -25,6 +25,7 @@ class ClusterTrustBundleStrategy(Strategy[ClusterTrustBundle]):
 
     update_needs_version = True
     name_syntax = "path_segment"
+    has_generation = False
     columns = ("NAME", "SIGNERNAME")
     docs = DOCS
 

@@ -10,7 +10,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age, since
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
-from orchestra.objects.strategies.job import describe_job_spec
+from orchestra.objects.strategies.job import describe_job_spec, job_warnings
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.workloads.jobs import is_indexed
@@ -63,24 +63,34 @@ class CronJobStrategy(Strategy[batch.CronJob]):
 
     def validate(self, found: Findings, obj: batch.CronJob) -> None:
         from orchestra.objects.validation.jobs import validate_job_spec
-        from orchestra.objects.validation.metadata import validate_annotations, validate_labels
 
         spec, template = obj.spec, obj.spec.jobTemplate
-        _validate_name(found, obj.metadata.name, template.spec)
+        if len(name := obj.metadata.name) > _NAME_LENGTH_MAX:
+            found.invalid("metadata.name", name, f"must be no more than {_NAME_LENGTH_MAX} characters")
         _validate_schedule(found, spec)
         found.one_of("spec.concurrencyPolicy", spec.concurrencyPolicy, ("Allow", "Forbid", "Replace"))
         for field in ("startingDeadlineSeconds", "successfulJobsHistoryLimit", "failedJobsHistoryLimit"):
             found.at_least(f"spec.{field}", getattr(spec, field), 0)
-        validate_labels(found, template.metadata.labels, "spec.jobTemplate.metadata.labels")
-        validate_annotations(found, template.metadata.annotations, "spec.jobTemplate.metadata.annotations")
         validate_job_spec(found, template.spec, "spec.jobTemplate.spec")
-        if template.spec.HasField("selector") or template.spec.manualSelector:
-            found.forbidden("spec.jobTemplate.spec.selector", "each job gets a generated selector")
+        if template.spec.HasField("selector"):
+            why = "each job gets a generated selector"
+            found.invalid("spec.jobTemplate.spec.selector", template.spec.selector, why)
+        if template.spec.manualSelector:
+            found.not_supported("spec.jobTemplate.spec.manualSelector", "true", ("false",))
 
     def warnings(self, obj: batch.CronJob) -> Iterable[Violation]:
-        from orchestra.objects.validation.warnings import pod_warnings
+        from orchestra.objects.validation.metadata import validate_annotations, validate_labels
+        from orchestra.objects.validation.warnings import template_warnings
 
-        return pod_warnings(self.pod_template(obj).spec, "spec.jobTemplate.spec.template.spec")
+        found, template = Findings(), obj.spec.jobTemplate
+        if is_indexed(template.spec):
+            _validate_indexed_name(found, obj.metadata.name, template.spec)
+        validate_labels(found, template.metadata.labels, "spec.jobTemplate.metadata.labels")
+        validate_annotations(found, template.metadata.annotations, "spec.jobTemplate.metadata.annotations")
+        for each in found.violations:
+            yield Violation(each.path, f"no job can be created: {each.message}")
+        yield from template_warnings(self.pod_template(obj), "spec.jobTemplate.spec.template")
+        yield from job_warnings(template.spec, "spec.jobTemplate.spec")
 
     def pod_template(self, obj: batch.CronJob) -> core.PodTemplateSpec:
         return obj.spec.jobTemplate.spec.template
@@ -119,12 +129,12 @@ class CronJobStrategy(Strategy[batch.CronJob]):
         out.field("Active Jobs", ", ".join(job.name for job in obj.status.active) or "<none>")
 
 
-def _validate_name(found: Findings, name: str, job: batch.JobSpec) -> None:
-    """Refuses a name from which no valid Job name follows. Otherwise only the first run would fail."""
-    most = _NAME_LENGTH_MAX - (len(f"-{job.completions - 1}") if is_indexed(job) else 0)
+def _validate_indexed_name(found: Findings, name: str, job: batch.JobSpec) -> None:
+    """Finds a name from which no valid name of an indexed Job follows."""
+    most = _NAME_LENGTH_MAX - len(f"-{job.completions - 1}")
     if len(name) > most:
         found.invalid("metadata.name", name, f"must be no more than {most} characters")
-    if is_indexed(job) and "." in name:
+    if "." in name:
         found.invalid("metadata.name", name, "must not contain dots: it is in the host names of indexed pods")
 
 

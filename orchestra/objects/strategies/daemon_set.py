@@ -57,6 +57,8 @@ DOCS = {
 }
 # This label of a pod holds the generation that its DaemonSet had when the pod was created.
 GENERATION_LABEL = "pod-template-generation"
+# This annotation of a DaemonSet counts its templates.
+_TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 _ROLLING = "spec.updateStrategy.rollingUpdate"
 
 
@@ -79,6 +81,16 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
         if obj.spec.HasField("template"):
             set_pod_spec_defaults(obj.spec.template.spec)
 
+    def prepare_create(self, obj: apps.DaemonSet, now_ns: int) -> None:
+        obj.metadata.annotations[_TEMPLATE_GENERATION] = str(_template_generation(obj))
+
+    def prepare_update(self, new: apps.DaemonSet, old: apps.DaemonSet, now_ns: int) -> None:
+        from orchestra.objects.workloads.templates import same_template
+
+        is_changed = not same_template(new.spec.template, old.spec.template)
+        if is_changed or _TEMPLATE_GENERATION in old.metadata.annotations:
+            new.metadata.annotations[_TEMPLATE_GENERATION] = str(_template_generation(old) + is_changed)
+
     def validate(self, found: Findings, obj: apps.DaemonSet) -> None:
         from orchestra.objects.validation.workloads import validate_template_and_selector
 
@@ -96,6 +108,9 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
             found.immutable("spec.selector", new.spec.selector)
 
     def validate_status_update(self, found: Findings, new: apps.DaemonSet, old: apps.DaemonSet) -> None:
+        from orchestra.objects.validation.workloads import validate_collisions
+
+        validate_collisions(found, new.status, old.status)
         for field, value in new.status.ListFields():
             if isinstance(value, int):
                 found.at_least(f"status.{field.name}", value, 0)
@@ -147,6 +162,11 @@ class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
         out.conditions((each.type, each.status, each.reason) for each in status.conditions)
 
 
+def _template_generation(obj: apps.DaemonSet) -> int:
+    text = obj.metadata.annotations.get(_TEMPLATE_GENERATION, "")
+    return max(1, int(text)) if text.isdecimal() and len(text) < 19 else 1
+
+
 def surges(obj: apps.DaemonSet) -> bool:
     """Whether an update starts a node's new pod before it stops the old one."""
     strategy = obj.spec.updateStrategy
@@ -179,8 +199,7 @@ def _validate_rolling(found: Findings, obj: apps.DaemonSet) -> None:
         if (intstr.percent(value) or 0) > 100:
             found.invalid(f"{_ROLLING}.{name}", value.strVal, "must not be greater than 100%")
     if shares == [0, 0]:
-        shown = intstr.value_of(rolling.maxUnavailable)
-        found.invalid(f"{_ROLLING}.maxUnavailable", shown, "may not be 0 when `maxSurge` is 0")
+        found.required(f"{_ROLLING}.maxUnavailable", "may not be 0 when `maxSurge` is 0")
     elif all(shares):
         shown = intstr.value_of(rolling.maxSurge)
         found.invalid(f"{_ROLLING}.maxSurge", shown, "needs `maxUnavailable: 0`, whose default is 1")

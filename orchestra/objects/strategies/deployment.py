@@ -83,6 +83,12 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
                     getattr(spec.strategy.rollingUpdate, field).CopyFrom(intstr.of("25%"))
         set_pod_spec_defaults(spec.template.spec)
 
+    def is_new_generation(self, new: apps.Deployment, old: apps.Deployment) -> bool:
+        """The controller copies annotations to the ReplicaSet. It writes that of the revision itself."""
+        from orchestra.objects.workloads.revisions import REVISION
+
+        return {**new.metadata.annotations, REVISION: ""} != {**old.metadata.annotations, REVISION: ""}
+
     def validate(self, found: Findings, obj: apps.Deployment) -> None:
         from orchestra.objects.validation.workloads import validate_replicas, validate_template_and_selector
 
@@ -108,7 +114,7 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
     def validate_status_update(self, found: Findings, new: apps.Deployment, old: apps.Deployment) -> None:
         from orchestra.objects.validation.workloads import validate_counts
 
-        validate_counts(found, new.status)
+        validate_counts(found, new.status, old.status)
 
     def row(self, obj: apps.Deployment, now_ns: int) -> list[str]:
         return [

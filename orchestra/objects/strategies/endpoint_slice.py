@@ -1,6 +1,6 @@
 """EndpointSlice: the pods that answer for a service now. The endpoints controller writes them."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from orchestra.objects import names
 from orchestra.objects.defaults import default_text
@@ -8,8 +8,8 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.addresses import ipv4_problem, ipv6_problem
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.addresses import endpoint_problem, ipv4_problem, ipv6_problem
+from orchestra.objects.validation.findings import Check, Findings
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.pb import discovery
 
@@ -29,10 +29,15 @@ DOCS = {
     },
 }
 _ENDPOINTS_MAX = 1_000
-PORTS_MAX = 100
+PORTS_MAX = 20_000
 _ADDRESSES_MAX = 100
+_HINTS_MAX = 8
 _SHOWN_MAX = 3
-_ADDRESS_CHECKS = {"IPv4": ipv4_problem, "IPv6": ipv6_problem, "FQDN": names.dns_subdomain}
+_ADDRESS_CHECKS: Mapping[str, Check] = {
+    "IPv4": ipv4_problem,
+    "IPv6": ipv6_problem,
+    "FQDN": lambda name: names.dns_subdomain(name.removesuffix(".")),
+}
 
 
 class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
@@ -47,6 +52,15 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
             default_text(port, "protocol", "TCP")
             if not port.HasField("name"):
                 port.name = ""
+
+    def is_new_generation(self, new: discovery.EndpointSlice, old: discovery.EndpointSlice) -> bool:
+        return new.metadata.labels != old.metadata.labels
+
+    def validate_written(
+        self, found: Findings, obj: discovery.EndpointSlice, old: discovery.EndpointSlice | None
+    ) -> None:
+        for index, port in enumerate(obj.ports):
+            found.not_blank(f"ports[{index}]", port, "protocol")
 
     def validate(self, found: Findings, obj: discovery.EndpointSlice) -> None:
         found.one_of("addressType", obj.addressType, _ADDRESS_CHECKS, optional=False)
@@ -65,7 +79,8 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
                 found.check(f"{path}.name", port.name, names.dns_label)
             found.unique(f"{path}.name", port.name, seen)
             found.one_of(f"{path}.protocol", port.protocol, PROTOCOLS, optional=False)
-            if port.HasField("port"):
+            found.lenient.optional(path, port, "appProtocol", names.qualified_name)
+            if port.port:
                 validate_port_number(found, f"{path}.port", port.port)
 
     def validate_update(
@@ -115,11 +130,26 @@ def _validate_endpoint(found: Findings, endpoint: discovery.Endpoint, path: str,
         found.too_many(f"{path}.addresses", len(endpoint.addresses), _ADDRESSES_MAX)
     elif address_type in _ADDRESS_CHECKS:
         for index, address in enumerate(endpoint.addresses):
-            found.check(f"{path}.addresses[{index}]", address, _ADDRESS_CHECKS[address_type])
-    if endpoint.hostname:
-        found.check(f"{path}.hostname", endpoint.hostname, names.dns_label)
-    if endpoint.nodeName:
-        found.check(f"{path}.nodeName", endpoint.nodeName, names.dns_subdomain)
+            at = f"{path}.addresses[{index}]"
+            if found.check(at, address, _ADDRESS_CHECKS[address_type]):
+                found.lenient.check(at, address, _short_name if address_type == "FQDN" else endpoint_problem)
+    found.optional(path, endpoint, "hostname", names.dns_label)
+    found.optional(path, endpoint, "nodeName", names.dns_subdomain)
+    if endpoint.HasField("hints"):
+        _validate_hints(found.lenient, endpoint.hints, f"{path}.hints")
+
+
+def _short_name(name: str) -> str | None:
+    return None if "." in name.removesuffix(".") else "should be a domain with at least two segments"
+
+
+def _validate_hints(found: Findings, hints: discovery.EndpointHints, path: str) -> None:
+    for field, check in (("forZones", names.label_value), ("forNodes", names.dns_subdomain)):
+        items, seen = getattr(hints, field), set[str]()
+        found.at_most(f"{path}.{field}", len(items), _HINTS_MAX)
+        for index, item in enumerate(items):
+            found.check(f"{path}.{field}[{index}].name", item.name, check)
+            found.unique(f"{path}.{field}[{index}].name", item.name, seen)
 
 
 def first_few(values: Sequence[str]) -> str:

@@ -10,7 +10,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.endpoint_slice import PORTS_MAX, first_few
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.addresses import ip_problem
+from orchestra.objects.validation.addresses import endpoint_problem, ip_problem
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.pb import core
@@ -42,7 +42,7 @@ DOCS = {
 
 
 class EndpointsStrategy(Strategy[core.Endpoints]):
-    """The rules of Endpoints. They are as strict as those of the EndpointSlices that mirror them."""
+    """The rules of Endpoints."""
 
     update_creates = True
     columns = ("NAME", "ENDPOINTS", "AGE")
@@ -85,21 +85,21 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
 
 
 def _validate_address(found: Findings, address: core.EndpointAddress, path: str) -> None:
-    found.check_required(f"{path}.ip", address.ip, ip_problem)
+    if found.check(f"{path}.ip", address.ip, ip_problem):
+        found.lenient.check(f"{path}.ip", address.ip, endpoint_problem)
     if address.hostname:
         found.check(f"{path}.hostname", address.hostname, names.dns_label)
-    if address.nodeName:
-        found.check(f"{path}.nodeName", address.nodeName, names.dns_subdomain)
+    found.optional(path, address, "nodeName", names.dns_subdomain)
 
 
 def _validate_ports(found: Findings, ports: Sequence[core.EndpointPort], path: str) -> None:
     if len(ports) > PORTS_MAX:
         found.too_many(path, len(ports), PORTS_MAX)
-    seen = set[str]()
     for index, port in enumerate(ports):
         at = f"{path}[{index}]"
-        if (port.name or len(ports) > 1) and found.check_required(f"{at}.name", port.name, names.dns_label):
-            found.unique(f"{at}.name", port.name, seen)
+        if port.name or len(ports) > 1:
+            found.check_required(f"{at}.name", port.name, names.dns_label)
+        found.lenient.optional(at, port, "appProtocol", names.qualified_name)
         validate_port_number(found, f"{at}.port", port.port)
         found.one_of(f"{at}.protocol", port.protocol, PROTOCOLS, optional=False)
 

@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-from orchestra.objects.kinds import ApiObject, kind_for
+from orchestra.objects import names
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import since
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.strategies.strategy import Strategy
@@ -37,25 +38,23 @@ class EventStrategy(Strategy[core.Event]):
 
     expires = True
     update_creates = True
+    name_syntax = "path_segment"
     columns = ("LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE")
     wide_columns = ("SUBOBJECT", "SOURCE", "FIRST SEEN", "COUNT", "NAME")
     describes_events = "never"
     docs = DOCS
 
     def validate(self, found: Findings, obj: core.Event) -> None:
-        involved = obj.involvedObject
-        kind = kind_for(involved.apiVersion, involved.kind)
-        if not involved.namespace and (kind is None or not kind.namespaced):
-            if obj.metadata.namespace not in _CLUSTER_NAMESPACES:
-                found.invalid(
-                    "involvedObject.namespace",
-                    "",
-                    "does not match event.namespace: events of cluster-scoped objects are in default",
-                )
-        elif involved.namespace != obj.metadata.namespace:
-            found.invalid("involvedObject.namespace", involved.namespace, "does not match event.namespace")
-        found.one_of("type", obj.type, ("Normal", "Warning"))
-        found.at_least("count", obj.count, 0)
+        namespace, about = obj.metadata.namespace, obj.involvedObject.namespace
+        # Events with an eventTime have the newer form, which may be kept apart from its object.
+        is_new = bool(obj.eventTime.seconds)
+        if not about and namespace not in _CLUSTER_NAMESPACES:
+            why = "does not match event.namespace: events of cluster-scoped objects are in default"
+            found.invalid("involvedObject.namespace", "", why)
+        elif about not in ("", namespace) and not is_new:
+            found.invalid("involvedObject.namespace", about, "does not match event.namespace")
+        if is_new:
+            _validate_newer_form(found.lenient, obj)
 
     def row(self, obj: core.Event, now_ns: int) -> list[str]:
         first = since(obj.firstTimestamp if obj.HasField("firstTimestamp") else obj.eventTime, now_ns)
@@ -89,6 +88,15 @@ class EventStrategy(Strategy[core.Event]):
         out.field("Last Timestamp", moment(obj.lastTimestamp))
         out.field("Source", f"{obj.source.component} {obj.source.host}".strip())
         out.field("Message", obj.message.strip())
+
+
+def _validate_newer_form(found: Findings, obj: core.Event) -> None:
+    found.check_required("reportingComponent", obj.reportingComponent, names.qualified_name)
+    for field, limit in (("reportingInstance", 128), ("action", 128), ("reason", 128), ("message", 1024)):
+        if len(text := getattr(obj, field)) > limit:
+            found.invalid(field, text, f"can have at most {limit} characters")
+        elif not text and field != "message":
+            found.required(field)
 
 
 STRATEGY = EventStrategy()

@@ -21,6 +21,7 @@ class IPAddressStrategy(Strategy[networking.IPAddress]):
     """The rules of IPAddresses. The name must be canonical, so that an address has one key in the store."""
 
     name_syntax = "path_segment"
+    has_generation = False
     columns = ("NAME", "PARENTREF")
     docs = DOCS
 

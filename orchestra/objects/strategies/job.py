@@ -1,7 +1,8 @@
 """Job: runs pods until a number of them has succeeded."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
+from orchestra.base.errors import Violation
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects import names
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
@@ -74,6 +75,10 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
     def prepare_update(self, new: batch.Job, old: batch.Job, now_ns: int) -> None:
         _generate_labels(new)
 
+    def validate_written(self, found: Findings, obj: batch.Job, old: batch.Job | None) -> None:
+        for field in ("completionMode", "podReplacementPolicy"):
+            found.not_blank("spec", obj.spec, field)
+
     def validate(self, found: Findings, obj: batch.Job) -> None:
         from orchestra.objects.validation.jobs import validate_job_selector, validate_job_spec
 
@@ -92,9 +97,13 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
         validate_job_update(found, new, old)
 
     def validate_status_update(self, found: Findings, new: batch.Job, old: batch.Job) -> None:
-        from orchestra.objects.validation.jobs import validate_job_status
+        from orchestra.objects.validation.job_status import validate_job_status
 
         validate_job_status(found, new, old)
+
+    def warnings(self, obj: batch.Job) -> Iterator[Violation]:
+        yield from super().warnings(obj)
+        yield from job_warnings(obj.spec, "spec")
 
     def row(self, obj: ApiObject, now_ns: int) -> list[str]:
         spec = obj.spec
@@ -133,6 +142,15 @@ class JobStrategy(WorkloadStrategy[batch.Job]):
             out.field("Failed Indexes", status.failedIndexes)
         describe_template(out, obj.spec.template)
         out.conditions((each.type, each.status, each.reason) for each in status.conditions)
+
+
+def job_warnings(spec: batch.JobSpec, path: str) -> Iterator[Violation]:
+    """The warnings about a Job's spec, without those about its pods."""
+    if spec.HasField("backoffLimitPerIndex") and spec.template.spec.restartPolicy == "OnFailure":
+        message = (
+            "it counts failed pods, and pods with the restartPolicy OnFailure restart instead: use Never"
+        )
+        yield Violation(f"{path}.backoffLimitPerIndex", message)
 
 
 def _generate_labels(job: batch.Job) -> None:

@@ -41,7 +41,7 @@ class LeaseStrategy(Strategy[coordination.Lease]):
         if "/" in spec.strategy:
             found.check("spec.strategy", spec.strategy, names.qualified_name)
         else:
-            found.one_of("spec.strategy", spec.strategy, ("OldestEmulationVersion",))
+            found.choice("spec", spec, "strategy", ("OldestEmulationVersion",))
         if spec.preferredHolder and not spec.strategy:
             found.forbidden("spec.preferredHolder", "may only be specified if `strategy` is defined")
 

@@ -4,9 +4,10 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.names import qualified_name
 from orchestra.objects.policies.amounts import parsed
 from orchestra.objects.printers.description import Description
-from orchestra.objects.quantity import NANO
+from orchestra.objects.quantity import NANO, ZERO
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import format_time
 from orchestra.objects.validation.findings import Findings
@@ -42,6 +43,7 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
     """Rules of LimitRanges."""
 
     update_creates = True
+    has_generation = False
     columns = ("NAME", "CREATED AT")
     describes_events = "if any"
     docs = DOCS
@@ -53,14 +55,22 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
                 for name in set(source) - set(target):
                     target[name].CopyFrom(source[name])
 
+    def prepare_create(self, obj: core.LimitRange, now_ns: int) -> None:
+        obj.metadata.name = obj.metadata.name or obj.metadata.uid
+
     def validate(self, found: Findings, obj: core.LimitRange) -> None:
         types: set[str] = set()
         for index, item in enumerate(obj.spec.limits):
             path = f"spec.limits[{index}]"
-            found.one_of(f"{path}.type", item.type, ("Container", _CLAIM, "Pod"), optional=False)
+            if item.type not in ("Container", _CLAIM, "Pod") and (
+                "/" not in item.type or qualified_name(item.type)
+            ):
+                found.invalid(
+                    f"{path}.type", item.type, f"must be Container, Pod, {_CLAIM}, or have a domain"
+                )
             found.unique(f"{path}.type", item.type, types)
             _fields(found, path, item)
-            if not found.violations:
+            if all(each.lenient for each in found.violations):
                 _order(found, path, item)
 
     def row(self, obj: ApiObject, now_ns: int) -> list[str]:
@@ -78,23 +88,23 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
 
 
 def _fields(found: Findings, path: str, item: core.LimitRangeItem) -> None:
-    from orchestra.objects.validation.containers import validate_resource_list
+    from orchestra.objects.validation.resources import validate_resource_name
 
     for field in _TITLES:
         amounts = getattr(item, field)
-        if item.type == _CLAIM:
-            for name, quantity in sorted(amounts.items()):
-                found.one_of(f"{path}.{field}[{name}]", name, ("storage",), optional=False)
-                found.quantity(f"{path}.{field}[{name}]", quantity.string)
-        elif item.type == "Pod" and amounts and field.startswith("default"):
+        if item.type == "Pod" and amounts and field.startswith("default"):
             found.forbidden(f"{path}.{field}", "only the type Container has defaults")
-        else:
-            validate_resource_list(found, amounts, f"{path}.{field}")
-    if item.type == _CLAIM and not item.min and not item.max:
+        for name, quantity in sorted(amounts.items()):
+            if name != "storage" or item.type in ("Container", "Pod"):
+                validate_resource_name(found, name, f"{path}.{field}[{name}]")
+            found.quantity(f"{path}.{field}[{name}]", quantity.string)
+    if item.type == _CLAIM and "storage" not in item.min and "storage" not in item.max:
         found.required(f"{path}.max", "a minimum or a maximum of storage")
 
 
 def _order(found: Findings, path: str, item: core.LimitRangeItem) -> None:
+    from orchestra.objects.validation.resources import may_overcommit
+
     fields = {field: parsed(getattr(item, field)) for field in ("min", "defaultRequest", "default", "max")}
     for name in sorted(set().union(*fields.values())):
         given = [(field, amounts[name]) for field, amounts in fields.items() if name in amounts]
@@ -107,6 +117,16 @@ def _order(found: Findings, path: str, item: core.LimitRangeItem) -> None:
     for name, ratio in parsed(item.maxLimitRequestRatio).items():
         if ratio.nanos < NANO:
             found.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), "must be at least 1")
+        elif (
+            name in fields["max"]
+            and ratio.nanos * fields["min"].get(name, ZERO).nanos > fields["max"][name].nanos * NANO
+        ):
+            why = "must not be greater than max/min"
+            found.lenient.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), why)
+    for name, request in fields["defaultRequest"].items():
+        if not may_overcommit(name) and fields["default"].get(name, request) != request:
+            why = "must be equal to default, since the resource cannot be overcommitted"
+            found.lenient.invalid(f"{path}.defaultRequest[{name}]", str(request), why)
 
 
 STRATEGY = LimitRangeStrategy()

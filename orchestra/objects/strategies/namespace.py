@@ -1,5 +1,6 @@
 """Namespace: a scope for names. Deleting it deletes everything in it."""
 
+import re
 from collections.abc import Sequence
 
 from orchestra.objects.copying import copy_field
@@ -48,6 +49,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
 
     name_syntax = "dns_label"
     subresources = SUBRESOURCES
+    has_generation = False
     columns = ("NAME", "STATUS", "AGE")
     describes_events = "if any"
     docs = DOCS
@@ -80,6 +82,11 @@ class NamespaceStrategy(Strategy[core.Namespace]):
         for key in (LABEL_PREFIX + mode for mode in MODES):
             if key in obj.metadata.labels:
                 found.one_of(f"metadata.labels[{key}]", obj.metadata.labels[key], LEVELS, optional=False)
+            version = obj.metadata.labels.get(f"{key}-version", "latest")
+            if not re.fullmatch(r"latest|v1\.(0|[1-9][0-9]*)", version):
+                found.lenient.invalid(
+                    f"metadata.labels[{key}-version]", version, 'must be "latest" or "v1.x"'
+                )
 
     def validate_status_update(self, found: Findings, new: core.Namespace, old: core.Namespace) -> None:
         is_deleted = new.metadata.HasField("deletionTimestamp")

@@ -7,10 +7,10 @@ from orchestra.objects.kinds import POD, ApiObject
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.printers.ages import age, since
 from orchestra.objects.printers.description import Description, moment
-from orchestra.objects.quantity import ZERO, Quantity, parse_quantity
+from orchestra.objects.quantity import NANO, ZERO, Quantity, parse_quantity
 from orchestra.objects.strategies.strategy import Related, Strategy
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.validation.addresses import cidr_problem
+from orchestra.objects.validation.addresses import cidr_problem, family_of
 from orchestra.objects.validation.findings import Findings
 from orchestra.pb import core, meta
 
@@ -51,6 +51,7 @@ class NodeStrategy(Strategy[core.Node]):
     """An agent creates its node with the node's status."""
 
     keeps_status = True
+    has_generation = False
     columns = ("NAME", "STATUS", "ROLES", "AGE", "VERSION")
     wide_columns = ("INTERNAL-IP", "EXTERNAL-IP", "OS-IMAGE", "KERNEL-VERSION", "CONTAINER-RUNTIME")
     docs = DOCS
@@ -59,8 +60,11 @@ class NodeStrategy(Strategy[core.Node]):
         if not obj.status.allocatable:
             for name, quantity in obj.status.capacity.items():
                 obj.status.allocatable[name].CopyFrom(quantity)
-        if obj.spec.podCIDR and not obj.spec.podCIDRs:
-            obj.spec.podCIDRs.append(obj.spec.podCIDR)
+        if obj.spec.podCIDR and obj.spec.podCIDRs[:1] != [obj.spec.podCIDR]:
+            # A client that knows only the older field has changed that.
+            obj.spec.podCIDRs[:] = [obj.spec.podCIDR]
+        elif obj.spec.podCIDRs:
+            obj.spec.podCIDR = obj.spec.podCIDRs[0]
 
     def prepare_update(self, new: core.Node, old: core.Node, now_ns: int) -> None:
         """Keeps the pod ranges. Stamps new NoExecute taints: tolerationSeconds count from timeAdded."""
@@ -80,7 +84,7 @@ class NodeStrategy(Strategy[core.Node]):
         seen = set[tuple[str, str]]()
         for index, taint in enumerate(obj.spec.taints):
             path = f"spec.taints[{index}]"
-            found.check_required(f"{path}.key", taint.key, names.qualified_name)
+            found.check(f"{path}.key", taint.key, names.qualified_name)
             found.check(f"{path}.value", taint.value, names.label_value)
             found.one_of(
                 f"{path}.effect",
@@ -93,10 +97,11 @@ class NodeStrategy(Strategy[core.Node]):
                 found.duplicate(path, f"{taint.key}:{taint.effect}")
             seen.add(key)
         blocks = obj.spec.podCIDRs
-        if obj.spec.podCIDR and blocks and blocks[0] != obj.spec.podCIDR:
-            found.invalid("spec.podCIDRs[0]", blocks[0], "must be the same as spec.podCIDR")
         for index, block in enumerate(blocks):
             found.check(f"spec.podCIDRs[{index}]", block, cidr_problem)
+        if len(set(map(family_of, blocks))) < len(blocks):
+            why = "may specify no more than one CIDR for each IP family"
+            found.lenient.invalid("spec.podCIDRs", list(blocks), why)
         _validate_status(found, obj.status)
 
     def validate_update(self, found: Findings, new: core.Node, old: core.Node) -> None:
@@ -106,6 +111,8 @@ class NodeStrategy(Strategy[core.Node]):
             found.forbidden(
                 "spec.providerID", 'node updates may not change providerID except from "" to valid'
             )
+        if new.spec.externalID != old.spec.externalID:
+            found.lenient.forbidden("spec.externalID", "may not be updated")
 
     def validate_status_update(self, found: Findings, new: core.Node, old: core.Node) -> None:
         _validate_status(found, new.status)
@@ -165,14 +172,13 @@ def node_status(node: core.Node) -> str:
 def _validate_status(found: Findings, status: core.NodeStatus) -> None:
     for field, amounts in (("capacity", status.capacity), ("allocatable", status.allocatable)):
         for name, quantity in sorted(amounts.items()):
-            found.quantity(f"status.{field}[{name}]", quantity.string)
+            path = f"status.{field}[{name}]"
+            amount = found.quantity(path, quantity.string)
+            if amount and amount.nanos % NANO and (name == "pods" or "/" in name):
+                found.lenient.invalid(path, quantity.string, "must be an integer")
     seen = set[tuple[str, str]]()
     for index, address in enumerate(status.addresses):
         path = f"status.addresses[{index}]"
-        if not address.type:
-            found.required(f"{path}.type")
-        if not address.address:
-            found.required(f"{path}.address")
         if (address.type, address.address) in seen:
             found.duplicate(path, f"{address.type}:{address.address}")
         seen.add((address.type, address.address))

@@ -1,16 +1,19 @@
 """PersistentVolume: storage that outlives the pods that use it."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
+from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.defaults import default_host_path, default_text
+from orchestra.objects.copying import copy_field
+from orchestra.objects.defaults import default_text, set_source_defaults
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
 from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.volumes import node_of
+from orchestra.objects.volumes import class_of, node_of
 from orchestra.pb import storage
 
 DOCS = {
@@ -47,6 +50,7 @@ DOCS = {
     },
 }
 _UNSET = "<unset>"
+_MOUNTED = ("hostPath", "local", "nfs")
 
 
 class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
@@ -66,10 +70,20 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
     def set_defaults(self, obj: storage.PersistentVolume) -> None:
         default_text(obj.spec, "persistentVolumeReclaimPolicy", "Retain")
         default_text(obj.spec, "volumeMode", "Filesystem")
-        default_host_path(obj.spec.persistentVolumeSource)
+        set_source_defaults(obj.spec.persistentVolumeSource)
 
     def prepare_create(self, obj: storage.PersistentVolume, now_ns: int) -> None:
         obj.status.phase = "Pending"
+        obj.status.lastPhaseTransitionTime.CopyFrom(time_from_ns(now_ns))
+
+    def prepare_status_update(self, new: storage.PersistentVolume, old: storage.PersistentVolume) -> None:
+        if new.status.phase == old.status.phase and not new.status.HasField("lastPhaseTransitionTime"):
+            copy_field("lastPhaseTransitionTime", new.status, old.status)
+
+    def validate_written(
+        self, found: Findings, obj: storage.PersistentVolume, old: storage.PersistentVolume | None
+    ) -> None:
+        found.not_blank("spec", obj.spec, "volumeMode")
 
     def validate(self, found: Findings, obj: storage.PersistentVolume) -> None:
         from orchestra.objects.validation.affinity import validate_node_selector
@@ -130,9 +144,23 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             and new.spec.nodeAffinity != old.spec.nodeAffinity
             and not may_move
         ):
-            found.forbidden(
-                "spec.nodeAffinity", "field is immutable, except for updating from beta label to GA"
-            )
+            why = "field is immutable, except for updating from beta label to GA"
+            found.invalid("spec.nodeAffinity", new.spec.nodeAffinity, why)
+        if old.spec.volumeAttributesClassName and not new.spec.HasField("volumeAttributesClassName"):
+            why = "update from non-nil value to nil is forbidden"
+            found.lenient.forbidden("spec.volumeAttributesClassName", why)
+
+    def warnings(self, obj: storage.PersistentVolume) -> Iterator[Violation]:
+        from orchestra.objects.validation.storage import class_annotation_warnings
+
+        yield from class_annotation_warnings(obj.metadata)
+        for field, _ in obj.spec.persistentVolumeSource.ListFields():
+            if field.name not in _MOUNTED:
+                message = "no node provides such volumes: a pod that mounts it cannot start"
+                yield Violation(f"spec.{field.name}", message)
+        if obj.spec.persistentVolumeReclaimPolicy == "Recycle":
+            message = "Recycle is deprecated, and keeps the data as Retain does"
+            yield Violation("spec.persistentVolumeReclaimPolicy", message)
 
     def row(self, obj: storage.PersistentVolume, now_ns: int) -> list[str]:
         spec = obj.spec
@@ -143,7 +171,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             spec.persistentVolumeReclaimPolicy,
             phase(obj),
             _claim_text(spec),
-            spec.storageClassName,
+            class_of(obj),
             spec.volumeAttributesClassName if spec.HasField("volumeAttributesClassName") else _UNSET,
             obj.status.reason,
             age(obj.metadata, now_ns),
@@ -156,7 +184,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         spec = obj.spec
         out.metadata(obj.metadata)
         out.field("Finalizers", f"[{' '.join(obj.metadata.finalizers)}]")
-        out.field("StorageClass", spec.storageClassName)
+        out.field("StorageClass", class_of(obj))
         describe_phase(out, obj)
         out.field("Claim", _claim_text(spec))
         out.field("Reclaim Policy", spec.persistentVolumeReclaimPolicy)
@@ -176,22 +204,11 @@ def _claim_text(spec: storage.PersistentVolumeSpec) -> str:
 
 
 def _validate_source(found: Findings, spec: storage.PersistentVolumeSpec) -> None:
-    from orchestra.objects.validation.volumes import NEEDED
+    from orchestra.objects.validation.volume_sources import validate_source
 
-    needed = {**NEEDED, "csi": ("driver", "volumeHandle"), "local": ("path",)}
     source = spec.persistentVolumeSource
-    given = [field.name for field, _ in source.ListFields()]
-    if not given:
-        found.required("spec", "must specify a volume type")
-    for name in given[1:]:
-        found.forbidden(f"spec.{name}", f"may not specify more than 1 volume type ({given[0]} is set)")
-    for name in given:
-        for field in needed.get(name, ()):
-            if not getattr(getattr(source, name), field):
-                found.required(f"spec.{name}.{field}")
-    for name, path in (("hostPath", source.hostPath.path), ("local", source.local.path)):
-        if ".." in path.split("/"):
-            found.invalid(f"spec.{name}.path", path, "must not contain '..'")
+    if validate_source(found, source, "spec", has_run=True) == "csi":
+        found.needs("spec.csi", source.csi, "volumeHandle")
     if source.HasField("local") and not spec.nodeAffinity.required.nodeSelectorTerms:
         found.required("spec.nodeAffinity", "Local volume requires node affinity")
     if spec.persistentVolumeReclaimPolicy == "Recycle" and source.hostPath.path == "/":

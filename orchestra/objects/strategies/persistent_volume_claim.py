@@ -1,7 +1,9 @@
 """PersistentVolumeClaim: a request for storage, which pods name in their volumes."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
+from orchestra.base.errors import Violation
+from orchestra.objects.copying import copy_field
 from orchestra.objects.defaults import default_text
 from orchestra.objects.kinds import POD, ApiObject
 from orchestra.objects.printers.ages import age
@@ -9,7 +11,7 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.storage import access_modes, describe_phase, phase, storage_amount
 from orchestra.objects.strategies.strategy import Related, Strategy
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.volumes import claim_names, storage_bytes
+from orchestra.objects.volumes import CLASS_ANNOTATION, claim_names, class_of, storage_bytes
 from orchestra.pb import core, storage
 
 DOCS = {
@@ -28,6 +30,10 @@ DOCS = {
     },
 }
 _UNSET = "<unset>"
+_IMMUTABLE = (
+    "spec is immutable after creation except resources.requests and volumeAttributesClassName "
+    "for bound claims"
+)
 
 
 class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
@@ -45,6 +51,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
 
     def set_defaults(self, obj: storage.PersistentVolumeClaim) -> None:
         default_text(obj.spec, "volumeMode", "Filesystem")
+        _copy_data_source(obj.spec)
 
     def prepare_create(self, obj: storage.PersistentVolumeClaim, now_ns: int) -> None:
         obj.status.phase = "Pending"
@@ -56,6 +63,14 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         for field in ("volumeName", "storageClassName"):
             if old.spec.HasField(field) and not new.spec.HasField(field):
                 setattr(new.spec, field, getattr(old.spec, field))
+
+    def validate_written(
+        self, found: Findings, obj: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim | None
+    ) -> None:
+        found.not_blank("spec", obj.spec, "volumeMode")
+        for field in ("volumeName", "storageClassName"):
+            if old is not None and getattr(old.spec, field) and not obj.spec.HasField(field):
+                found.forbidden(f"spec.{field}", f"{_IMMUTABLE}: repeat the value {getattr(old.spec, field)}")
 
     def validate(self, found: Findings, obj: storage.PersistentVolumeClaim) -> None:
         from orchestra.objects.validation.storage import validate_claim_spec
@@ -81,14 +96,28 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
             if "storage" in reverted.resources.requests:
                 reverted.resources.requests["storage"].CopyFrom(old.spec.resources.requests["storage"])
         if reverted != old.spec:
-            found.forbidden(
-                "spec",
-                "spec is immutable after creation except resources.requests and volumeAttributesClassName "
-                "for bound claims",
-            )
+            found.forbidden("spec", _IMMUTABLE)
+        named, before = (each.metadata.annotations.get(CLASS_ANNOTATION, "") for each in (new, old))
+        # The class may move from the annotation to the field.
+        if named != before and (named or new.spec.storageClassName != before):
+            found.lenient.immutable(f"metadata.annotations[{CLASS_ANNOTATION}]", named)
         asked, had = storage_bytes(new.spec.resources.requests), storage_bytes(old.spec.resources.requests)
         if asked < had and asked <= storage_bytes(old.status.capacity):
             found.forbidden("spec.resources.requests.storage", "field can not be less than status.capacity")
+
+    def validate_status_update(
+        self, found: Findings, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim
+    ) -> None:
+        for field in ("capacity", "allocatedResources"):
+            for name, quantity in sorted(getattr(new.status, field).items()):
+                found.lenient.quantity(f"status.{field}[{name}]", quantity.string)
+
+    def warnings(self, obj: storage.PersistentVolumeClaim) -> Iterator[Violation]:
+        from orchestra.objects.validation.storage import class_annotation_warnings
+        from orchestra.objects.validation.warnings import fractional_bytes
+
+        yield from class_annotation_warnings(obj.metadata)
+        yield from fractional_bytes(obj.spec.resources, "spec.resources")
 
     def row(self, obj: storage.PersistentVolumeClaim, now_ns: int) -> list[str]:
         spec = obj.spec
@@ -98,7 +127,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
             spec.volumeName,
             storage_amount(obj.status.capacity) if spec.volumeName else "",
             access_modes(obj.status.accessModes) if spec.volumeName else "",
-            spec.storageClassName,
+            class_of(obj),
             spec.volumeAttributesClassName if spec.HasField("volumeAttributesClassName") else _UNSET,
             age(obj.metadata, now_ns),
             spec.volumeMode or _UNSET,
@@ -114,7 +143,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
 
         spec = obj.spec
         out.name(obj.metadata)
-        out.field("StorageClass", spec.storageClassName)
+        out.field("StorageClass", class_of(obj))
         describe_phase(out, obj)
         out.field("Volume", spec.volumeName)
         out.labels("Labels", obj.metadata.labels)
@@ -138,6 +167,17 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
                 ("Type", "Status", "Reason", "Message"),
                 ((f"{c.type} ", f"{c.status} ", c.reason, c.message) for c in obj.status.conditions),
             )
+
+
+def _copy_data_source(spec: core.PersistentVolumeClaimSpec) -> None:
+    """dataSource and dataSourceRef are two forms of one reference. Fills in the one that is missing."""
+    has_old = spec.HasField("dataSource")
+    if has_old != spec.HasField("dataSourceRef") and not spec.dataSourceRef.namespace:
+        target, source = (
+            (spec.dataSourceRef, spec.dataSource) if has_old else (spec.dataSource, spec.dataSourceRef)
+        )
+        for field in ("apiGroup", "kind", "name"):
+            copy_field(field, target, source)
 
 
 STRATEGY = PersistentVolumeClaimStrategy()

@@ -85,6 +85,10 @@ class PodStrategy(Strategy[core.Pod]):
 
         obj.status.phase = "Pending"
         obj.status.qosClass = qos_class(obj.spec)
+        if obj.spec.topologySpreadConstraints or obj.spec.HasField("affinity"):
+            from orchestra.objects.pods.label_keys import add_label_keys
+
+            add_label_keys(obj)
         if obj.spec.schedulingGates:
             from orchestra.objects.times import time_from_ns
 
@@ -99,10 +103,18 @@ class PodStrategy(Strategy[core.Pod]):
     def prepare_update(self, new: core.Pod, old: core.Pod, now_ns: int) -> None:
         if is_confined(old):
             new.metadata.annotations[CONFINED] = old.metadata.annotations[CONFINED]
+        if new.spec != old.spec:
+            for field in ("containers", "initContainers"):
+                for container, stored in zip(
+                    getattr(new.spec, field), getattr(old.spec, field), strict=False
+                ):
+                    _keep_resize_policy(container, stored)
 
     def prepare_status_update(self, new: core.Pod, old: core.Pod) -> None:
         if old.status.qosClass:
             new.status.qosClass = old.status.qosClass
+        if old.status.observedGeneration and not new.status.observedGeneration:
+            new.status.observedGeneration = old.status.observedGeneration
 
     def grace_seconds(self, obj: core.Pod, options: meta.DeleteOptions) -> int:
         """Only a pod that may run on a node needs time to stop."""
@@ -121,6 +133,10 @@ class PodStrategy(Strategy[core.Pod]):
     def validate_create(self, found: "Findings", obj: core.Pod) -> None:
         if obj.spec.ephemeralContainers:
             found.forbidden("spec.ephemeralContainers", "cannot be set on create")
+        if obj.spec.nodeName and obj.spec.schedulingGates:
+            found.lenient.forbidden(
+                "spec.nodeName", "cannot be set until all schedulingGates have been cleared"
+            )
 
     def validate_update(self, found: "Findings", new: core.Pod, old: core.Pod) -> None:
         from orchestra.objects.validation.pod_updates import validate_pod_update
@@ -133,9 +149,9 @@ class PodStrategy(Strategy[core.Pod]):
         validate_pod_status_update(found, new, old)
 
     def warnings(self, obj: core.Pod) -> "Iterable[Violation]":
-        from orchestra.objects.validation.warnings import pod_warnings
+        from orchestra.objects.validation.warnings import template_warnings
 
-        return pod_warnings(obj.spec, "spec")
+        return template_warnings(obj, "")
 
     def row(self, obj: core.Pod, now_ns: int) -> list[str]:
         status, ready, restarts, last = _summary(obj)
@@ -204,6 +220,16 @@ class PodStrategy(Strategy[core.Pod]):
         out.field("QoS Class", status.qosClass or qos_class(spec))
         out.labels("Node-Selectors", spec.nodeSelector)
         out.values("Tolerations", toleration_texts(spec.tolerations))
+
+
+def _keep_resize_policy(new: core.Container, old: core.Container) -> None:
+    """0.4.0 has stored NotRequired for each resource without a policy. A manifest need not repeat that."""
+    count = len(new.resizePolicy)
+    added = old.resizePolicy[count:]
+    if new.resizePolicy[:] == old.resizePolicy[:count] and all(
+        p.restartPolicy == "NotRequired" for p in added
+    ):
+        new.resizePolicy.extend(added)
 
 
 def _describe_status(out: "Description", pod: core.Pod) -> None:

@@ -9,7 +9,7 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.objects.validation.metadata import validate_conditions, validate_label_selector
 from orchestra.pb import meta, policy
 
 DOCS = {
@@ -50,25 +50,31 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
     """Rules of PodDisruptionBudgets."""
 
     update_needs_version = True
+    name_syntax = "path_segment"
     columns = ("NAME", "MIN AVAILABLE", "MAX UNAVAILABLE", "ALLOWED DISRUPTIONS", "AGE")
     docs = DOCS
 
     def validate(self, found: Findings, obj: policy.PodDisruptionBudget) -> None:
         bounds = _bounds(obj)
         if len(bounds) > 1:
-            found.forbidden("spec.maxUnavailable", "minAvailable and maxUnavailable cannot be both set")
+            found.invalid(
+                "spec.maxUnavailable",
+                obj.spec.maxUnavailable,
+                "minAvailable and maxUnavailable cannot be both set",
+            )
         for field, value in bounds.items():
             if not intstr.is_string(value):
                 found.at_least(f"spec.{field}", value.intVal, 0)
             elif (share := intstr.percent(value)) is None or share > 100:
                 found.invalid(f"spec.{field}", value.strVal, "must be a number, or a percentage up to 100%")
         validate_label_selector(found, obj.spec.selector, "spec.selector")
-        unhealthy = obj.spec.unhealthyPodEvictionPolicy
-        found.one_of("spec.unhealthyPodEvictionPolicy", unhealthy, ("AlwaysAllow", "IfHealthyBudget"))
+        found.choice("spec", obj.spec, "unhealthyPodEvictionPolicy", ("AlwaysAllow", "IfHealthyBudget"))
 
     def validate_status_update(self, found: Findings, new: ApiObject, old: ApiObject) -> None:
         for field in _COUNTS:
             found.at_least(f"status.{field}", getattr(new.status, field), 0)
+        if new.status.conditions != old.status.conditions:
+            validate_conditions(found.lenient, new.status.conditions, "status.conditions")
 
     def row(self, obj: ApiObject, now_ns: int) -> list[str]:
         bounds = _bounds(obj)

@@ -33,9 +33,9 @@ class PodTemplateStrategy(Strategy[core.PodTemplate]):
         validate_pod_template(found, obj.template, "template")
 
     def warnings(self, obj: core.PodTemplate) -> Iterable[Violation]:
-        from orchestra.objects.validation.warnings import pod_warnings
+        from orchestra.objects.validation.warnings import template_warnings
 
-        return pod_warnings(obj.template.spec, "template.spec")
+        return template_warnings(obj.template, "template")
 
     def pod_template(self, obj: core.PodTemplate) -> core.PodTemplateSpec:
         return obj.template

@@ -22,13 +22,23 @@ DOCS = {
 class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
     """A pod gets its priority when it is created, so a class never changes its value."""
 
+    has_generation = True
     columns = ("NAME", "VALUE", "GLOBAL-DEFAULT", "AGE", "PREEMPTIONPOLICY")
     docs = DOCS
 
     def set_defaults(self, obj: scheduling.PriorityClass) -> None:
         default_text(obj, "preemptionPolicy", "PreemptLowerPriority")
 
+    def validate_written(
+        self, found: Findings, obj: scheduling.PriorityClass, old: scheduling.PriorityClass | None
+    ) -> None:
+        if obj.HasField("preemptionPolicy") and not obj.preemptionPolicy:
+            found.required("preemptionPolicy", "leave the field out for its default")
+
     def validate(self, found: Findings, obj: scheduling.PriorityClass) -> None:
+        system = priorities.SYSTEM.get(obj.metadata.name)
+        if system is not None and (obj.value, obj.globalDefault) == (system.value, False):
+            return
         if obj.metadata.name.startswith("system-"):
             found.forbidden(
                 "metadata.name",
@@ -44,7 +54,7 @@ class PriorityClassStrategy(Strategy[scheduling.PriorityClass]):
         self, found: Findings, new: scheduling.PriorityClass, old: scheduling.PriorityClass
     ) -> None:
         if new.value != old.value:
-            found.immutable("value", new.value)
+            found.forbidden("value", "field is immutable: it may not be changed in an update")
         if new.preemptionPolicy != old.preemptionPolicy:
             found.immutable("preemptionPolicy", new.preemptionPolicy)
 

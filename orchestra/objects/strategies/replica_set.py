@@ -48,7 +48,7 @@ class ReplicasStrategy(WorkloadStrategy[T]):
     def validate_status_update(self, found: Findings, new: ApiObject, old: ApiObject) -> None:
         from orchestra.objects.validation.workloads import validate_counts
 
-        validate_counts(found, new.status)
+        validate_counts(found, new.status, old.status)
 
     def row(self, obj: ApiObject, now_ns: int) -> list[str]:
         return [

@@ -24,7 +24,9 @@ class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
 
     def validate(self, found: Findings, obj: resource.ResourceClaimTemplate) -> None:
         from orchestra.objects.validation.devices import validate_claim_spec
+        from orchestra.objects.validation.metadata import validate_template_metadata
 
+        validate_template_metadata(found.lenient, obj.spec.metadata, "spec.metadata")
         validate_claim_spec(found, obj.spec.spec, "spec.spec")
 
     def validate_update(

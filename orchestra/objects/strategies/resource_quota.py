@@ -23,7 +23,7 @@ DOCS = {
     "ResourceQuotaSpec": {
         "": "The bounds, and the objects that count.",
         "hard": "The most of each resource, such as pods, requests.cpu or count/deployments.apps.",
-        "scopeSelector": "Like scopes, with operators and names of classes. It cannot change.",
+        "scopeSelector": "Like scopes, with operators and names of classes.",
         "scopes": f"Only objects in all these scopes count: {', '.join(SCOPES)}. They cannot change.",
     },
     "ResourceQuotaStatus": {
@@ -45,6 +45,7 @@ _EXAMPLES = "pods, requests.cpu, limits.memory, requests.example.com/gpu or coun
 class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
     """Rules of ResourceQuotas."""
 
+    has_generation = False
     columns = ("NAME", "REQUEST", "LIMIT", "AGE")
     describes_events = "if any"
     docs = DOCS
@@ -73,8 +74,6 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
     def validate_update(self, found: Findings, new: core.ResourceQuota, old: core.ResourceQuota) -> None:
         if set(new.spec.scopes) != set(old.spec.scopes):
             found.immutable("spec.scopes", list(new.spec.scopes))
-        if new.spec.scopeSelector != old.spec.scopeSelector:
-            found.immutable("spec.scopeSelector", new.spec.scopeSelector)
 
     def validate_status_update(self, found: Findings, new: ApiObject, old: ApiObject) -> None:
         for field in ("hard", "used"):
@@ -127,7 +126,8 @@ def _scope(
         )
     for resource in resources:
         is_never_used = name == "BestEffort" and resource.endswith(("cpu", "memory"))
-        if is_never_used or kind_using(resource) not in (scope.kind, None):
+        # A count of other objects stays 0.
+        if "/" not in resource and (is_never_used or kind_using(resource) not in (scope.kind, None)):
             found.invalid(path, name, f"the scope does not apply to {resource}")
 
 

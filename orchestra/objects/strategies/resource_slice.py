@@ -33,7 +33,7 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
 
     def validate(self, found: Findings, obj: resource.ResourceSlice) -> None:
         from orchestra.objects.validation.affinity import validate_node_selector
-        from orchestra.objects.validation.devices import validate_driver, validate_taint
+        from orchestra.objects.validation.devices import validate_device, validate_driver, validate_taint
 
         spec = obj.spec
         validate_driver(found, "spec.driver", spec.driver)
@@ -53,13 +53,18 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
             found.invalid("spec", given, "exactly one of them is required, but multiple fields are set")
         if spec.HasField("nodeSelector"):
             validate_node_selector(found, spec.nodeSelector, "spec.nodeSelector")
+            if (count := len(spec.nodeSelector.nodeSelectorTerms)) > 1:
+                why = "must have exactly one node selector term"
+                found.lenient.invalid("spec.nodeSelector.nodeSelectorTerms", count, why)
+        found.lenient.optional("spec", spec, "nodeName", names.dns_subdomain)
         if len(spec.devices) > _DEVICES_MAX:
             found.too_many("spec.devices", len(spec.devices), _DEVICES_MAX)
         seen = set[str]()
         for index, device in enumerate(spec.devices):
             path = f"spec.devices[{index}]"
-            if found.check_required(f"{path}.name", device.name, names.dns_label):
+            if found.check(f"{path}.name", device.name, names.dns_label):
                 found.unique(f"{path}.name", device.name, seen)
+            validate_device(found.lenient, device, path)
             for number, taint in enumerate(device.taints):
                 validate_taint(found, taint, f"{path}.taints[{number}]")
 

@@ -53,12 +53,15 @@ class RoleBindingStrategy(Strategy[ApiObject]):
         is_namespaced = isinstance(obj, rbac.RoleBinding)
         roles = ("Role", "ClusterRole") if is_namespaced else ("ClusterRole",)
         found.one_of("roleRef.apiGroup", obj.roleRef.apiGroup, (ROLE.group,))
-        found.one_of("roleRef.kind", obj.roleRef.kind, roles, optional=False)
+        if obj.roleRef.kind not in roles:
+            found.not_supported("roleRef.kind", obj.roleRef.kind, roles)
         found.check_required("roleRef.name", obj.roleRef.name, names.path_segment)
         for index, subject in enumerate(obj.subjects):
             path, is_account = f"subjects[{index}]", subject.kind == "ServiceAccount"
-            found.one_of(f"{path}.kind", subject.kind, _SUBJECTS, optional=False)
-            found.one_of(f"{path}.apiGroup", subject.apiGroup, ("" if is_account else ROLE.group,))
+            if subject.kind in _SUBJECTS:
+                found.one_of(f"{path}.apiGroup", subject.apiGroup, ("" if is_account else ROLE.group,))
+            else:
+                found.not_supported(f"{path}.kind", subject.kind, _SUBJECTS)
             if not subject.name:
                 found.required(f"{path}.name")
             elif is_account:

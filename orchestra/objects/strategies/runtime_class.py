@@ -34,14 +34,18 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
     docs = DOCS
 
     def validate(self, found: Findings, obj: node.RuntimeClass) -> None:
-        from orchestra.objects.validation.containers import validate_resource_list
         from orchestra.objects.validation.metadata import validate_labels
         from orchestra.objects.validation.pods import validate_tolerations
+        from orchestra.objects.validation.resources import validate_resource_list
 
-        found.check_required("handler", obj.handler, names.dns_label)
+        found.check("handler", obj.handler, names.dns_label)
         validate_resource_list(found, obj.overhead.podFixed, "overhead.podFixed")
         validate_labels(found, obj.scheduling.nodeSelector, "scheduling.nodeSelector")
         validate_tolerations(found, obj.scheduling, "scheduling")
+        seen = set[tuple[str, ...]]()
+        for index, each in enumerate(obj.scheduling.tolerations):
+            identity = (each.key, each.operator, each.value, each.effect)
+            found.lenient.unique(f"scheduling.tolerations[{index}]", identity, seen)
 
     def validate_update(self, found: Findings, new: node.RuntimeClass, old: node.RuntimeClass) -> None:
         if new.handler != old.handler:

@@ -98,7 +98,7 @@ def _keys_of_type(found: Findings, secret: core.Secret) -> None:
 
 def _is_json(value: bytes) -> bool:
     try:
-        return isinstance(json.loads(value), dict)
+        return isinstance(json.loads(value), dict | None)
     except (ValueError, RecursionError):
         return False
 

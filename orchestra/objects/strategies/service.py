@@ -1,9 +1,10 @@
 """Service: one stable address for a changing set of pods."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from orchestra.base.addresses import host_port
-from orchestra.objects import intstr, names
+from orchestra.base.errors import Violation
+from orchestra.objects import intstr
 from orchestra.objects.copying import copy_field
 from orchestra.objects.defaults import default_text
 from orchestra.objects.kinds import ENDPOINT_SLICE, ApiObject
@@ -12,16 +13,19 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import labels_text
 from orchestra.objects.strategies.endpoint_slice import first_few
 from orchestra.objects.strategies.strategy import Related, Strategy
-from orchestra.objects.validation.addresses import cidr_problem, ip_problem
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.metadata import validate_labels
-from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number, validate_port_reference
 from orchestra.objects.validation.service_addresses import (
-    HEADLESS,
     keep_addresses,
     normalize_addresses,
-    validate_addresses,
     validate_addresses_update,
+)
+from orchestra.objects.validation.services import (
+    NODE_PORT_TYPES,
+    has_health_check,
+    is_external,
+    service_warnings,
+    validate_service,
+    validate_service_status,
 )
 from orchestra.pb import core, discovery
 
@@ -65,13 +69,7 @@ DOCS = {
         "targetPort": "The pods' port: a number, or the name of a container's port. Default: port.",
     },
 }
-_TYPES = ("ClusterIP", "ExternalName", "LoadBalancer", "NodePort")
-_NODE_PORT_TYPES = ("NodePort", "LoadBalancer")
-_TRAFFIC_POLICIES = ("Cluster", "Local")
-_NODE_PORT_MIN, _NODE_PORT_MAX = 30_000, 32_767
 _AFFINITY_SECONDS_DEFAULT = 10_800
-_AFFINITY_SECONDS_MAX = 86_400
-_DISTRIBUTIONS = ("PreferClose", "PreferSameNode", "PreferSameZone")
 
 
 class ServiceStrategy(Strategy[core.Service]):
@@ -79,6 +77,7 @@ class ServiceStrategy(Strategy[core.Service]):
 
     update_creates = True
     name_syntax = "dns_1035_label"
+    has_generation = False
     columns = ("NAME", "TYPE", "CLUSTER-IP", "EXTERNAL-IP", "PORT(S)", "AGE")
     wide_columns = ("SELECTOR",)
     docs = DOCS
@@ -96,9 +95,9 @@ class ServiceStrategy(Strategy[core.Service]):
             default_text(port, "protocol", "TCP")
             if not port.targetPort.strVal and not port.targetPort.intVal:
                 port.targetPort.CopyFrom(intstr.of(port.port))
-        if spec.type in _NODE_PORT_TYPES:
+        if is_external(spec):
             default_text(spec, "externalTrafficPolicy", "Cluster")
-        if spec.type in ("ClusterIP", *_NODE_PORT_TYPES):
+        if spec.type in ("ClusterIP", *NODE_PORT_TYPES):
             default_text(spec, "internalTrafficPolicy", "Cluster")
         if spec.type == "LoadBalancer" and not spec.HasField("allocateLoadBalancerNodePorts"):
             spec.allocateLoadBalancerNodePorts = True
@@ -115,29 +114,19 @@ class ServiceStrategy(Strategy[core.Service]):
         _keep_load_balancer(new, old)
         _keep_node_ports(new.spec, old.spec)
 
+    def prepare_status_update(self, new: core.Service, old: core.Service) -> None:
+        for ingress in new.status.loadBalancer.ingress:
+            if ingress.ip and new.spec.type == "LoadBalancer":
+                default_text(ingress, "ipMode", "VIP")
+
+    def validate_written(self, found: Findings, obj: core.Service, old: core.Service | None) -> None:
+        found.not_blank("spec", obj.spec, "internalTrafficPolicy")
+        for field in ("ipFamilies", "ipFamilyPolicy") if obj.spec.type == "ExternalName" else ():
+            if (value := getattr(obj.spec, field)) and (old is None or value != getattr(old.spec, field)):
+                found.forbidden(f"spec.{field}", "may not be set for ExternalName services")
+
     def validate(self, found: Findings, obj: core.Service) -> None:
-        spec = obj.spec
-        found.one_of("spec.type", spec.type, _TYPES, optional=False)
-        if not spec.ports and spec.clusterIP != HEADLESS and spec.type != "ExternalName":
-            found.required("spec.ports", "a service needs at least one port")
-        validate_addresses(found, spec)
-        _validate_load_balancer(found, spec)
-        found.one_of("spec.trafficDistribution", spec.trafficDistribution, _DISTRIBUTIONS)
-        _validate_ports(found, spec)
-        validate_labels(found, spec.selector, "spec.selector")
-        _validate_affinity(found, spec)
-        found.one_of("spec.internalTrafficPolicy", spec.internalTrafficPolicy, _TRAFFIC_POLICIES)
-        found.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
-        if spec.externalTrafficPolicy and spec.type not in _NODE_PORT_TYPES and not spec.externalIPs:
-            found.invalid(
-                "spec.externalTrafficPolicy",
-                spec.externalTrafficPolicy,
-                "may only be set for externally-accessible services (type NodePort or LoadBalancer)",
-            )
-        for index, address in enumerate(spec.externalIPs):
-            found.check(f"spec.externalIPs[{index}]", address, ip_problem)
-        for index, block in enumerate(spec.loadBalancerSourceRanges):
-            found.check(f"spec.loadBalancerSourceRanges[{index}]", block.strip(), cidr_problem)
+        validate_service(found, obj)
 
     def validate_update(self, found: Findings, new: core.Service, old: core.Service) -> None:
         validate_addresses_update(found, new.spec, old.spec)
@@ -147,15 +136,16 @@ class ServiceStrategy(Strategy[core.Service]):
             and has_health_check(old.spec)
             and old.spec.healthCheckNodePort not in (0, port)
         ):
-            found.immutable("spec.healthCheckNodePort", port)
+            found.forbidden("spec.healthCheckNodePort", "field is immutable")
         both = new.spec.type == old.spec.type == "LoadBalancer"
         if both and new.spec.loadBalancerClass != old.spec.loadBalancerClass:
             found.immutable("spec.loadBalancerClass", new.spec.loadBalancerClass)
 
     def validate_status_update(self, found: Findings, new: core.Service, old: core.Service) -> None:
-        for index, ingress in enumerate(new.status.loadBalancer.ingress):
-            if ingress.ip and ingress not in old.status.loadBalancer.ingress:
-                found.check(f"status.loadBalancer.ingress[{index}].ip", ingress.ip, ip_problem)
+        validate_service_status(found, new, old)
+
+    def warnings(self, obj: core.Service) -> Iterable[Violation]:
+        return service_warnings(obj)
 
     def pod_selector(self, obj: core.Service) -> str:
         from orchestra.objects.selectors import selector_from_map
@@ -220,12 +210,7 @@ def allocates_node_ports(spec: core.ServiceSpec) -> bool:
     """Whether each port that names no node port gets one."""
     if spec.type == "LoadBalancer" and spec.HasField("allocateLoadBalancerNodePorts"):
         return spec.allocateLoadBalancerNodePorts
-    return spec.type in _NODE_PORT_TYPES
-
-
-def has_health_check(spec: core.ServiceSpec) -> bool:
-    """Whether the Service has a use for a healthCheckNodePort."""
-    return spec.type == "LoadBalancer" and spec.externalTrafficPolicy == "Local"
+    return spec.type in NODE_PORT_TYPES
 
 
 def _keep_load_balancer(new: core.Service, old: core.Service) -> None:
@@ -241,7 +226,7 @@ def _keep_load_balancer(new: core.Service, old: core.Service) -> None:
 
 
 def _keep_node_ports(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
-    had, wants = old.type in _NODE_PORT_TYPES, new.type in _NODE_PORT_TYPES
+    had, wants = old.type in NODE_PORT_TYPES, new.type in NODE_PORT_TYPES
     given = {port.nodePort for port in new.ports if port.nodePort}
     before = {port.name: port.nodePort for port in old.ports if port.nodePort}
     # Without allocation, leaving a node port out is the way to give it back.
@@ -253,71 +238,8 @@ def _keep_node_ports(new: core.ServiceSpec, old: core.ServiceSpec) -> None:
     elif had and given <= set(before.values()):
         for port in new.ports:
             port.ClearField("nodePort")
-    if had and not wants and new.externalTrafficPolicy == old.externalTrafficPolicy:
+    if is_external(old) and not is_external(new) and new.externalTrafficPolicy == old.externalTrafficPolicy:
         new.ClearField("externalTrafficPolicy")
-
-
-def _validate_load_balancer(found: Findings, spec: core.ServiceSpec) -> None:
-    if spec.loadBalancerClass:
-        found.check("spec.loadBalancerClass", spec.loadBalancerClass, names.qualified_name)
-    path, number = "spec.healthCheckNodePort", spec.healthCheckNodePort
-    if number and not has_health_check(spec):
-        found.forbidden(
-            path, "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'"
-        )
-    elif number and any(port.nodePort == number for port in spec.ports):
-        found.duplicate(path, number)
-
-
-def _validate_affinity(found: Findings, spec: core.ServiceSpec) -> None:
-    found.one_of("spec.sessionAffinity", spec.sessionAffinity, ("ClientIP", "None"))
-    timeout = spec.sessionAffinityConfig.clientIP
-    if timeout.HasField("timeoutSeconds") and not 1 <= timeout.timeoutSeconds <= _AFFINITY_SECONDS_MAX:
-        found.invalid(
-            "spec.sessionAffinityConfig.clientIP.timeoutSeconds",
-            timeout.timeoutSeconds,
-            f"must be between 1 and {_AFFINITY_SECONDS_MAX}, inclusive",
-        )
-    if spec.HasField("sessionAffinityConfig") and spec.sessionAffinity == "None":
-        found.forbidden("spec.sessionAffinityConfig", "must not be set when session affinity is None")
-
-
-def _validate_ports(found: Findings, spec: core.ServiceSpec) -> None:
-    seen_names, seen, seen_node_ports = set[str](), set[tuple[int, str]](), set[tuple[int, str]]()
-    for index, port in enumerate(spec.ports):
-        path = f"spec.ports[{index}]"
-        if port.name:
-            if found.check(f"{path}.name", port.name, names.dns_label):
-                found.unique(f"{path}.name", port.name, seen_names)
-        elif len(spec.ports) > 1:
-            found.required(f"{path}.name", "a service with several ports needs a name for each")
-        validate_port_number(found, f"{path}.port", port.port)
-        found.one_of(f"{path}.protocol", port.protocol, PROTOCOLS, optional=False)
-        validate_port_reference(found, port.targetPort, f"{path}.targetPort")
-        key = (port.port, port.protocol)
-        if key in seen:
-            found.duplicate(path, f"{port.port}/{port.protocol}")
-        seen.add(key)
-        if port.nodePort:
-            _validate_node_port(found, spec, port, f"{path}.nodePort", seen_node_ports)
-
-
-def _validate_node_port(
-    found: Findings, spec: core.ServiceSpec, port: core.ServicePort, path: str, seen: set[tuple[int, str]]
-) -> None:
-    if spec.type in _TYPES and spec.type not in _NODE_PORT_TYPES:
-        found.forbidden(path, f"may not be used when `type` is '{spec.type}'")
-    if not _NODE_PORT_MIN <= port.nodePort <= _NODE_PORT_MAX:
-        found.invalid(
-            path,
-            port.nodePort,
-            "provided port is not in the valid range. "
-            f"The range of valid ports is {_NODE_PORT_MIN}-{_NODE_PORT_MAX}",
-        )
-    key = (port.nodePort, port.protocol)
-    if key in seen:
-        found.duplicate(path, port.nodePort)
-    seen.add(key)
 
 
 def _external_addresses(service: core.Service) -> str:

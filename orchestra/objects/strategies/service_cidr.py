@@ -29,6 +29,7 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
     """The rules of ServiceCIDRs. Only the default one may change its ranges, since it cannot be deleted."""
 
     status_metadata = ()
+    has_generation = False
     columns = ("NAME", "CIDRS", "AGE")
     docs = DOCS
 

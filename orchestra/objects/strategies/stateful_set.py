@@ -1,7 +1,8 @@
 """StatefulSet: numbered pods that keep their names and their volumes."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
+from orchestra.base.errors import Violation
 from orchestra.objects import intstr
 from orchestra.objects.defaults import default_number, default_text, set_pod_spec_defaults
 from orchestra.objects.kinds import POD, ApiObject
@@ -67,6 +68,12 @@ DOCS = {
         "updatedReplicas": "Pods of updateRevision.",
     },
 }
+_ONLY = (
+    "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', 'updateStrategy', "
+    "'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden"
+)
+# A pod's label holds the name of its revision, which is 11 characters longer than the set's.
+_NAME_LENGTH_MAX = 52
 
 
 class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
@@ -84,11 +91,11 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         default_text(spec, "podManagementPolicy", "OrderedReady")
         default_text(spec.persistentVolumeClaimRetentionPolicy, "whenDeleted", "Retain")
         default_text(spec.persistentVolumeClaimRetentionPolicy, "whenScaled", "Retain")
-        default_text(update, "type", "RollingUpdate")
-        if update.type == "RollingUpdate":
+        if not update.type:
+            update.type = "RollingUpdate"
+            update.rollingUpdate.SetInParent()
+        if update.type == "RollingUpdate" and update.HasField("rollingUpdate"):
             default_number(update.rollingUpdate, "partition", 0)
-            if not update.rollingUpdate.HasField("maxUnavailable"):
-                update.rollingUpdate.maxUnavailable.CopyFrom(intstr.of(1))
         for claim in spec.volumeClaimTemplates:
             default_text(claim.spec, "volumeMode", "Filesystem")
             default_text(claim.status, "phase", "Pending")
@@ -100,6 +107,10 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         if update.type == "OnDelete" and update.rollingUpdate == old.spec.updateStrategy.rollingUpdate:
             update.ClearField("rollingUpdate")
 
+    def validate_written(self, found: Findings, obj: apps.StatefulSet, old: apps.StatefulSet | None) -> None:
+        for index, claim in enumerate(obj.spec.volumeClaimTemplates):
+            found.not_blank(f"spec.volumeClaimTemplates[{index}].spec", claim.spec, "volumeMode")
+
     def validate(self, found: Findings, obj: apps.StatefulSet) -> None:
         from orchestra.objects.validation.stateful_sets import validate_stateful_set
 
@@ -110,7 +121,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
 
         for field in ("selector", "serviceName", "podManagementPolicy"):
             if getattr(new.spec, field) != getattr(old.spec, field):
-                found.immutable(f"spec.{field}", getattr(new.spec, field))
+                found.forbidden(f"spec.{field}", f"field is immutable: {_ONLY}")
         # The templates are compared as JSON, where equal quantities such as 1024Mi and 1Gi are spelt alike.
         if list(map(to_json, new.spec.volumeClaimTemplates)) != list(
             map(to_json, old.spec.volumeClaimTemplates)
@@ -118,13 +129,22 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
             found.forbidden(
                 "spec.volumeClaimTemplates",
                 "field is immutable: change the claims themselves, or delete the set with --cascade=orphan "
-                "and create it again",
+                f"and create it again; {_ONLY}",
             )
 
     def validate_status_update(self, found: Findings, new: apps.StatefulSet, old: apps.StatefulSet) -> None:
         from orchestra.objects.validation.workloads import validate_counts
 
-        validate_counts(found, new.status)
+        validate_counts(found, new.status, old.status)
+
+    def warnings(self, obj: apps.StatefulSet) -> Iterator[Violation]:
+        if len(obj.metadata.name) > _NAME_LENGTH_MAX:
+            message = f"no pod can be created for a name of more than {_NAME_LENGTH_MAX} characters"
+            yield Violation("metadata.name", message)
+        yield from super().warnings(obj)
+        if obj.spec.revisionHistoryLimit < 0:
+            message = "a negative value retains all historical revisions; a value >= 0 is recommended"
+            yield Violation("spec.revisionHistoryLimit", message)
 
     def row(self, obj: apps.StatefulSet, now_ns: int) -> list[str]:
         return [
@@ -150,6 +170,7 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         out.field("Update Strategy", update.type)
         if update.HasField("rollingUpdate"):
             out.field("Partition", update.rollingUpdate.partition, 1)
+        if update.rollingUpdate.HasField("maxUnavailable"):
             out.field("MaxUnavailable", intstr.value_of(update.rollingUpdate.maxUnavailable), 1)
         describe_pods(out, related)
         describe_template(out, spec.template)

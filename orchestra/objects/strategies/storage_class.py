@@ -39,6 +39,11 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         default_text(obj, "reclaimPolicy", "Delete")
         default_text(obj, "volumeBindingMode", "Immediate")
 
+    def validate_written(
+        self, found: Findings, obj: storage.StorageClass, old: storage.StorageClass | None
+    ) -> None:
+        found.not_blank("", obj, "volumeBindingMode")
+
     def validate(self, found: Findings, obj: storage.StorageClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
@@ -49,12 +54,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
             found.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
         found.one_of("reclaimPolicy", obj.reclaimPolicy, ("Delete", "Retain"))
         found.one_of("volumeBindingMode", obj.volumeBindingMode, _BINDING_MODES, optional=False)
-        for index, term in enumerate(obj.allowedTopologies):
-            for number, expression in enumerate(term.matchLabelExpressions):
-                path = f"allowedTopologies[{index}].matchLabelExpressions[{number}]"
-                found.check_required(f"{path}.key", expression.key, names.qualified_name)
-                if not expression.values:
-                    found.required(f"{path}.values")
+        _validate_topologies(found, obj)
 
     def validate_update(self, found: Findings, new: storage.StorageClass, old: storage.StorageClass) -> None:
         for field in ("parameters", "provisioner", "reclaimPolicy"):
@@ -85,6 +85,24 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         out.values("MountOptions", obj.mountOptions)
         out.field("ReclaimPolicy", obj.reclaimPolicy)
         out.field("VolumeBindingMode", obj.volumeBindingMode)
+
+
+def _validate_topologies(found: Findings, obj: storage.StorageClass) -> None:
+    # Kubernetes takes an empty term for a repeated one.
+    terms: set[frozenset[object]] = {frozenset()}
+    for index, term in enumerate(obj.allowedTopologies):
+        at, keys = f"allowedTopologies[{index}].matchLabelExpressions", set[str]()
+        for number, expression in enumerate(term.matchLabelExpressions):
+            path, values = f"{at}[{number}]", set[str]()
+            found.check(f"{path}.key", expression.key, names.qualified_name)
+            found.needs(path, expression, "values")
+            found.lenient.unique(f"{path}.key", expression.key, keys)
+            for place, value in enumerate(expression.values):
+                found.lenient.unique(f"{path}.values[{place}]", value, values)
+        meaning = frozenset((each.key, frozenset(each.values)) for each in term.matchLabelExpressions)
+        if meaning in terms:
+            found.lenient.duplicate(at, term)
+        terms.add(meaning)
 
 
 STRATEGY = StorageClassStrategy()

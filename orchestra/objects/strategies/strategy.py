@@ -91,6 +91,10 @@ class Strategy(Generic[T]):
     def prepare_update(self, new: T, old: T, now_ns: int) -> None:
         """Carries over from `old` what an update may not change or need not repeat."""
 
+    def is_new_generation(self, new: T, old: T) -> bool:
+        """Whether an update that changes only metadata raises metadata.generation all the same."""
+        return False
+
     def prepare_status_update(self, new: T, old: T) -> None:
         """Corrects the parts of a written status that its writer does not decide."""
 
@@ -104,6 +108,12 @@ class Strategy(Generic[T]):
     def is_held(self, obj: T) -> bool:
         """Whether something other than metadata.finalizers keeps a deleted object."""
         return False
+
+    def validate_written(self, found: "Findings", obj: T, old: T | None) -> None:
+        """Checks for mistakes that `set_defaults` or a `prepare_` method is going to mend.
+
+        Kubernetes refuses them, and so does a strict write. old: the stored object, None at a create.
+        """
 
     def validate(self, found: "Findings", obj: T) -> None:
         """Checks the fields of an object, at each create and update."""
@@ -149,9 +159,9 @@ class WorkloadStrategy(Strategy[T]):
     """Kinds that create pods from spec.template and select them by spec.selector."""
 
     def warnings(self, obj: ApiObject) -> "Iterable[Violation]":
-        from orchestra.objects.validation.warnings import pod_warnings
+        from orchestra.objects.validation.warnings import template_warnings
 
-        return pod_warnings(obj.spec.template.spec, "spec.template.spec")
+        return template_warnings(obj.spec.template, "spec.template")
 
     def pod_selector(self, obj: ApiObject) -> str:
         from orchestra.objects.selectors import selector_from

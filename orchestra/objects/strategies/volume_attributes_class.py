@@ -24,7 +24,7 @@ class VolumeAttributesClassStrategy(Strategy[storage.VolumeAttributesClass]):
     def validate(self, found: Findings, obj: storage.VolumeAttributesClass) -> None:
         from orchestra.objects.validation.storage import validate_parameters
 
-        found.check_required("driverName", obj.driverName, lambda text: names.dns_subdomain(text.lower()))
+        found.check_required("driverName", obj.driverName, lambda text: names.qualified_name(text.lower()))
         if not obj.parameters:
             found.required("parameters", "must contain at least one key/value pair")
         validate_parameters(found, obj.parameters)

@@ -23,11 +23,13 @@ MERGE_KEY = "<<"
 
 @dataclass(frozen=True, slots=True)
 class TreeProblem:
-    """A mistake in a document's syntax, such as a duplicate key."""
+    """A mistake in a document's syntax."""
 
     line: int
     path: TreePath
     message: str
+    # The mistake is a duplicate key. The document can be used all the same, and has the last value.
+    is_duplicate: bool = False
 
 
 class Unreadable(Exception):
@@ -267,9 +269,9 @@ class TreeBuilder:
         key = frame.key or ""
         if frame.key_merges:
             self._merge(frame, node)
-        elif key in parent.members:
-            self._duplicate(frame, key)
         else:
+            if key in parent.members:
+                self._duplicate(frame, key)
             self._join(parent, key, frame.key_line, node)
         frame.key = None
 
@@ -300,5 +302,6 @@ class TreeBuilder:
                 frame.key_line,
                 self.path,
                 f'duplicate key "{key[:64]}": it is on line {first} and again on line {frame.key_line}',
+                is_duplicate=True,
             )
         )

@@ -25,6 +25,23 @@ def ipv6_problem(text: str) -> str | None:
     return None if _version(text) == 6 else "must be a valid IPv6 address, (e.g. 2001:db8::ffff)"
 
 
+def endpoint_problem(text: str) -> str | None:
+    """Checks that a valid address is one at which other machines can reach an endpoint."""
+    if not text.lower().startswith(("0", "127.", "169.254.", "224.0.0.", ":", "f")):
+        return None
+    address = ip_address(text)
+    address = getattr(address, "ipv4_mapped", None) or address
+    if address.is_unspecified:
+        return f"may not be unspecified ({text})"
+    if address.is_loopback:
+        return "may not be in the loopback range (127.0.0.0/8, ::1/128)"
+    if address.is_link_local:
+        return "may not be in the link-local range (169.254.0.0/16, fe80::/10)"
+    if address.is_multicast and (address.version == 4 or address.packed[1] & 0x0F == 2):
+        return "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)"
+    return None
+
+
 def _version(text: str) -> int:
     try:
         return ip_address(text).version if "%" not in text else 0

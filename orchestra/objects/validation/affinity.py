@@ -1,8 +1,10 @@
 """Rules of node affinity, pod affinity and topology spread constraints."""
 
+from collections import Counter
+
 from orchestra.objects import names
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.objects.validation.metadata import validate_label_selector, validate_operator
 from orchestra.pb import core
 
 _NODE_OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt")
@@ -22,7 +24,7 @@ def validate_affinity(found: Findings, affinity: core.Affinity, path: str) -> No
     for index, preferred in enumerate(node.preferredDuringSchedulingIgnoredDuringExecution):
         term_path = f"{node_path}.preferredDuringSchedulingIgnoredDuringExecution[{index}]"
         _weight(found, preferred.weight, term_path)
-        _node_term(found, preferred.preference, f"{term_path}.preference")
+        _node_term(found, preferred.preference, f"{term_path}.preference", is_required=False)
     for field, pods in (("podAffinity", affinity.podAffinity), ("podAntiAffinity", affinity.podAntiAffinity)):
         term_path = f"{path}.{field}"
         for index, pod_term in enumerate(pods.requiredDuringSchedulingIgnoredDuringExecution):
@@ -39,7 +41,7 @@ def validate_node_selector(found: Findings, selector: core.NodeSelector, path: s
     if not selector.nodeSelectorTerms:
         found.required(terms, "must have at least one node selector term")
     for index, term in enumerate(selector.nodeSelectorTerms):
-        _node_term(found, term, f"{terms}[{index}]")
+        _node_term(found, term, f"{terms}[{index}]", is_required=True)
 
 
 def _weight(found: Findings, weight: int, path: str) -> None:
@@ -47,31 +49,34 @@ def _weight(found: Findings, weight: int, path: str) -> None:
         found.invalid(f"{path}.weight", weight, "must be in the range 1-100")
 
 
-def _node_term(found: Findings, term: core.NodeSelectorTerm, path: str) -> None:
-    for field, requirements in (
-        ("matchExpressions", term.matchExpressions),
-        ("matchFields", term.matchFields),
-    ):
-        for index, requirement in enumerate(requirements):
-            item_path = f"{path}.{field}[{index}]"
-            found.check_required(f"{item_path}.key", requirement.key, names.qualified_name)
-            operator, values = requirement.operator, requirement.values
-            found.one_of(f"{item_path}.operator", operator, _NODE_OPERATORS, optional=False)
-            if operator in ("In", "NotIn") and not values:
-                found.required(f"{item_path}.values", "must be specified when `operator` is 'In' or 'NotIn'")
-            elif operator in ("Exists", "DoesNotExist") and values:
-                found.forbidden(
-                    f"{item_path}.values",
-                    "may not be specified when `operator` is 'Exists' or 'DoesNotExist'",
-                )
-            elif operator in ("Gt", "Lt") and not (len(values) == 1 and _is_integer(values[0])):
-                found.required(
-                    f"{item_path}.values", "must be a single integer when `operator` is 'Lt' or 'Gt'"
-                )
+def _node_term(found: Findings, term: core.NodeSelectorTerm, path: str, *, is_required: bool) -> None:
+    for index, expression in enumerate(term.matchExpressions):
+        item_path = f"{path}.matchExpressions[{index}]"
+        _requirement(found, expression, item_path)
+        for number, value in enumerate(expression.values if is_required else ()):
+            found.lenient.check(f"{item_path}.values[{number}]", value, names.label_value)
+    for index, field in enumerate(term.matchFields):
+        item_path = f"{path}.matchFields[{index}]"
+        if not _requirement(found, field, item_path):
+            continue
+        if field.key != "metadata.name":
+            found.lenient.invalid(f"{item_path}.key", field.key, "not a valid field selector key")
+        if field.operator not in ("In", "NotIn"):
+            found.lenient.invalid(f"{item_path}.operator", field.operator, "not a valid selector operator")
+        elif len(field.values) > 1:
+            found.lenient.required(f"{item_path}.values", "must be only one value for node field selector")
+        for number, value in enumerate(field.values):
+            found.lenient.check(f"{item_path}.values[{number}]", value, names.dns_subdomain)
 
 
-def _is_integer(text: str) -> bool:
-    return len(text) <= 20 and text.removeprefix("-").isdecimal()
+def _requirement(found: Findings, requirement: core.NodeSelectorRequirement, path: str) -> bool:
+    """Checks the key, and that the values suit the operator. Returns whether all is well."""
+    before, operator, values = len(found.violations), requirement.operator, requirement.values
+    found.check(f"{path}.key", requirement.key, names.qualified_name)
+    validate_operator(found, operator, values, path, _NODE_OPERATORS)
+    if operator in ("Gt", "Lt") and len(values) != 1:
+        found.required(f"{path}.values", "must be a single integer when `operator` is 'Lt' or 'Gt'")
+    return len(found.violations) == before
 
 
 def _pod_term(found: Findings, term: core.PodAffinityTerm, path: str) -> None:
@@ -80,6 +85,28 @@ def _pod_term(found: Findings, term: core.PodAffinityTerm, path: str) -> None:
     validate_label_selector(found, term.namespaceSelector, f"{path}.namespaceSelector")
     for index, namespace in enumerate(term.namespaces):
         found.check(f"{path}.namespaces[{index}]", namespace, names.dns_label)
+    _label_keys(found.lenient, term, path, "matchLabelKeys")
+    _label_keys(found.lenient, term, path, "mismatchLabelKeys")
+    opposed = set(term.mismatchLabelKeys)
+    for index, key in enumerate(term.matchLabelKeys):
+        if key in opposed:
+            why = "exists in both matchLabelKeys and mismatchLabelKeys"
+            found.lenient.invalid(f"{path}.matchLabelKeys[{index}]", key, why)
+
+
+def _label_keys(
+    found: Findings, term: core.PodAffinityTerm | core.TopologySpreadConstraint, path: str, field: str
+) -> None:
+    """Checks the keys whose values a new pod adds to the selector. The selector must not have them too."""
+    keys, selector = getattr(term, field), term.labelSelector
+    if keys and not term.HasField("labelSelector"):
+        found.forbidden(f"{path}.{field}", "must not be specified when labelSelector is not set")
+        return
+    expressed = Counter(each.key for each in selector.matchExpressions)
+    for index, key in enumerate(keys):
+        found.check(f"{path}.{field}[{index}]", key, names.qualified_name)
+        if field == "matchLabelKeys" and expressed[key] + (key in selector.matchLabels) > 1:
+            found.invalid(f"{path}.{field}[{index}]", key, "exists in both matchLabelKeys and labelSelector")
 
 
 def validate_spread_constraints(found: Findings, spec: core.PodSpec, path: str) -> None:
@@ -89,12 +116,15 @@ def validate_spread_constraints(found: Findings, spec: core.PodSpec, path: str) 
         item_path = f"{path}.topologySpreadConstraints[{index}]"
         if constraint.maxSkew <= 0:
             found.invalid(f"{item_path}.maxSkew", constraint.maxSkew, "must be greater than zero")
-        found.check_required(
-            f"{item_path}.topologyKey", constraint.topologyKey, names.qualified_name, "can not be empty"
-        )
-        found.one_of(
-            f"{item_path}.whenUnsatisfiable", constraint.whenUnsatisfiable, _UNSATISFIABLE, optional=False
-        )
+        if not constraint.topologyKey:
+            found.required(f"{item_path}.topologyKey", "can not be empty")
+        if constraint.whenUnsatisfiable not in _UNSATISFIABLE:
+            found.not_supported(
+                f"{item_path}.whenUnsatisfiable", constraint.whenUnsatisfiable, _UNSATISFIABLE
+            )
+        for field in ("nodeAffinityPolicy", "nodeTaintsPolicy"):
+            found.lenient.choice(item_path, constraint, field, ("Honor", "Ignore"))
+        _label_keys(found.lenient, constraint, item_path, "matchLabelKeys")
         key = (constraint.topologyKey, constraint.whenUnsatisfiable)
         if key in seen:
             found.duplicate(item_path, f"{{{key[0]}, {key[1]}}}")

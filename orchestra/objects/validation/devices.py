@@ -1,5 +1,6 @@
 """Rules that the kinds of resource.k8s.io share. Source: Kubernetes' pkg/apis/resource/validation."""
 
+import re
 from collections.abc import Sequence
 
 from orchestra.objects import names
@@ -9,7 +10,10 @@ from orchestra.pb import resource
 _REQUESTS_MAX = 32
 _SUBREQUESTS_MAX = 8
 _EXPRESSION_BYTES_MAX = 10 * 1024
-_DRIVER_LENGTH_MAX = 63
+_ATTRIBUTES_MAX = 32
+_VALUE_LENGTH_MAX = 64
+_IDENTIFIER = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,31}")
+_VERSION = re.compile(r"(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}(-[-.0-9A-Za-z]+)?(\+[-.0-9A-Za-z]+)?")
 _EFFECTS = ("NoExecute", "NoSchedule", "None")
 _ONE_REQUEST = "exactly one of `exactly` or `firstAvailable` is required"
 _NO_REQUEST = (
@@ -29,10 +33,12 @@ def validate_claim_spec(found: Findings, spec: resource.ResourceClaimSpec, path:
     devices, devices_path = spec.devices, f"{path}.devices"
     if len(devices.requests) > _REQUESTS_MAX:
         found.too_many(f"{devices_path}.requests", len(devices.requests), _REQUESTS_MAX)
+    for field in ("constraints", "config"):
+        found.lenient.at_most(f"{devices_path}.{field}", len(getattr(devices, field)), _REQUESTS_MAX)
     known = set[str]()
     for index, request in enumerate(devices.requests):
         item_path = f"{devices_path}.requests[{index}]"
-        if found.check_required(f"{item_path}.name", request.name, names.dns_label):
+        if found.check(f"{item_path}.name", request.name, names.dns_label):
             found.unique(f"{item_path}.name", request.name, known)
         _request(found, request, item_path)
         known |= {f"{request.name}/{one.name}" for one in request.firstAvailable}
@@ -41,6 +47,8 @@ def validate_claim_spec(found: Findings, spec: resource.ResourceClaimSpec, path:
         _references(found, constraint.requests, known, item_path)
         if constraint.HasField("matchAttribute") == constraint.HasField("distinctAttribute"):
             found.required(item_path, 'exactly one of "matchAttribute" or "distinctAttribute" is required')
+        for field in ("matchAttribute", "distinctAttribute"):
+            found.lenient.optional(item_path, constraint, field, _full_attribute_name)
     for index, config in enumerate(devices.config):
         item_path = f"{devices_path}.config[{index}]"
         _references(found, config.requests, known, item_path)
@@ -48,7 +56,9 @@ def validate_claim_spec(found: Findings, spec: resource.ResourceClaimSpec, path:
 
 
 def _references(found: Findings, requests: Sequence[str], known: set[str], path: str) -> None:
+    seen = set[str]()
     for index, name in enumerate(requests):
+        found.lenient.unique(f"{path}.requests[{index}]", name, seen)
         if name not in known:
             found.invalid(f"{path}.requests[{index}]", name, _NO_REQUEST)
 
@@ -65,7 +75,7 @@ def _request(found: Findings, request: resource.DeviceRequest, path: str) -> Non
     seen = set[str]()
     for index, one in enumerate(request.firstAvailable):
         item_path = f"{path}.firstAvailable[{index}]"
-        if found.check_required(f"{item_path}.name", one.name, names.dns_label):
+        if found.check(f"{item_path}.name", one.name, names.dns_label):
             found.unique(f"{item_path}.name", one.name, seen)
         _wanted(found, one, item_path)
 
@@ -105,9 +115,43 @@ def validate_configuration(found: Findings, config: resource.DeviceConfiguration
     validate_driver(found, f"{path}.opaque.driver", config.opaque.driver)
     if not config.opaque.HasField("parameters"):
         found.required(f"{path}.opaque.parameters")
+    elif len(config.opaque.parameters.raw) > _EXPRESSION_BYTES_MAX:
+        found.lenient.too_long(f"{path}.opaque.parameters", _EXPRESSION_BYTES_MAX)
 
 
 def validate_driver(found: Findings, path: str, name: str) -> None:
     """Checks the name of a driver."""
-    if found.check_required(path, name, names.dns_subdomain) and len(name) > _DRIVER_LENGTH_MAX:
-        found.too_long(path, _DRIVER_LENGTH_MAX)
+    found.check_required(path, name, names.driver_name)
+
+
+def validate_device(found: Findings, device: resource.Device, path: str) -> None:
+    """Checks the attributes and capacities of a device."""
+    if (count := len(device.attributes) + len(device.capacity)) > _ATTRIBUTES_MAX:
+        found.invalid(
+            path, count, f"the total number of attributes and capacities must not exceed {_ATTRIBUTES_MAX}"
+        )
+    for field in ("attributes", "capacity"):
+        for name in sorted(getattr(device, field)):
+            found.check(f"{path}.{field}[{name}]", name, _attribute_name)
+    for name, attribute in sorted(device.attributes.items()):
+        at, given = f"{path}.attributes[{name}]", attribute.ListFields()
+        if not given:
+            found.required(at, "exactly one value must be specified")
+        elif len(given) > 1:
+            found.invalid(at, attribute, "exactly one value must be specified")
+        for field in ("string", "version"):
+            if len(getattr(attribute, field)) > _VALUE_LENGTH_MAX:
+                found.too_long(f"{at}.{field}", _VALUE_LENGTH_MAX)
+        if attribute.HasField("version") and not _VERSION.fullmatch(attribute.version):
+            found.invalid(f"{at}.version", attribute.version, "must be a semantic version, such as 1.2.3")
+
+
+def _attribute_name(text: str) -> str | None:
+    domain, slash, name = text.rpartition("/")
+    if not _IDENTIFIER.fullmatch(name):
+        return "must end in a C identifier of at most 32 characters"
+    return names.driver_name(domain) if slash else None
+
+
+def _full_attribute_name(text: str) -> str | None:
+    return _attribute_name(text) if "/" in text else "must include a domain"

@@ -3,6 +3,8 @@
 Source: Kubernetes' validateEphemeralContainers and ValidatePodEphemeralContainersUpdate.
 """
 
+from collections.abc import Mapping
+
 from orchestra.objects.validation.containers import validate_container
 from orchestra.objects.validation.findings import Findings
 from orchestra.pb import core
@@ -16,15 +18,18 @@ _FORBIDDEN = (
 _MIRROR_ANNOTATION = "kubernetes.io/config.mirror"
 
 
-def validate_ephemeral_containers(found: Findings, spec: core.PodSpec, path: str, volumes: set[str]) -> None:
+def validate_ephemeral_containers(
+    found: Findings, spec: core.PodSpec, path: str, volumes: Mapping[str, str]
+) -> None:
     """Checks the ephemeral containers of a pod."""
     others = {container.name for container in (*spec.initContainers, *spec.containers)}
     names = set(others)
     for index, ephemeral in enumerate(spec.ephemeralContainers):
         item_path = f"{path}.ephemeralContainers[{index}]"
         common = ephemeral.ephemeralContainerCommon
-        for field, _ in common.ListFields():
-            if field.name in _FORBIDDEN:
+        for field, value in common.ListFields():
+            # Go's clients always send resources, also if they are empty.
+            if field.name in _FORBIDDEN and (field.name != "resources" or value.ByteSize()):
                 found.forbidden(f"{item_path}.{field.name}", "cannot be set for an Ephemeral Container")
                 common = _without(common, field.name)
         for number, mount in enumerate(common.volumeMounts):
@@ -34,7 +39,7 @@ def validate_ephemeral_containers(found: Findings, spec: core.PodSpec, path: str
                     found.forbidden(at, "cannot be set for an Ephemeral Container")
         # Both messages have the same fields under the same numbers.
         container = core.Container.FromString(common.SerializeToString())
-        validate_container(found, container, item_path, volumes, is_init=False)
+        validate_container(found, container, item_path, spec, volumes, is_init=False)
         if common.name:
             found.unique(f"{item_path}.name", common.name, names)
         if ephemeral.targetContainerName and ephemeral.targetContainerName not in others:

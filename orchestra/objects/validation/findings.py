@@ -117,6 +117,42 @@ class Findings:
             self.required(path, "supported values: " + ", ".join(shown(word) for word in supported))
         return False
 
+    def choice(self, path: str, holder: Any, field: str, supported: Iterable[str]) -> None:
+        """Checks that an optional field of `holder`, which is at `path`, is absent or supported.
+
+        A field that is set to "" is not absent to Kubernetes, but was to 0.4.0.
+        """
+        if holder.HasField(field) and (value := getattr(holder, field)) not in supported:
+            (self if value else self.lenient).not_supported(f"{path}.{field}".lstrip("."), value, supported)
+
+    def optional(self, path: str, holder: Any, field: str, check: Check) -> None:
+        """Runs a check on an optional field of `holder`, if it is set. It takes "" as `choice` does."""
+        if holder.HasField(field):
+            value = getattr(holder, field)
+            (self if value else self.lenient).check(f"{path}.{field}".lstrip("."), value, check)
+
+    def not_blank(self, path: str, holder: Any, field: str) -> None:
+        """Checks that a field with a default is not set to "", to which Kubernetes gives no default."""
+        if holder.HasField(field) and not getattr(holder, field):
+            message = 'Unsupported value: "": leave the field out for its default'
+            self._add(f"{path}.{field}".lstrip("."), message, "FieldValueNotSupported")
+
+    def needs(self, path: str, holder: Any, *fields: str) -> None:
+        """Checks that none of these fields of `holder` is empty."""
+        for field in fields:
+            if not getattr(holder, field):
+                self.required(f"{path}.{field}")
+
+    def between(self, path: str, value: int, least: int, most: int) -> None:
+        """Checks both bounds."""
+        if not least <= value <= most:
+            self.invalid(path, value, f"must be between {least} and {most}, inclusive")
+
+    def at_most(self, path: str, count: int, limit: int) -> None:
+        """Checks the length of a list."""
+        if count > limit:
+            self.too_many(path, count, limit)
+
     def at_least(self, path: str, value: int, least: int) -> bool:
         """Checks a lower bound."""
         if value >= least:

@@ -1,13 +1,16 @@
 """Rules of a Job's spec, which a CronJob's template has too, and of its updates."""
 
+import re
+
 from orchestra.objects import names
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.metadata import is_empty_selector, validate_label_selector
+from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.pods import validate_pod_template
 from orchestra.objects.validation.workloads import MISMATCH
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.indexes import Indexes
+from orchestra.objects.workloads.templates import comparable_pod, same_template
 from orchestra.pb import batch, core
 
 # These keep the lists of indexes in a status within the size of an object.
@@ -15,6 +18,7 @@ _INDEXES_MAX = 100_000
 _FAILED_INDEXES_OF_MANY_MAX = 10_000
 _RULES_MAX = 20
 _EXIT_CODES_MAX = 255
+_HTTP_PATH = re.compile(r"[-A-Za-z0-9/._~%!$&'()*+,;=:]+")
 _COUNTS = (
     "parallelism", "completions", "activeDeadlineSeconds", "backoffLimit", "backoffLimitPerIndex",
     "maxFailedIndexes", "ttlSecondsAfterFinished",
@@ -33,21 +37,23 @@ def validate_job_spec(found: Findings, spec: batch.JobSpec, path: str) -> None:
     """Checks everything but the selector."""
     for field in _COUNTS:
         found.at_least(f"{path}.{field}", getattr(spec, field), 0)
-    found.one_of(f"{path}.completionMode", spec.completionMode, ("NonIndexed", "Indexed"))
+    found.choice(path, spec, "completionMode", ("NonIndexed", "Indexed"))
     policies = ("Failed",) if spec.HasField("podFailurePolicy") else ("Failed", "TerminatingOrFailed")
-    found.one_of(f"{path}.podReplacementPolicy", spec.podReplacementPolicy, policies)
-    if spec.HasField("managedBy") and ("/" not in spec.managedBy or names.qualified_name(spec.managedBy)):
-        found.invalid(f"{path}.managedBy", spec.managedBy, "must be a domain and a name: example.com/queue")
+    found.choice(path, spec, "podReplacementPolicy", policies)
+    found.optional(path, spec, "managedBy", _manager_problem)
+    if len(spec.managedBy) > names.LABEL_LENGTH_MAX:
+        found.lenient.too_long(f"{path}.managedBy", names.LABEL_LENGTH_MAX)
     _template(found, spec, f"{path}.template")
     _indexed(found, spec, path)
-    _at_most(found, f"{path}.podFailurePolicy.rules", len(spec.podFailurePolicy.rules), _RULES_MAX)
+    found.at_most(f"{path}.podFailurePolicy.rules", len(spec.podFailurePolicy.rules), _RULES_MAX)
     for index, rule in enumerate(spec.podFailurePolicy.rules):
         _failure_rule(found, spec, rule, f"{path}.podFailurePolicy.rules[{index}]")
 
 
-def _at_most(found: Findings, path: str, count: int, limit: int) -> None:
-    if count > limit:
-        found.too_many(path, count, limit)
+def _manager_problem(text: str) -> str | None:
+    domain, _, rest = text.partition("/")
+    is_valid = _HTTP_PATH.fullmatch(rest) and not names.dns_subdomain(domain)
+    return None if is_valid else "must be a domain and a name: example.com/queue"
 
 
 def _template(found: Findings, spec: batch.JobSpec, path: str) -> None:
@@ -58,22 +64,23 @@ def _template(found: Findings, spec: batch.JobSpec, path: str) -> None:
     policy = spec.template.spec.restartPolicy
     if policy == "Always":
         found.required(f"{path}.spec.restartPolicy", 'the pods of a job need "OnFailure" or "Never"')
-    for field in ("podFailurePolicy", "backoffLimitPerIndex"):
-        if policy == "OnFailure" and spec.HasField(field):
-            found.invalid(f"{path}.spec.restartPolicy", policy, f'must be "Never" with {field}')
+    if policy == "OnFailure" and spec.HasField("podFailurePolicy"):
+        found.invalid(f"{path}.spec.restartPolicy", policy, 'must be "Never" with podFailurePolicy')
 
 
 def _indexed(found: Findings, spec: batch.JobSpec, path: str) -> None:
     if not jobs.is_indexed(spec):
         for field in ("backoffLimitPerIndex", "maxFailedIndexes", "successPolicy"):
             if spec.HasField(field):
-                found.forbidden(f"{path}.{field}", "requires completionMode: Indexed")
+                found.invalid(f"{path}.{field}", getattr(spec, field), "requires completionMode: Indexed")
         return
     if not spec.HasField("completions"):
         found.required(f"{path}.completions", "when completionMode is Indexed")
     if spec.parallelism > _INDEXES_MAX:
         found.invalid(f"{path}.parallelism", spec.parallelism, f"must be at most {_INDEXES_MAX} with indexes")
     many = spec.completions > _INDEXES_MAX
+    if many and spec.HasField("backoffLimitPerIndex"):
+        found.lenient.between(f"{path}.parallelism", spec.parallelism, 0, _FAILED_INDEXES_OF_MANY_MAX)
     if spec.HasField("maxFailedIndexes"):
         most = _FAILED_INDEXES_OF_MANY_MAX if many else spec.completions
         if spec.maxFailedIndexes > most:
@@ -85,7 +92,7 @@ def _indexed(found: Findings, spec: batch.JobSpec, path: str) -> None:
         found.required(f"{path}.maxFailedIndexes", f"with more than {_INDEXES_MAX} completions")
     if spec.HasField("successPolicy") and not spec.successPolicy.rules:
         found.required(f"{path}.successPolicy.rules")
-    _at_most(found, f"{path}.successPolicy.rules", len(spec.successPolicy.rules), _RULES_MAX)
+    found.at_most(f"{path}.successPolicy.rules", len(spec.successPolicy.rules), _RULES_MAX)
     for index, rule in enumerate(spec.successPolicy.rules):
         _success_rule(found, rule, spec.completions, f"{path}.successPolicy.rules[{index}]")
 
@@ -105,8 +112,12 @@ def _success_rule(found: Findings, rule: batch.SuccessPolicyRule, completions: i
     if len(named.below(completions)) < len(named):
         found.invalid(f"{path}.succeededIndexes", rule.succeededIndexes, "must be less than completions")
     most = len(named) or completions
-    if rule.HasField("succeededCount") and not 1 <= rule.succeededCount <= most:
-        found.invalid(f"{path}.succeededCount", rule.succeededCount, f"must be between 1 and {most}")
+    if rule.HasField("succeededIndexes") and rule.succeededCount and not rule.succeededIndexes:
+        found.lenient.invalid(
+            f"{path}.succeededCount", rule.succeededCount, "succeededIndexes names no index"
+        )
+    if rule.HasField("succeededCount") and not 0 <= rule.succeededCount <= most:
+        found.invalid(f"{path}.succeededCount", rule.succeededCount, f"must be between 0 and {most}")
 
 
 def _failure_rule(found: Findings, spec: batch.JobSpec, rule: batch.PodFailurePolicyRule, path: str) -> None:
@@ -114,12 +125,12 @@ def _failure_rule(found: Findings, spec: batch.JobSpec, rule: batch.PodFailurePo
     if rule.action == "FailIndex" and not spec.HasField("backoffLimitPerIndex"):
         found.invalid(f"{path}.action", rule.action, "requires backoffLimitPerIndex")
     if rule.HasField("onExitCodes") == bool(rule.onPodConditions):
-        found.required(path, "exactly one of onExitCodes and onPodConditions")
+        found.invalid(path, rule, "must have exactly one of onExitCodes and onPodConditions")
     if rule.HasField("onExitCodes"):
         _exit_codes(found, spec.template.spec, rule.onExitCodes, f"{path}.onExitCodes")
-    _at_most(found, f"{path}.onPodConditions", len(rule.onPodConditions), _RULES_MAX)
+    found.at_most(f"{path}.onPodConditions", len(rule.onPodConditions), _RULES_MAX)
     for index, pattern in enumerate(rule.onPodConditions):
-        found.check_required(f"{path}.onPodConditions[{index}].type", pattern.type, names.qualified_name)
+        found.check(f"{path}.onPodConditions[{index}].type", pattern.type, names.qualified_name)
         found.one_of(f"{path}.onPodConditions[{index}].status", pattern.status, ("True", "False", "Unknown"))
 
 
@@ -127,12 +138,14 @@ def _exit_codes(
     found: Findings, pod: core.PodSpec, codes: batch.PodFailurePolicyOnExitCodesRequirement, path: str
 ) -> None:
     found.one_of(f"{path}.operator", codes.operator, ("In", "NotIn"), optional=False)
-    found.one_of(
-        f"{path}.containerName", codes.containerName, (c.name for c in (*pod.containers, *pod.initContainers))
-    )
+    known = [each.name for each in (*pod.containers, *pod.initContainers)]
+    why = "must be one of the container or initContainer names in the pod template"
+    found.optional(path, codes, "containerName", lambda name: None if name in known else why)
     if not codes.values:
-        found.required(f"{path}.values")
-    _at_most(found, f"{path}.values", len(codes.values), _EXIT_CODES_MAX)
+        found.invalid(f"{path}.values", [], "at least one value is required")
+    elif sorted(codes.values) != list(codes.values):
+        found.lenient.invalid(f"{path}.values", list(codes.values), "must be ordered")
+    found.at_most(f"{path}.values", len(codes.values), _EXIT_CODES_MAX)
     seen: set[int] = set()
     for index, code in enumerate(codes.values):
         found.unique(f"{path}.values[{index}]", code, seen)
@@ -148,7 +161,7 @@ def validate_job_selector(found: Findings, job: batch.Job) -> None:
     if len(found.violations) > before:
         return
     if job.spec.manualSelector:
-        if is_empty_selector(selector):
+        if not job.spec.HasField("selector"):
             found.required("spec.selector", "when manualSelector is true")
     elif not selector_from(selector).matches(jobs.generated_labels(job)):
         found.invalid("spec.selector", selector, "is generated: leave it out, or set manualSelector: true")
@@ -173,33 +186,17 @@ def validate_job_update(found: Findings, new: batch.Job, old: batch.Job) -> None
                 "can only change together with parallelism, to the same value",
             )
     resting = old.spec.suspend and not old.status.active
-    if new.spec.template != old.spec.template and not (resting and _work(new) == _work(old)):
-        found.forbidden("spec.template", "field is immutable: delete the job and create it again")
+    if new.spec.template == old.spec.template or same_template(new.spec.template, old.spec.template):
+        return
+    if not (resting and _work(new) == _work(old)):
+        found.invalid("spec.template", "…", "field is immutable: delete the job and create it again")
 
 
 def _work(job: batch.Job) -> core.PodSpec:
     """The pods' spec without their placement and size, which a queue may set while the Job is suspended."""
-    spec = core.PodSpec()
-    spec.CopyFrom(job.spec.template.spec)
+    spec = comparable_pod(job.spec.template).spec
     for field in ("affinity", "nodeSelector", "tolerations", "schedulingGates"):
         spec.ClearField(field)
     for container in (*spec.containers, *spec.initContainers):
         container.ClearField("resources")
     return spec
-
-
-def validate_job_status(found: Findings, new: batch.Job, old: batch.Job) -> None:
-    """Checks counts and indexes, and that a finished Job stays so."""
-    status = new.status
-    for field in ("active", "succeeded", "failed", "ready", "terminating"):
-        found.at_least(f"status.{field}", getattr(status, field), 0)
-    _parsed(found, "status.completedIndexes", status.completedIndexes)
-    _parsed(found, "status.failedIndexes", status.failedIndexes)
-    seen: set[str] = set()
-    for uid in (*status.uncountedTerminatedPods.succeeded, *status.uncountedTerminatedPods.failed):
-        found.unique("status.uncountedTerminatedPods", uid, seen)
-    end = jobs.end_of(old)
-    if end is not None and not jobs.true_condition(status, end.type):
-        found.forbidden("status.conditions", f"the condition {end.type} is final")
-    if jobs.true_condition(status, jobs.COMPLETE) and jobs.true_condition(status, jobs.FAILED):
-        found.forbidden("status.conditions", "a job cannot be both Complete and Failed")

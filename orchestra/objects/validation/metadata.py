@@ -1,6 +1,7 @@
 """Rules of metadata and of label selectors."""
 
-from collections.abc import Mapping
+import re
+from collections.abc import Mapping, Sequence
 
 from orchestra.objects import names
 from orchestra.objects.kinds import Kind
@@ -12,6 +13,8 @@ LABELS_BYTES_MAX = 256 * 1024
 
 STANDARD_FINALIZERS = ("orphan", "foregroundDeletion", "kubernetes")
 _SELECTOR_OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist")
+_STATUSES = ("False", "True", "Unknown")
+_REASON = re.compile(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 
 
 def validate_metadata(found: Findings, metadata: meta.ObjectMeta, kind: Kind, name_check: Check) -> None:
@@ -77,7 +80,9 @@ def _owner_references(found: Findings, metadata: meta.ObjectMeta, path: str) -> 
         item_path = f"{path}[{index}]"
         for field in ("apiVersion", "kind", "name", "uid"):
             if not getattr(owner, field):
-                found.required(f"{item_path}.{field}", "must not be empty")
+                found.invalid(f"{item_path}.{field}", "", "must not be empty")
+        if (owner.apiVersion, owner.kind) == ("v1", "Event"):
+            found.lenient.invalid(item_path, owner.name, "an Event is disallowed from being an owner")
         if owner.apiVersion.count("/") > 1:
             found.invalid(f"{item_path}.apiVersion", owner.apiVersion, "must be <group>/<version>, or v1")
         if owner.controller:
@@ -129,16 +134,56 @@ def validate_label_selector(found: Findings, selector: meta.LabelSelector, path:
     validate_labels(found, selector.matchLabels, f"{path}.matchLabels")
     for index, requirement in enumerate(selector.matchExpressions):
         item_path = f"{path}.matchExpressions[{index}]"
-        found.check_required(f"{item_path}.key", requirement.key, names.qualified_name)
-        found.one_of(f"{item_path}.operator", requirement.operator, _SELECTOR_OPERATORS, optional=False)
-        if requirement.operator in ("In", "NotIn") and not requirement.values:
-            found.required(f"{item_path}.values", "must be specified when `operator` is 'In' or 'NotIn'")
-        elif requirement.operator in ("Exists", "DoesNotExist") and requirement.values:
-            found.forbidden(
-                f"{item_path}.values", "may not be specified when `operator` is 'Exists' or 'DoesNotExist'"
-            )
+        found.check(f"{item_path}.key", requirement.key, names.qualified_name)
+        validate_operator(found, requirement.operator, requirement.values, item_path, _SELECTOR_OPERATORS)
         for number, value in enumerate(requirement.values):
             found.check(f"{item_path}.values[{number}]", value, names.label_value)
+
+
+def validate_operator(
+    found: Findings, operator: str, values: Sequence[str], path: str, known: Sequence[str]
+) -> None:
+    """Checks the operator of a selector's requirement, and that the values suit it."""
+    if operator not in known:
+        found.invalid(f"{path}.operator", operator, f"not a valid selector operator: use {', '.join(known)}")
+    elif operator in ("In", "NotIn") and not values:
+        found.required(f"{path}.values", "must be specified when `operator` is 'In' or 'NotIn'")
+    elif operator in ("Exists", "DoesNotExist") and values:
+        found.forbidden(
+            f"{path}.values", "may not be specified when `operator` is 'Exists' or 'DoesNotExist'"
+        )
+
+
+def validate_template_metadata(found: Findings, metadata: meta.ObjectMeta, path: str) -> None:
+    """Checks the metadata of a claim's template, which has only labels and annotations."""
+    validate_labels(found, metadata.labels, f"{path}.labels")
+    validate_annotations(found, metadata.annotations, f"{path}.annotations")
+    for field, value in metadata.ListFields():
+        is_set = value.ByteSize() if isinstance(value, meta.Time) else value
+        if is_set and field.name not in ("labels", "annotations"):
+            found.forbidden(f"{path}.{field.name}", "cannot be set")
+
+
+def validate_conditions(found: Findings, conditions: Sequence[meta.Condition], path: str) -> None:
+    """Checks conditions of the general form, which newer kinds have."""
+    seen = set[str]()
+    for index, condition in enumerate(conditions):
+        item_path = f"{path}[{index}]"
+        found.check(f"{item_path}.type", condition.type, names.qualified_name)
+        found.unique(f"{item_path}.type", condition.type, seen)
+        if condition.status not in _STATUSES:
+            found.not_supported(f"{item_path}.status", condition.status, _STATUSES)
+        found.at_least(f"{item_path}.observedGeneration", condition.observedGeneration, 0)
+        if not condition.lastTransitionTime.seconds:
+            found.required(f"{item_path}.lastTransitionTime", "must be set")
+        found.check_required(f"{item_path}.reason", condition.reason, _reason_problem, "must be set")
+        for field, limit in (("reason", 1024), ("message", 32 * 1024)):
+            if len(getattr(condition, field).encode()) > limit:
+                found.too_long(f"{item_path}.{field}", limit)
+
+
+def _reason_problem(text: str) -> str | None:
+    return None if _REASON.fullmatch(text) else "must be one word that starts with a letter, such as MyReason"
 
 
 def is_empty_selector(selector: meta.LabelSelector) -> bool:

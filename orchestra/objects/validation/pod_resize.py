@@ -28,7 +28,7 @@ def validate_pod_resize(found: Findings, new: core.Pod, old: core.Pod) -> None:
     for index, (changed, known) in enumerate(inits):
         if known.restartPolicy == "Always":
             _container(found, changed, known, f"spec.initContainers[{index}]")
-        elif changed != known:
+        elif changed.resources != known.resources or _restarting(changed) != _restarting(known):
             found.forbidden(
                 f"spec.initContainers[{index}]", "resources for non-sidecar init containers are immutable"
             )
@@ -44,12 +44,10 @@ def _container(found: Findings, new: core.Container, old: core.Container, path: 
             for name, amount in changed.items()
         ):
             found.forbidden(f"{path}.resources.{field}", "only cpu and memory resources are mutable")
-    # A resource that the resize adds gets the default policy.
-    kept = list(new.resizePolicy)[: len(old.resizePolicy)] == list(old.resizePolicy)
-    more = list(new.resizePolicy)[len(old.resizePolicy) :]
-    if (
-        not kept
-        or any(policy.restartPolicy != "NotRequired" for policy in more)
-        or new.resources.claims != old.resources.claims
-    ):
+    if _restarting(new) != _restarting(old) or new.resources.claims != old.resources.claims:
         found.forbidden(path, "only cpu and memory resources are mutable")
+
+
+def _restarting(container: core.Container) -> set[str]:
+    """The resources whose change restarts the container."""
+    return {each.resourceName for each in container.resizePolicy if each.restartPolicy != "NotRequired"}

@@ -2,12 +2,10 @@
 
 from orchestra.objects import names
 from orchestra.objects.pods.phases import PHASES
-from orchestra.objects.validation.addresses import ip_problem
+from orchestra.objects.validation.addresses import family_of, ip_problem
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.ports import validate_port_number
 from orchestra.pb import core
-
-_CONDITION_STATUSES = ("True", "False", "Unknown")
 
 
 def validate_pod_status_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
@@ -18,12 +16,12 @@ def validate_pod_status_update(found: Findings, new: core.Pod, old: core.Pod) ->
         found.check("status.nominatedNodeName", status.nominatedNodeName, names.dns_subdomain)
     if status.podIP:
         found.check("status.podIP", status.podIP, ip_problem)
-    seen = set[str]()
+    _addresses(found.lenient, status)
+    found.lenient.at_least("status.observedGeneration", status.observedGeneration, 0)
+    known = {condition.type for condition in old.status.conditions}
     for index, condition in enumerate(status.conditions):
-        path = f"status.conditions[{index}]"
-        if found.check_required(f"{path}.type", condition.type, names.qualified_name):
-            found.unique(f"{path}.type", condition.type, seen)
-        found.one_of(f"{path}.status", condition.status, _CONDITION_STATUSES, optional=False)
+        if condition.type not in known:
+            found.check(f"status.conditions[{index}].type", condition.type, names.qualified_name)
     reported = set[str]()
     for index, container in enumerate(status.containerStatuses):
         path = f"status.containerStatuses[{index}]"
@@ -44,6 +42,22 @@ def validate_pod_status_update(found: Findings, new: core.Pod, old: core.Pod) ->
                 f"status.containerStatuses[{index}].state",
                 "may not be transitioned to non-terminated state: the pod's restartPolicy is Never",
             )
+
+
+def _addresses(found: Findings, status: core.PodStatus) -> None:
+    for field, first, listed in (
+        ("podIP", status.podIP, status.podIPs),
+        ("hostIP", status.hostIP, status.hostIPs),
+    ):
+        addresses = [each.ip for each in listed]
+        if addresses in ([], [first]):
+            continue
+        for index, address in enumerate(addresses):
+            found.check(f"status.{field}s[{index}]", address, ip_problem)
+        if len(set(map(family_of, addresses))) < len(addresses):
+            found.invalid(f"status.{field}s", addresses, "may specify no more than one IP for each IP family")
+        if field == "hostIP" and addresses[0] != first:
+            found.invalid("status.hostIPs[0].ip", addresses[0], "must be equal to `hostIP`")
 
 
 def _run_once(spec: core.PodSpec) -> set[str]:

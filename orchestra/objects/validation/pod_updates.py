@@ -3,8 +3,10 @@
 from typing import Any
 
 from orchestra.objects.codec import to_json
+from orchestra.objects.copying import copy_field
 from orchestra.objects.pods.fencing import AT_MOST_ONE, is_fenced
 from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.pod_annotations import validate_annotations_update
 from orchestra.objects.workloads.stateful_sets import POD_NAME_LABEL
 from orchestra.pb import core
 
@@ -22,21 +24,23 @@ def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
     A pod keeps the node that it is bound to.
     """
     _fencing(found, new, old)
+    if new.metadata.annotations != old.metadata.annotations:
+        validate_annotations_update(found.lenient, new.metadata.annotations, old.metadata.annotations)
+    if new.spec == old.spec:
+        return
     # The new spec without the changes that are allowed. It has to equal the old one.
     reverted = core.PodSpec()
     reverted.CopyFrom(new.spec)
     if old.spec.nodeName and new.spec.nodeName != old.spec.nodeName:
         found.immutable("spec.nodeName", new.spec.nodeName)
+    elif new.spec.nodeName != old.spec.nodeName:
+        found.lenient.forbidden("spec.nodeName", f"pod updates may not change fields other than {_MUTABLE}")
     _carry(reverted, old.spec, "nodeName")
     _deadline(found, new.spec, old.spec)
     _carry(reverted, old.spec, "activeDeadlineSeconds")
     if old.spec.terminationGracePeriodSeconds < 0 and new.spec.terminationGracePeriodSeconds == 1:
         _carry(reverted, old.spec, "terminationGracePeriodSeconds")
     _images(found, reverted, old.spec)
-    for volume, stored in zip(reverted.volumes, old.spec.volumes, strict=False):
-        # 0.3.0 has stored no default.
-        if volume.volumeSource.HasField("image") and not stored.volumeSource.image.pullPolicy:
-            _carry(volume.volumeSource.image, stored.volumeSource.image, "pullPolicy")
     _tolerations(found, new.spec, old.spec)
     reverted.ClearField("tolerations")
     reverted.tolerations.extend(old.spec.tolerations)
@@ -47,10 +51,36 @@ def validate_pod_update(found: Findings, new: core.Pod, old: core.Pod) -> None:
     else:
         found.forbidden("spec.schedulingGates", "only deletion is allowed, but found new scheduling gates")
         return
+    if gates:
+        _placement(found, reverted, old.spec)
     if reverted == old.spec:
         return
     for path in changed_paths(to_json(reverted), to_json(old.spec), "spec")[:_PATHS_MAX]:
         found.forbidden(path, f"pod updates may not change fields other than {_MUTABLE}")
+
+
+def _placement(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
+    """While a pod has scheduling gates, the choice of its nodes may be narrowed. Reverts such changes."""
+    if any(reverted.nodeSelector.get(key) != value for key, value in old.nodeSelector.items()):
+        why = "only additions to spec.nodeSelector are allowed (no mutations or deletions)"
+        found.invalid("spec.nodeSelector", dict(reverted.nodeSelector), why)
+    reverted.nodeSelector.clear()
+    reverted.nodeSelector.update(old.nodeSelector)
+    field = "requiredDuringSchedulingIgnoredDuringExecution"
+    path = f"spec.affinity.nodeAffinity.{field}.nodeSelectorTerms"
+    terms, before = (getattr(spec.affinity.nodeAffinity, field).nodeSelectorTerms for spec in (reverted, old))
+    if before and len(terms) != len(before):
+        found.invalid(
+            path, len(terms), "no additions/deletions to non-empty NodeSelectorTerms list are allowed"
+        )
+    for index, (term, known) in enumerate(zip(terms, before, strict=False)):
+        lists = ((term.matchExpressions, known.matchExpressions), (term.matchFields, known.matchFields))
+        # An empty term matches no node, so an addition to it would widen the choice.
+        if any(now[: len(was)] != was[:] for now, was in lists) or (term.ByteSize() and not known.ByteSize()):
+            found.invalid(f"{path}[{index}]", term, "only additions are allowed (no mutations or deletions)")
+    copy_field("nodeAffinity", reverted.affinity, old.affinity)
+    if reverted.affinity == old.affinity:
+        copy_field("affinity", reverted, old)
 
 
 def _fencing(found: Findings, new: core.Pod, old: core.Pod) -> None:

@@ -18,6 +18,6 @@ def validate_port_reference(found: Findings, port: meta.IntOrString, path: str) 
     """Checks a reference to a container's port, by number or by name."""
     value = intstr.value_of(port)
     if isinstance(value, str):
-        found.check_required(path, value, names.port_name)
+        found.check(path, value, names.port_name)
     else:
         validate_port_number(found, path, value)

@@ -1,5 +1,6 @@
 """Rules of probes and lifecycle hooks."""
 
+from orchestra.objects import names
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.ports import validate_port_number, validate_port_reference
@@ -50,8 +51,8 @@ def _probe(found: Findings, probe: core.Probe, path: str, *, is_readiness: bool)
         )
 
 
-def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str) -> None:
-    """Checks the hooks and the stop signal."""
+def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str, grace_seconds: int) -> None:
+    """Checks the hooks and the stop signal. No hook sleeps for longer than the pod's grace period."""
     if lifecycle.stopSignal and lifecycle.stopSignal not in SIGNALS:
         found.not_supported(f"{path}.stopSignal", lifecycle.stopSignal, SIGNALS)
     for name, given, handler in (
@@ -69,6 +70,9 @@ def validate_lifecycle(found: Findings, lifecycle: core.Lifecycle, path: str) ->
             validate_port_reference(found, handler.tcpSocket.port, f"{item_path}.tcpSocket.port")
         if "sleep" in handlers:
             found.at_least(f"{item_path}.sleep.seconds", handler.sleep.seconds, 0)
+            if handler.sleep.seconds > grace_seconds:
+                why = f"must be non-negative and less than terminationGracePeriodSeconds ({grace_seconds})"
+                found.lenient.invalid(f"{item_path}.sleep.seconds", handler.sleep.seconds, why)
 
 
 def _one_handler(found: Findings, handlers: list[str], path: str, known: str) -> None:
@@ -91,5 +95,5 @@ def _http(found: Findings, action: core.HTTPGetAction, given: bool, path: str) -
     validate_port_reference(found, action.port, f"{path}.httpGet.port")
     found.one_of(f"{path}.httpGet.scheme", action.scheme, _SCHEMES)
     for index, header in enumerate(action.httpHeaders):
-        if not header.name:
-            found.required(f"{path}.httpGet.httpHeaders[{index}].name")
+        judged = found.lenient if header.name else found
+        judged.check(f"{path}.httpGet.httpHeaders[{index}].name", header.name, names.header_name)

@@ -15,7 +15,7 @@ _CODES_MAX = 255
 
 def validate_restarts(found: Findings, container: core.Container, path: str) -> None:
     """Checks restartPolicy and restartPolicyRules."""
-    found.one_of(f"{path}.restartPolicy", container.restartPolicy, _POLICIES)
+    found.choice(path, container, "restartPolicy", _POLICIES)
     rules = container.restartPolicyRules
     if rules and not container.restartPolicy:
         found.required(

@@ -54,11 +54,12 @@ def validate_addresses(found: Findings, spec: core.ServiceSpec) -> None:
             found.forbidden("spec.clusterIP", "may not be set when `type` is 'ExternalName'")
         found.check_required("spec.externalName", spec.externalName.rstrip("."), names.dns_subdomain)
         return
-    found.one_of("spec.ipFamilyPolicy", spec.ipFamilyPolicy, (PREFER_DUAL, REQUIRE_DUAL, SINGLE))
+    found.choice("spec", spec, "ipFamilyPolicy", (PREFER_DUAL, REQUIRE_DUAL, SINGLE))
     seen = set[str]()
     for index, family in enumerate(spec.ipFamilies):
-        if found.one_of(f"spec.ipFamilies[{index}]", family, FAMILIES, optional=False):
-            found.unique(f"spec.ipFamilies[{index}]", family, seen)
+        if family not in FAMILIES:
+            found.not_supported(f"spec.ipFamilies[{index}]", family, FAMILIES)
+        found.unique(f"spec.ipFamilies[{index}]", family, seen)
     if spec.ipFamilyPolicy == SINGLE and max(len(spec.ipFamilies), len(spec.clusterIPs)) > 1:
         why = f"must be '{REQUIRE_DUAL}' or '{PREFER_DUAL}' for two IP families"
         found.invalid("spec.ipFamilyPolicy", SINGLE, why)
@@ -98,4 +99,4 @@ def validate_addresses_update(found: Findings, new: core.ServiceSpec, old: core.
     pairs = zip((new.clusterIP, *new.clusterIPs[1:]), (old.clusterIP, *old.clusterIPs[1:]), strict=False)
     for index, (address, before) in enumerate(pairs):
         if address != _canonical(before):
-            found.immutable(address_path(index), address)
+            found.invalid(address_path(index), address, "field is immutable: it may not change once set")

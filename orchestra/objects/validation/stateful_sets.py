@@ -1,6 +1,7 @@
 """Rules of StatefulSets."""
 
 from orchestra.objects import intstr, names
+from orchestra.objects.copying import copy_field
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.storage import validate_claim_spec
@@ -8,21 +9,15 @@ from orchestra.objects.validation.workloads import validate_replicas, validate_t
 from orchestra.objects.workloads.stateful_sets import add_claims
 from orchestra.pb import apps
 
-# A pod's label holds the name of its revision, which is 11 characters longer than the set's.
-_NAME_LENGTH_MAX = 52
-
 
 def validate_stateful_set(found: Findings, obj: apps.StatefulSet) -> None:
-    """Checks the name and the spec."""
+    """Checks the spec."""
     spec = obj.spec
-    if len(obj.metadata.name) > _NAME_LENGTH_MAX:
-        found.too_long("metadata.name", _NAME_LENGTH_MAX)
     _templates(found, spec)
     fencing = spec.template.metadata.annotations.get(AT_MOST_ONE, "true")
     path = f"spec.template.metadata.annotations[{AT_MOST_ONE}]"
     found.one_of(path, fencing, ("true", PINNED, "false"), optional=False)
     validate_replicas(found, spec)
-    found.at_least("spec.revisionHistoryLimit", spec.revisionHistoryLimit, 0)
     found.at_least("spec.ordinals.start", spec.ordinals.start, 0)
     found.one_of("spec.podManagementPolicy", spec.podManagementPolicy, ("OrderedReady", "Parallel"))
     if spec.serviceName:
@@ -35,12 +30,14 @@ def validate_stateful_set(found: Findings, obj: apps.StatefulSet) -> None:
 
 def _templates(found: Findings, spec: apps.StatefulSetSpec) -> None:
     """Checks the claim templates, and the pod template with their volumes added, since it mounts them."""
-    whole = apps.StatefulSetSpec(selector=spec.selector, template=spec.template)
-    seen: set[str] = set()
+    whole = apps.StatefulSetSpec(template=spec.template)
+    copy_field("selector", whole, spec)
+    # The controller sets both.
+    whole.template.spec.ClearField("hostname")
+    whole.template.spec.ClearField("subdomain")
     for index, claim in enumerate(spec.volumeClaimTemplates):
         path = f"spec.volumeClaimTemplates[{index}]"
         if found.check_required(f"{path}.metadata.name", claim.metadata.name, names.dns_label):
-            found.unique(f"{path}.metadata.name", claim.metadata.name, seen)
             add_claims(whole.template.spec, [claim], "0")
         validate_claim_spec(found, claim.spec, f"{path}.spec")
     validate_template_and_selector(found, whole)
@@ -56,7 +53,8 @@ def _update_strategy(found: Findings, strategy: apps.StatefulSetUpdateStrategy) 
         return
     found.at_least(f"{path}.partition", strategy.rollingUpdate.partition, 0)
     share = strategy.rollingUpdate.maxUnavailable
-    if not intstr.is_string(share):
+    if intstr.is_string(share):
+        if not 1 <= (intstr.percent(share) or 0) <= 100:
+            found.invalid(f"{path}.maxUnavailable", share.strVal, "must be a number, or from 1% to 100%")
+    elif strategy.rollingUpdate.HasField("maxUnavailable"):
         found.at_least(f"{path}.maxUnavailable", share.intVal, 1)
-    elif not 1 <= (intstr.percent(share) or 0) <= 100:
-        found.invalid(f"{path}.maxUnavailable", share.strVal, "must be a number, or from 1% to 100%")

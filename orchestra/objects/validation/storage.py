@@ -1,11 +1,13 @@
 """Rules that the kinds of storage share. Source: Kubernetes' pkg/apis/{core,storage}/validation."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
+from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_label_selector
-from orchestra.pb import core
+from orchestra.objects.volumes import CLASS_ANNOTATION
+from orchestra.pb import core, meta
 
 VOLUME_MODES = ("Block", "Filesystem")
 _ACCESS_MODES = ("ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod")
@@ -25,20 +27,23 @@ def validate_claim_spec(found: Findings, spec: core.PersistentVolumeClaimSpec, p
         validate_positive(found, f"{path}.resources[storage]", spec.resources.requests["storage"].string)
     validate_class_name(found, f"{path}.storageClassName", spec.storageClassName)
     validate_class_name(found, f"{path}.volumeAttributesClassName", spec.volumeAttributesClassName)
-    found.one_of(f"{path}.volumeMode", spec.volumeMode, VOLUME_MODES)
+    found.choice(path, spec, "volumeMode", VOLUME_MODES)
     for field in ("dataSource", "dataSourceRef"):
         if not spec.HasField(field):
             continue
         source, item_path = getattr(spec, field), f"{path}.{field}"
-        for needed in ("name", "kind"):
-            if not getattr(source, needed):
-                found.required(f"{item_path}.{needed}")
+        found.needs(item_path, source, "name", "kind")
+        if source.apiGroup:
+            found.lenient.check(f"{item_path}.apiGroup", source.apiGroup, names.dns_subdomain)
         if not source.apiGroup and source.kind != "PersistentVolumeClaim":
             found.invalid(
                 item_path,
                 source.kind,
                 "must be 'PersistentVolumeClaim' when referencing the default apiGroup",
             )
+    old, new = spec.dataSource, spec.dataSourceRef
+    if old.name and new.name and (old.apiGroup, old.kind, old.name) != (new.apiGroup, new.kind, new.name):
+        found.lenient.invalid(path, old, "dataSource must match dataSourceRef")
 
 
 def validate_access_modes(found: Findings, modes: Sequence[str], path: str, detail: str) -> None:
@@ -46,7 +51,8 @@ def validate_access_modes(found: Findings, modes: Sequence[str], path: str, deta
     if not modes:
         found.required(path, detail)
     for mode in modes:
-        found.one_of(path, mode, _ACCESS_MODES, optional=False)
+        if mode not in _ACCESS_MODES:
+            found.not_supported(path, mode, _ACCESS_MODES)
     if "ReadWriteOncePod" in modes and len(set(modes)) > 1:
         found.forbidden(path, "may not use ReadWriteOncePod with other access modes")
 
@@ -55,6 +61,13 @@ def validate_class_name(found: Findings, path: str, name: str) -> None:
     """Checks the name of a class, which may be absent."""
     if name:
         found.check(path, name, names.dns_subdomain)
+
+
+def class_annotation_warnings(metadata: meta.ObjectMeta) -> Iterator[Violation]:
+    """Warns if a claim or a volume names its class in the old way."""
+    if CLASS_ANNOTATION in metadata.annotations:
+        message = 'deprecated since v1.8; use "storageClassName" attribute instead'
+        yield Violation(f"metadata.annotations[{CLASS_ANNOTATION}]", message)
 
 
 def validate_positive(found: Findings, path: str, text: str) -> None:

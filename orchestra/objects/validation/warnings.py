@@ -7,12 +7,12 @@ from collections.abc import Iterator
 
 from orchestra.base.errors import Violation
 from orchestra.objects.pods.capabilities import CAPABILITIES, capability
-from orchestra.objects.pods.dns import HOSTNAME_MAX, NAMESERVERS_MAX, SEARCHES_MAX, is_hostname, is_word
+from orchestra.objects.pods.dns import HOSTNAME_MAX, is_hostname, is_word
 from orchestra.objects.quantity import parse_quantity
-from orchestra.objects.validation.addresses import ip_problem
+from orchestra.objects.validation.deprecations import annotation_warnings, node_label_warnings
 from orchestra.pb import core
 
-_IN_BYTES = ("memory", "ephemeral-storage")
+_IN_BYTES = ("memory", "ephemeral-storage", "storage")
 _VOLUMES = (
     "emptyDir",
     "hostPath",
@@ -29,19 +29,53 @@ _PROJECTIONS = ("configMap", "secret", "downwardAPI", "serviceAccountToken", "cl
 _MEDIA = ("", "Memory")
 
 
-def pod_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
-    """The warnings about a pod's spec, in the order of its fields."""
+def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> Iterator[Violation]:
+    """The warnings about a pod, or a template at `path`, in the order of its fields."""
+    prefix = path and f"{path}."
+    yield from annotation_warnings(template, f"{prefix}metadata.annotations")
+    yield from _spec(template.spec, f"{prefix}spec")
+
+
+def _spec(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     for index, volume in enumerate(spec.volumes):
         yield from _volume(volume.volumeSource, f"{path}.volumes[{index}]")
     names = {container.name for container in (*spec.initContainers, *spec.containers)}
     for field, containers in (("initContainers", spec.initContainers), ("containers", spec.containers)):
         for index, container in enumerate(containers):
             item_path = f"{path}.{field}[{index}]"
+            if container.image != container.image.strip():
+                yield Violation(
+                    f"{item_path}.image", "no pod can be created: it begins or ends with whitespace"
+                )
             yield from _environment(container, item_path, names)
-            yield from _resources(container.resources, f"{item_path}.resources")
+            yield from fractional_bytes(container.resources, f"{item_path}.resources")
             yield from _security(spec, container, item_path)
+    yield from _ports(spec, path)
     yield from _placement(spec, path)
     yield from _names(spec, path)
+    if spec.terminationGracePeriodSeconds < 0:
+        message = "must be >= 0; negative values are invalid and will be treated as 1"
+        yield Violation(f"{path}.terminationGracePeriodSeconds", message)
+    if spec.resourceClaims:
+        yield Violation(f"{path}.resourceClaims", "nothing allocates devices: the pod runs without them")
+    if spec.HasField("hostUsers") and not spec.hostUsers:
+        yield Violation(f"{path}.hostUsers", "it is ignored: the pod has the users of its node")
+
+
+def _ports(spec: core.PodSpec, path: str) -> Iterator[Violation]:
+    defined: dict[object, str] = {}
+    for field in ("initContainers", "containers"):
+        for index, container in enumerate(getattr(spec, field)):
+            for number, port in enumerate(container.ports):
+                at = f"{path}.{field}[{index}].ports[{number}]"
+                if port.hostIP and not port.hostPort:
+                    yield Violation(at, "hostIP set without hostPort")
+                key = (port.containerPort, port.protocol or "TCP", port.hostIP, port.hostPort)
+                if (first := defined.setdefault(key, at)) != at:
+                    yield Violation(at, f"duplicate port definition with {first}")
+                if port.name and (first := defined.setdefault(port.name, at)) != at:
+                    used = f"services and probes that select ports by name will use {first}"
+                    yield Violation(at, f'duplicate port name "{port.name}" with {first}, {used}')
 
 
 def _volume(source: core.VolumeSource, path: str) -> Iterator[Violation]:
@@ -54,6 +88,8 @@ def _volume(source: core.VolumeSource, path: str) -> Iterator[Violation]:
         message = f'no node has the medium "{source.emptyDir.medium}": leave it out, or use Memory'
         yield Violation(f"{path}.emptyDir.medium", message)
     for index, part in enumerate(source.projected.sources):
+        if not part.ListFields():
+            yield Violation(f"{path}.projected.sources[{index}]", "has no sources provided")
         for field, _ in part.ListFields():
             if field.name not in _PROJECTIONS:
                 item_path = f"{path}.projected.sources[{index}].{field.name}"
@@ -64,7 +100,9 @@ def _environment(container: core.Container, path: str, names: set[str]) -> Itera
     seen = set[str]()
     for index, variable in enumerate(container.env):
         item_path = f"{path}.env[{index}]"
-        if variable.name in seen:
+        reference = f"$({variable.name})"
+        # A value that builds on the previous one is meant to hide it.
+        if variable.name in seen and (reference not in variable.value or reference == variable.value):
             message = f'hides previous definition of "{variable.name}", which may be dropped when using apply'
             yield Violation(item_path, message)
         seen.add(variable.name)
@@ -75,7 +113,10 @@ def _environment(container: core.Container, path: str, names: set[str]) -> Itera
             )
 
 
-def _resources(resources: core.ResourceRequirements, path: str) -> Iterator[Violation]:
+def fractional_bytes(
+    resources: core.ResourceRequirements | core.VolumeResourceRequirements, path: str
+) -> Iterator[Violation]:
+    """Warns of amounts such as `memory: 100m`, where 100M is meant."""
     for which, amounts in (("limits", resources.limits), ("requests", resources.requests)):
         for name in _IN_BYTES:
             if name in amounts and parse_quantity(amounts[name].string).milli() % 1000:
@@ -105,6 +146,9 @@ def _security(spec: core.PodSpec, container: core.Container, path: str) -> Itera
 
 def _placement(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     """Only rules that must hold: the scheduler's own spreading does what most preferences ask for."""
+    yield from node_label_warnings(spec, path)
+    if spec.os.name == "windows":
+        yield Violation(f"{path}.os.name", "it is ignored: every node runs Linux")
     ignored = "the scheduler ignores this rule. It prefers nodes with fewer pods of the same owner"
     for field in ("podAffinity", "podAntiAffinity"):
         if getattr(spec.affinity, field).requiredDuringSchedulingIgnoredDuringExecution:
@@ -115,29 +159,18 @@ def _placement(spec: core.PodSpec, path: str) -> Iterator[Violation]:
 
 
 def _names(spec: core.PodSpec, path: str) -> Iterator[Violation]:
-    """Kubernetes refuses these. Manifests for 0.3.0 may have them, and must still apply."""
-    config, at = spec.dnsConfig, f"{path}.dnsConfig"
-    if spec.dnsPolicy == "None" and not config.nameservers:
-        yield Violation(f"{at}.nameservers", "with dnsPolicy None no name resolves: add a name server")
-    for index, server in enumerate(config.nameservers):
-        if ip_problem(server):
-            yield Violation(
-                f"{at}.nameservers[{index}]",
-                "resolvers skip a name server that is no IP address: give its address",
-            )
-    for field, limit in (("nameservers", NAMESERVERS_MAX), ("searches", SEARCHES_MAX)):
-        if len(getattr(config, field)) > limit:
-            yield Violation(
-                f"{at}.{field}", f"only the first {limit} count, and those of dnsPolicy come first"
-            )
-    for index, domain in enumerate(config.searches):
-        if not is_word(domain):
-            yield Violation(f"{at}.searches[{index}]", "it is left out: give one domain, without blanks")
-    for index, option in enumerate(config.options):
-        if not option.name or not is_word(option.name + option.value):
-            yield Violation(
-                f"{at}.options[{index}]", "it is left out: give the option a name, and use no blanks"
-            )
+    for field, key in (("hostAliases", "ip"), ("imagePullSecrets", "name")):
+        seen = set[str]()
+        for index, item in enumerate(getattr(spec, field)):
+            value, at = getattr(item, key), f"{path}.{field}[{index}].{key}"
+            if not value:
+                yield Violation(at, f'invalid empty {key} ""')
+            elif value in seen:
+                yield Violation(at, f'duplicate {key} "{value}"')
+            seen.add(value)
+    for index, option in enumerate(spec.dnsConfig.options):
+        if option.name and not is_word(option.name + option.value):
+            yield Violation(f"{path}.dnsConfig.options[{index}]", "it is left out: use no blanks")
     if spec.hostnameOverride and not is_hostname(spec.hostnameOverride):
         message = f"this is no DNS name of at most {HOSTNAME_MAX} characters, and is ignored"
         yield Violation(f"{path}.hostnameOverride", message)

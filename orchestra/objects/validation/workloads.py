@@ -19,7 +19,7 @@ class TemplateSpec(Protocol):
     def selector(self) -> meta.LabelSelector: ...
     @property
     def template(self) -> core.PodTemplateSpec: ...
-    def HasField(self, field: Literal["template"], /) -> bool: ...
+    def HasField(self, field: Literal["selector", "template"], /) -> bool: ...
 
 
 _Spec = core.ReplicationControllerSpec | apps.ReplicaSetSpec | apps.DeploymentSpec | apps.StatefulSetSpec
@@ -32,14 +32,22 @@ def validate_template_and_selector(found: Findings, spec: TemplateSpec) -> None:
     """Checks the template, and that the selector matches its labels."""
     if spec.HasField("template"):
         validate_template(found, spec.template)
-        _selector(found, spec.selector, spec.template)
+        _selector(found, spec)
     else:
         found.required("spec.template")
 
 
-def _selector(found: Findings, selector: meta.LabelSelector, template: core.PodTemplateSpec) -> None:
+def _selector(found: Findings, spec: TemplateSpec) -> None:
+    selector, template, why = (
+        spec.selector,
+        spec.template,
+        "an empty selector is not allowed: set matchLabels",
+    )
+    if not spec.HasField("selector"):
+        found.required("spec.selector", why)
+        return
     if is_empty_selector(selector):
-        found.required("spec.selector", "an empty selector is not allowed: set matchLabels")
+        found.invalid("spec.selector", selector, why)
         return
     before = len(found.violations)
     validate_label_selector(found, selector, "spec.selector")
@@ -67,13 +75,17 @@ def validate_replicas(found: Findings, spec: _Spec) -> None:
     found.at_least("spec.minReadySeconds", spec.minReadySeconds, 0)
 
 
-def validate_counts(found: Findings, status: _Status) -> None:
+def validate_counts(found: Findings, status: _Status, old: _Status) -> None:
     """Checks that no count of a status is negative, and that available <= ready <= all replicas."""
     negative = [field.name for field, value in status.ListFields() if isinstance(value, int) and value < 0]
     for name in negative:
         found.at_least(f"status.{name}", getattr(status, name), 0)
     if negative:
         return
+    for name in ("fullyLabeledReplicas", "updatedReplicas", "currentReplicas"):
+        if (count := getattr(status, name, 0)) > status.replicas:
+            found.lenient.invalid(f"status.{name}", count, "cannot be greater than status.replicas")
+    validate_collisions(found, status, old)
     if status.readyReplicas > status.replicas:
         found.invalid("status.readyReplicas", status.readyReplicas, "cannot be greater than status.replicas")
     if status.availableReplicas > status.readyReplicas:
@@ -82,6 +94,12 @@ def validate_counts(found: Findings, status: _Status) -> None:
             status.availableReplicas,
             "cannot be greater than status.readyReplicas",
         )
+
+
+def validate_collisions(found: Findings, status: object, old: object) -> None:
+    """Checks that collisionCount, where a status has one, does not fall."""
+    if (count := getattr(status, "collisionCount", 0)) < getattr(old, "collisionCount", 0):
+        found.lenient.invalid("status.collisionCount", count, "cannot be decremented")
 
 
 def validate_share(found: Findings, share: meta.IntOrString, path: str) -> int | None:

@@ -22,6 +22,8 @@ DATA_FOLDER: Final = "data"
 
 # This annotation marks a StorageClass as the default.
 DEFAULT_CLASS: Final = "storageclass.kubernetes.io/is-default-class"
+# With this annotation, old manifests of claims and volumes name their class.
+CLASS_ANNOTATION: Final = "volume.beta.kubernetes.io/storage-class"
 # This annotation of a claim names the node that the scheduler has chosen for its first pod.
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 
@@ -53,6 +55,19 @@ _NODE_NAME: Final = "metadata.name"
 def is_default(storage_class: storage.StorageClass) -> bool:
     """Whether claims without a class may get this one."""
     return storage_class.metadata.annotations.get(DEFAULT_CLASS) == "true"
+
+
+def class_of(obj: storage.PersistentVolumeClaim | storage.PersistentVolume) -> str:
+    """The class of a claim or a volume, "" if it has none.
+
+    The field counts before the annotation, because 0.4.0 has stored the default class beside the annotation.
+    """
+    return obj.spec.storageClassName or obj.metadata.annotations.get(CLASS_ANNOTATION, "")
+
+
+def names_class(claim: storage.PersistentVolumeClaim) -> bool:
+    """Whether a claim asks for a class, or with "" for a volume without one."""
+    return claim.spec.HasField("storageClassName") or CLASS_ANNOTATION in claim.metadata.annotations
 
 
 def is_provisioned(volume: storage.PersistentVolume) -> bool:

@@ -49,7 +49,7 @@ def default_class(classes: Iterable[storage.StorageClass]) -> str:
 
 def lacks_class(claim: storage.PersistentVolumeClaim) -> bool:
     """Whether a claim gets the default class. One that names its volume takes that volume's."""
-    return not claim.spec.HasField("storageClassName") and not claim.spec.volumeName
+    return not volumes.names_class(claim) and not claim.spec.volumeName
 
 
 def waits_for_pod(storage_class: storage.StorageClass | None) -> bool:
@@ -69,9 +69,9 @@ def mismatch(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
         return "has the data of an earlier claim: remove its spec.claimRef.uid to use that"
     if volume.metadata.HasField("deletionTimestamp") or volumes.ERASE in volume.metadata.annotations:
         return "is being deleted"
-    is_chosen = wanted.volumeName and not wanted.HasField("storageClassName")
-    if offered.storageClassName != wanted.storageClassName and not (is_chosen or reference.name):
-        return f'has the class "{offered.storageClassName}"'
+    is_chosen = wanted.volumeName and not volumes.names_class(claim)
+    if volumes.class_of(volume) != volumes.class_of(claim) and not (is_chosen or reference.name):
+        return f'has the class "{volumes.class_of(volume)}"'
     if offered.volumeMode != wanted.volumeMode:
         return f"has the volumeMode {offered.volumeMode}"
     if lacking := set(wanted.accessModes) - set(offered.accessModes):

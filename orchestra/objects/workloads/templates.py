@@ -14,10 +14,11 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
 
     A request that equals its limit makes no difference: it is the default of a pod.
     """
-    return one == other or same(_pod(one), _pod(other))
+    return one == other or same(comparable_pod(one), comparable_pod(other))
 
 
-def _pod(template: core.PodTemplateSpec) -> core.Pod:
+def comparable_pod(template: core.PodTemplateSpec) -> core.Pod:
+    """The template as a pod with all defaults, whichever version has stored it."""
     bare = bare_template(template)
     pod = core.Pod(metadata=bare.metadata, spec=bare.spec)
     set_pod_defaults(pod)

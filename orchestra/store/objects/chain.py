@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Forbidden, NotFound, invalid
 from orchestra.objects.kinds import Kind
+from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.admission.contract import Operation, Plugin
 from orchestra.store.objects.admission.facts import Facts
@@ -91,7 +92,10 @@ def _validate(request: Write) -> None:
     """Raises Invalid for what refuses the write, and warns of the rest."""
     how, found = request.how, request.violations()
     if found and (refusing := [each for each in found if how.strict or not each.lenient]):
-        raise invalid(request.kind.kind, request.name, refusing)
+        kind = request.kind.kind
+        if how.strict:
+            refusing = list(dict.fromkeys(as_in_kubernetes(kind, each) for each in refusing))
+        raise invalid(kind, request.name, refusing)
     # The command line finds the strategies' warnings itself, with their lines.
     for each in request.warnings() if how.strict else found:
         how.warn(str(each))

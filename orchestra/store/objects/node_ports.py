@@ -8,7 +8,8 @@ import random
 from functools import partial
 
 from orchestra.base.errors import Invalid, TooManyRequests, Violation, invalid
-from orchestra.objects.strategies.service import allocates_node_ports, has_health_check
+from orchestra.objects.strategies.service import allocates_node_ports
+from orchestra.objects.validation.services import has_health_check
 from orchestra.pb import core
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, DeleteRange, KeyValue, Op, Range, Result, Target, Txn

@@ -5,16 +5,18 @@ Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/reg
 
 from dataclasses import dataclass
 
-from orchestra.base.errors import Violation
+from orchestra.base.errors import Violation, invalid
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import (
     validate_create,
     validate_status_update,
     validate_update,
+    validate_written,
     warnings_of,
 )
 from orchestra.objects.ownership import recording
+from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
 
 
@@ -39,6 +41,10 @@ class Write(Request):
         return []
 
     def _default_whole(self) -> None:
+        for each in () if self.subresource else validate_written(self.obj, self.old):
+            if self.how.strict:
+                raise invalid(self.kind.kind, self.name, [as_in_kubernetes(self.kind.kind, each)])
+            self.how.warn(str(each))
         set_defaults(self.obj)
         if self.how.strict and (warning := strict.drop_repeated_owners(self.obj.metadata)):
             self.how.warn(warning)

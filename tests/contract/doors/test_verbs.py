@@ -124,8 +124,8 @@ def _change_status(kind: Kind, obj) -> None:
     elif kind is POD:
         status.phase = "Running"
         status.conditions.add(type="Tested", status="True")
-    elif kind is kinds.SERVICE:
-        status.loadBalancer.ingress.add(ip="10.0.0.1")
+    elif kind in (kinds.SERVICE, kinds.POD_DISRUPTION_BUDGET):
+        status.conditions.add(type="Tested", status="True", reason="Test").lastTransitionTime.seconds = 60
     elif kind is kinds.CRON_JOB:
         status.lastScheduleTime.seconds = 60
     elif kind is kinds.PERSISTENT_VOLUME:

@@ -8,7 +8,7 @@ from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.pods.qos import qos_class
 
 POD = {"restartPolicy": "Always", "dnsPolicy": "ClusterFirst", "schedulerName": "default-scheduler",
-       "terminationGracePeriodSeconds": 30, "enableServiceLinks": True, "securityContext": {}}  # fmt: skip
+       "terminationGracePeriodSeconds": 30, "securityContext": {}}  # fmt: skip
 CONTAINER = {"terminationMessagePath": "/dev/termination-log", "terminationMessagePolicy": "File"}
 
 
@@ -34,7 +34,8 @@ def pod_spec(**container):
 
 
 def test_pod():
-    assert pod_spec(command=["x"]) == {**POD, "containers": [{"name": "a", "command": ["x"], **CONTAINER}]}
+    containers = [{"name": "a", "command": ["x"], **CONTAINER}]
+    assert pod_spec(command=["x"]) == {**POD, "enableServiceLinks": True, "containers": containers}
 
 
 def test_defaults_do_not_replace_given_values():

@@ -58,7 +58,6 @@ def test_indexes_behave_as_sets(one: set[int], other: set[int], limit: int) -> N
         (CRON_JOB, {"schedule": "TZ=UTC 0 0 * * *"}, "schedule"),
         (CRON_JOB, {"timeZone": "Berlin"}, "timeZone"),
         (CRON_JOB, {"name": "a" * 53}, "name"),
-        (CRON_JOB, {"name": "a" * 52, "jobTemplate": {"spec": INDEXED}}, "name"),
     ],
 )
 def test_a_mistake_is_one_violation(kind: Kind, spec: dict[str, Any], field: str) -> None:

@@ -126,12 +126,15 @@ def test_update_keeps_identity_and_status_and_raises_generation():
     assert stored.metadata.labels == {"tier": "web"}
 
 
-def test_update_of_metadata_keeps_generation():
+def test_of_its_metadata_only_annotations_raise_the_generation_of_a_deployment():
     old = created(deployment())
     new = copy_of(old)
     assert updated(new, old) == old
-    new.metadata.annotations["a"] = "b"
+    new.metadata.labels["a"] = "b"
+    new.metadata.annotations["deployment.kubernetes.io/revision"] = "1"
     assert updated(new, old).metadata.generation == 1
+    new.metadata.annotations["a"] = "b"
+    assert updated(new, old).metadata.generation == 2
 
 
 def test_change_of_endpoints_raises_generation():

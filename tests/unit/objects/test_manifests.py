@@ -171,10 +171,20 @@ def test_errors_show_the_word_to_quote(written, message):
 
 
 def test_numbers_are_read_as_kubernetes_reads_them():
-    text = POD.replace("[sleep]", "[sleep], ports: [{containerPort: 0x50}]") + "metadata: {name: a}\n"
+    text = POD.replace("[sleep]", "[sleep], ports: [{containerPort: 0x50}]")
     octal = POD.replace("spec: {", "spec: {terminationGracePeriodSeconds: 0100, ")
     assert load_documents(octal.encode(), "x").objects[0].obj.spec.terminationGracePeriodSeconds == 64
-    assert "duplicate key" in said(text)[0]
+    assert load_documents(text.encode(), "x").objects[0].obj.spec.containers[0].ports[0].containerPort == 80
+
+
+def test_the_last_of_repeated_keys_counts():
+    loaded = load_documents((POD + "metadata: {name: b}\n").encode(), "x")
+    assert [each.obj.metadata.name for each in loaded.objects] == ["b"]
+    assert list(map(str, loaded.warnings)) == [
+        'x:5: metadata: duplicate key "metadata": it is on line 3 and again on line 5; the last value counts'
+    ]
+    assert not load_documents((POD + POD).encode(), "x").objects
+    assert load_documents((POD + POD).encode(), "x", strict=False).objects
 
 
 @pytest.mark.parametrize(
@@ -193,7 +203,7 @@ def test_numbers_are_read_as_kubernetes_reads_them():
         ("a: !!binary b\n", "web.yaml:1: tag !!binary is not supported: leave it out"),
         ("&a b: c\n", 'web.yaml:1: anchor "&a" on a key: anchor a value instead'),
         ("a:\n  <<: 3\n", 'web.yaml:2: "<<" merges mappings only'),
-        ("kind: Namespace\napiVersion: v1\nmetadata: {name: a}\nkind: Pod\n", 'web.yaml:4: kind: duplicate key "kind": it is on line 1 and again on line 4'),
+        ("kind: Pod\napiVersion: v1\nmetadata: {name: a}\nkind: Namespace\n", 'web.yaml:4: kind: duplicate key "kind": it is on line 1 and again on line 4'),
         ("hello\n", 'web.yaml:1: expected an object, got "hello" (a string)'),
         ("\n- a\n", "web.yaml:2: expected an object, got a list"),
         ("kind: Pod\n", "web.yaml:1: apiVersion: is missing"),

@@ -105,7 +105,7 @@ def _offered(claim: Claim, around: Surroundings) -> list[Volume]:
 
 
 def _provision(claim: Claim, around: Surroundings) -> Step:
-    storage_class, node, name = around.storage_class, around.node, claim.spec.storageClassName
+    storage_class, node, name = around.storage_class, around.node, volumes.class_of(claim)
     if storage_class is None:
         why = f'storageclass "{name}" does not exist' if name else "the claim has no class"
     elif node is None and matching.waits_for_pod(storage_class):

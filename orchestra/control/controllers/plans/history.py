@@ -5,9 +5,9 @@ from itertools import count
 
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.revisions import CHANGE_CAUSE, template_hash
-from orchestra.objects.codec.zeros import same
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, data_of, hash_of, template_in
+from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
 
 _PREFIX_LENGTH_MAX = 223
@@ -33,9 +33,9 @@ def present(
 
 
 def _holds(revision: apps.ControllerRevision, wanted: core.PodTemplateSpec) -> bool:
-    """Whether a revision holds this template, even if a client has written its JSON in another format."""
+    """Whether a revision holds this template, even if in another format or with an old version's defaults."""
     template = template_in(revision)
-    return template is not None and same(template, wanted)
+    return template is not None and same_template(template, wanted)
 
 
 def _new(owner: ApiObject, is_taken: Callable[[str], bool]) -> apps.ControllerRevision:
@@ -53,9 +53,9 @@ def _new(owner: ApiObject, is_taken: Callable[[str], bool]) -> apps.ControllerRe
 def surplus(
     history: Sequence[apps.ControllerRevision], in_use: Container[str], limit: int
 ) -> list[apps.ControllerRevision]:
-    """Returns the old revisions that exceed the limit.
+    """Returns the old revisions that exceed the limit. A negative limit keeps all.
 
     `in_use` has the names or hashes of revisions that must stay. They do not count towards the limit.
     """
     unused = [r for r in history[:-1] if r.metadata.name not in in_use and hash_of(r) not in in_use]
-    return unused[: max(0, len(unused) - limit)]
+    return unused[: max(0, len(unused) - limit)] if limit >= 0 else []

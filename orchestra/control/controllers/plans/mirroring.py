@@ -98,7 +98,8 @@ def mirrors(found: core.Endpoints) -> list[discovery.EndpointSlice]:
             endpoint.conditions.ready = index < len(subset.addresses)
             _copy(_ADDRESS_FIELDS, endpoint, address)
         for made in (each for each in by_family.values() if each.endpoints):
-            for port in subset.ports:
+            # Endpoints may name two ports alike, and a slice may not.
+            for port in {each.name: each for each in subset.ports}.values():
                 _copy(_PORT_FIELDS, made.ports.add(name=""), port)
             slices.append(made)
     # Kubernetes' clients expect a slice named kubernetes.

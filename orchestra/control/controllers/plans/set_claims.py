@@ -77,7 +77,7 @@ def ties_to_node(
     """Whether the claim's data is or will be on one node only. `volume` is its bound volume, if any."""
     if volume is not None and not volumes.is_provisioned(volume):
         return volume.spec.persistentVolumeSource.HasField("local")
-    name = claim.spec.storageClassName if claim.spec.HasField("storageClassName") else default_class(classes)
+    name = volumes.class_of(claim) if volumes.names_class(claim) else default_class(classes)
     # Any other parameter is about copies on other nodes.
     return any(
         each.provisioner == volumes.PROVISIONER and set(each.parameters) <= {volumes.FOLDER_PARAMETER}

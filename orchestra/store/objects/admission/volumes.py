@@ -1,7 +1,7 @@
 """Admission of claims and volumes."""
 
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS
-from orchestra.objects.volumes import CLAIM_PROTECTION, VOLUME_PROTECTION, storage_bytes
+from orchestra.objects.volumes import CLAIM_PROTECTION, VOLUME_PROTECTION, class_of, storage_bytes
 from orchestra.objects.volumes.matching import default_class, lacks_class
 from orchestra.store.objects.admission.contract import UPDATE, Plugin, Request
 from orchestra.store.objects.admission.facts import InformedPlugin
@@ -43,7 +43,7 @@ class ClaimGrowth(InformedPlugin):
             return
         if old.status.phase != "Bound":
             request.refuse_if_strict("Only bound persistent volume claims can be expanded")
-        name = claim.spec.storageClassName
+        name = class_of(claim)
         storage_class = await self._facts.one(request, STORAGE_CLASS, name) if name else None
         if storage_class is None or not storage_class.allowVolumeExpansion:
             raise request.forbidden(

@@ -89,7 +89,6 @@ async def test_what_cannot_change(world: World) -> None:
         ({"updateStrategy": {"rollingUpdate": {"partition": -1}}}, "partition"),
         ({"updateStrategy": {"rollingUpdate": {"maxUnavailable": {"strVal": "half"}}}}, "maxUnavailable"),
         ({"updateStrategy": {"type": "OnDelete", "rollingUpdate": {"partition": 1}}}, "only allowed"),
-        ({"volumeClaimTemplates": [sample(PERSISTENT_VOLUME_CLAIM, "data")]}, "Duplicate"),
         ({"template": {"metadata": {"annotations": {AT_MOST_ONE: "yes"}}}}, "pinned"),
     ],
 )

@@ -1,0 +1,174 @@
+"""Rules of Services. Source: Kubernetes' validateService, ValidateLoadBalancerStatus and its warnings."""
+
+from collections.abc import Iterator
+
+from orchestra.base.errors import Violation
+from orchestra.objects import names
+from orchestra.objects.validation.addresses import cidr_problem, endpoint_problem, ip_problem
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import validate_labels
+from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number, validate_port_reference
+from orchestra.objects.validation.service_addresses import HEADLESS, validate_addresses
+from orchestra.pb import core
+
+NODE_PORT_TYPES = ("NodePort", "LoadBalancer")
+_TYPES = ("ClusterIP", "ExternalName", "LoadBalancer", "NodePort")
+_TRAFFIC_POLICIES = ("Cluster", "Local")
+_NODE_PORT_MIN, _NODE_PORT_MAX = 30_000, 32_767
+_AFFINITY_SECONDS_MAX = 86_400
+_DISTRIBUTIONS = ("PreferClose", "PreferSameNode", "PreferSameZone")
+_ONLY_LOAD_BALANCER = "may only be used when `type` is 'LoadBalancer'"
+_SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
+_TOPOLOGY_HINTS = "service.kubernetes.io/topology-aware-hints"
+_TOPOLOGY_MODE = "service.kubernetes.io/topology-mode"
+
+
+def is_external(spec: core.ServiceSpec) -> bool:
+    """Whether the Service takes traffic from outside the cluster, and so has an externalTrafficPolicy."""
+    return spec.type in NODE_PORT_TYPES or (spec.type == "ClusterIP" and bool(spec.externalIPs))
+
+
+def has_health_check(spec: core.ServiceSpec) -> bool:
+    """Whether the Service has a use for a healthCheckNodePort."""
+    return spec.type == "LoadBalancer" and spec.externalTrafficPolicy == "Local"
+
+
+def validate_service(found: Findings, service: core.Service) -> None:
+    """Checks a Service's spec, and the annotations that stand for parts of it."""
+    spec = service.spec
+    found.one_of("spec.type", spec.type, _TYPES, optional=False)
+    if not spec.ports and spec.clusterIP != HEADLESS and spec.type != "ExternalName":
+        found.required("spec.ports", "a service needs at least one port")
+    validate_addresses(found, spec)
+    _validate_load_balancer(found, spec)
+    found.choice("spec", spec, "trafficDistribution", _DISTRIBUTIONS)
+    _validate_ports(found, spec)
+    validate_labels(found, spec.selector, "spec.selector")
+    _validate_affinity(found, spec)
+    found.one_of("spec.internalTrafficPolicy", spec.internalTrafficPolicy, _TRAFFIC_POLICIES)
+    found.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
+    if spec.externalTrafficPolicy and not is_external(spec):
+        why = "may only be set for externally-accessible services (type NodePort or LoadBalancer)"
+        judged = found.lenient if spec.externalIPs else found
+        judged.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
+    for index, address in enumerate(spec.externalIPs):
+        if found.check(f"spec.externalIPs[{index}]", address, ip_problem):
+            found.lenient.check(f"spec.externalIPs[{index}]", address, endpoint_problem)
+    _validate_annotations(found.lenient, service)
+
+
+def _validate_load_balancer(found: Findings, spec: core.ServiceSpec) -> None:
+    found.optional("spec", spec, "loadBalancerClass", names.qualified_name)
+    for index, block in enumerate(spec.loadBalancerSourceRanges):
+        found.check(f"spec.loadBalancerSourceRanges[{index}]", block.strip(), cidr_problem)
+    for field, _ in spec.ListFields() if spec.type != "LoadBalancer" else ():
+        if field.name in ("loadBalancerClass", "loadBalancerSourceRanges", "allocateLoadBalancerNodePorts"):
+            found.lenient.forbidden(f"spec.{field.name}", _ONLY_LOAD_BALANCER)
+    path, number = "spec.healthCheckNodePort", spec.healthCheckNodePort
+    if number and not has_health_check(spec):
+        why = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'"
+        found.invalid(path, number, why)
+    elif number and any(port.nodePort == number for port in spec.ports):
+        found.duplicate(path, number)
+
+
+def _validate_annotations(found: Findings, service: core.Service) -> None:
+    annotations = service.metadata.annotations
+    hints, mode = annotations.get(_TOPOLOGY_HINTS), annotations.get(_TOPOLOGY_MODE)
+    if None not in (hints, mode) and hints != mode:
+        why = f"must match annotations[{_TOPOLOGY_HINTS}] when both are specified"
+        found.invalid(f"metadata.annotations[{_TOPOLOGY_MODE}]", mode, why)
+    if _SOURCE_RANGES in annotations and not service.spec.loadBalancerSourceRanges:
+        path, text = f"metadata.annotations[{_SOURCE_RANGES}]", annotations[_SOURCE_RANGES].strip()
+        if service.spec.type != "LoadBalancer":
+            found.forbidden(path, _ONLY_LOAD_BALANCER)
+        for block in text.split(",") if text else ():
+            found.check(path, block.strip(), cidr_problem)
+
+
+def _validate_affinity(found: Findings, spec: core.ServiceSpec) -> None:
+    found.one_of("spec.sessionAffinity", spec.sessionAffinity, ("ClientIP", "None"))
+    timeout = spec.sessionAffinityConfig.clientIP
+    if timeout.HasField("timeoutSeconds") and not 1 <= timeout.timeoutSeconds <= _AFFINITY_SECONDS_MAX:
+        found.invalid(
+            "spec.sessionAffinityConfig.clientIP.timeoutSeconds",
+            timeout.timeoutSeconds,
+            f"must be between 1 and {_AFFINITY_SECONDS_MAX}, inclusive",
+        )
+    if spec.HasField("sessionAffinityConfig") and spec.sessionAffinity == "None":
+        found.forbidden("spec.sessionAffinityConfig", "must not be set when session affinity is None")
+
+
+def _validate_ports(found: Findings, spec: core.ServiceSpec) -> None:
+    seen_names, seen, seen_node_ports = set[str](), set[tuple[int, str]](), set[tuple[int, str]]()
+    for index, port in enumerate(spec.ports):
+        path = f"spec.ports[{index}]"
+        if port.name:
+            if found.check(f"{path}.name", port.name, names.dns_label):
+                found.unique(f"{path}.name", port.name, seen_names)
+        elif len(spec.ports) > 1:
+            found.required(f"{path}.name", "a service with several ports needs a name for each")
+        validate_port_number(found, f"{path}.port", port.port)
+        found.one_of(f"{path}.protocol", port.protocol, PROTOCOLS, optional=False)
+        validate_port_reference(found, port.targetPort, f"{path}.targetPort")
+        found.lenient.optional(path, port, "appProtocol", names.qualified_name)
+        key = (port.port, port.protocol)
+        if key in seen:
+            found.duplicate(path, f"{port.port}/{port.protocol}")
+        seen.add(key)
+        if port.nodePort:
+            _validate_node_port(found, spec, port, f"{path}.nodePort", seen_node_ports)
+
+
+def _validate_node_port(
+    found: Findings, spec: core.ServiceSpec, port: core.ServicePort, path: str, seen: set[tuple[int, str]]
+) -> None:
+    if spec.type in _TYPES and spec.type not in NODE_PORT_TYPES:
+        found.forbidden(path, f"may not be used when `type` is '{spec.type}'")
+    if not _NODE_PORT_MIN <= port.nodePort <= _NODE_PORT_MAX:
+        found.invalid(
+            path,
+            port.nodePort,
+            "provided port is not in the valid range. "
+            f"The range of valid ports is {_NODE_PORT_MIN}-{_NODE_PORT_MAX}",
+        )
+    key = (port.nodePort, port.protocol)
+    if key in seen:
+        found.duplicate(path, port.nodePort)
+    seen.add(key)
+
+
+def validate_service_status(found: Findings, new: core.Service, old: core.Service) -> None:
+    """Checks the addresses of a load balancer."""
+    points, path = new.status.loadBalancer.ingress, "status.loadBalancer.ingress"
+    if points and new.spec.type != "LoadBalancer":
+        found.lenient.forbidden(path, "may only be used when `spec.type` is 'LoadBalancer'")
+    for index, ingress in enumerate(points):
+        at = f"{path}[{index}]"
+        if ingress in old.status.loadBalancer.ingress:
+            continue
+        if ingress.ip:
+            found.check(f"{at}.ip", ingress.ip, ip_problem)
+            found.lenient.choice(at, ingress, "ipMode", ("Proxy", "VIP"))
+        elif ingress.HasField("ipMode"):
+            found.lenient.forbidden(f"{at}.ipMode", "may not be specified when `ip` is not set")
+        if ingress.hostname and not ip_problem(ingress.hostname):
+            found.lenient.invalid(f"{at}.hostname", ingress.hostname, "must be a DNS name, not an IP address")
+        elif ingress.hostname:
+            found.lenient.check(f"{at}.hostname", ingress.hostname, names.dns_subdomain)
+
+
+def service_warnings(service: core.Service) -> Iterator[Violation]:
+    """Warns of the settings that have no effect on this Service."""
+    spec = service.spec
+    if _SOURCE_RANGES in service.metadata.annotations and not spec.loadBalancerSourceRanges:
+        message = "it keeps nobody out: use spec.loadBalancerSourceRanges"
+        yield Violation(f"metadata.annotations[{_SOURCE_RANGES}]", message)
+    if spec.clusterIP == HEADLESS:
+        for field in ("loadBalancerIP", "externalIPs", "sessionAffinity"):
+            if (value := getattr(spec, field)) and value != "None":
+                yield Violation(f"spec.{field}", "is ignored for headless services")
+    if spec.type == "ExternalName" and spec.externalIPs:
+        yield Violation("spec.externalIPs", 'is ignored when spec.type is "ExternalName"')
+    elif spec.type != "ExternalName" and spec.externalName:
+        yield Violation("spec.externalName", 'is ignored when spec.type is not "ExternalName"')
