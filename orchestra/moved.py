@@ -80,6 +80,7 @@ MOVED = {
     "machine": "hosts.services",
     "machine.notify": "aio.notify",
     "mvcc": "store.mvcc",
+    "objects.absent_kinds": "objects.kinds.resources",
     "objects.controller_revisions": "objects.workloads.controller_revisions",
     "objects.deletion": "objects.generic.deletion",
     "objects.indexes": "objects.workloads.indexes",

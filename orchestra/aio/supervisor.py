@@ -162,6 +162,13 @@ class Supervisor:
             child.forget_when_done = True
             self._children[name] = child
 
+    def cancel(self, name: str) -> None:
+        """Cancels one task, and drops it from status() once it has ended."""
+        task = self._children[name].task
+        if task is not None:
+            task.cancel()
+            task.add_done_callback(lambda _: self._children.pop(name, None))
+
     def status(self) -> list[ActorStatus]:
         """The state of every task, in the order of their start."""
         return [child.status() for child in self._children.values()]

@@ -253,12 +253,12 @@ def _configure_logging(verbosity: int) -> None:
 
 def _unknown(word: str, known: Iterable[str], command: str) -> str:
     from orchestra.cli import kubectl
-    from orchestra.objects.absent_kinds import ABSENT_KINDS
+    from orchestra.objects.kinds import kind_named
 
     if command == "orchestra" and word in kubectl.VERBS:
         return f'unknown command "{word}" for "{command}": {kubectl.VERBS[word]}'
-    if command == "orchestra create" and word in ABSENT_KINDS:
-        return f'unknown command "{word}" for "{command}": {ABSENT_KINDS[word]}'
+    if command == "orchestra create" and (kind := kind_named(word)) and kind.singular not in known:
+        return f'unknown command "{word}" for "{command}": write a manifest of the {kind.kind}, and use -f'
     import difflib
 
     near = difflib.get_close_matches(word, known, 1, 0.6)

@@ -183,7 +183,7 @@ def _reader(message_type: type[Message], path: str) -> _Reader:
             raise _no_field(message_type, path, f'"{name}" is not a single value')
         field = found
         steps.extend((*field.via, name))
-    if field is None or field.schema is not None or field.shape is Shape.RAW:
+    if field is None or field.schema is not None or field.shape in (Shape.RAW, Shape.JSON_SCHEMA):
         raise _no_field(message_type, path, f'"{names[-1]}" is an object: name one of its fields')
     return _reading(tuple(steps), field)
 

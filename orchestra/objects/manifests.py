@@ -17,6 +17,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.validation import validate_create, warnings_of
+from orchestra.objects.kinds.resources import view_for
 from orchestra.objects.syntax.documents import BYTES_MAX, read_documents
 from orchestra.objects.syntax.tree import Budget, Document, Node, TreePath, Unreadable, unreadable_document
 
@@ -179,7 +180,8 @@ class _Loader:
         if not isinstance(members.value, list):
             self._add(item.node.line_at(("items",)), render_path(path), "expected a list of objects")
             return []
-        implied = {"apiVersion": kind.api_version, "kind": kind.kind} if kind else {}
+        form = kind and (view_for(item.data.get("apiVersion"), kind.kind) or kind)
+        implied = {"apiVersion": form.api_version, "kind": form.kind} if form else {}
         return [
             _Item(
                 node,

@@ -142,7 +142,7 @@ class EventRecorder:
         clock = self._objects.clock
         now_ns, wall_ns = clock.monotonic_ns(), clock.wall_ns()
         metadata = obj.metadata
-        place = f"{kind_of(obj).plural}/{metadata.namespace}/{metadata.name}"
+        place = f"{kind_of(obj).resource}/{metadata.namespace}/{metadata.name}"
         if not self._allowed(metadata.uid or place, now_ns):
             self._counts["limited"] += 1
             return

@@ -5,7 +5,7 @@ reaches the subscribers, in the store's order.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from orchestra.aio.backoff import Backoff
@@ -191,7 +191,7 @@ class Informer:
                 await waiter
         except TimeoutError as error:
             raise DeadlineExceeded(
-                f"the cache of {self.kind.plural} is at revision {self._revision} and did not reach "
+                f"the cache of {self.kind.resource} is at revision {self._revision} and did not reach "
                 f"{revision} within {timeout_seconds:g} s"
             ) from error
         finally:
@@ -208,12 +208,12 @@ class Informer:
             try:
                 await self._follow(backoff)
             except Expired as error:
-                log.info("too far behind, listing again", kind=self.kind.plural, why=error)
+                log.info("too far behind, listing again", kind=self.kind.resource, why=error)
                 self._resume = False
                 await asyncio.sleep(0)
             except (Unavailable, DeadlineExceeded) as error:
                 wait_ms = backoff.next_ms()
-                log.warning("cannot watch", kind=self.kind.plural, why=error, wait_ms=wait_ms)
+                log.warning("cannot watch", kind=self.kind.resource, why=error, wait_ms=wait_ms)
                 await asyncio.sleep(wait_ms / 1000)
             except Exception:
                 # Part of a batch may be in the cache: only a new list makes it complete.
@@ -242,7 +242,7 @@ class Informer:
                 self._request_progress = None
                 if fresh is not None:
                     self._resume = False
-        raise Unavailable(f"the watch of {self.kind.plural} has ended")
+        raise Unavailable(f"the watch of {self.kind.resource} has ended")
 
     def _key(self, obj: ApiObject) -> Key:
         return obj.metadata.namespace, obj.metadata.name
@@ -307,7 +307,7 @@ class Informer:
             self._handler_errors += 1
             subject = new if new is not None else old
             name = "/".join(self._key(subject)) if subject is not None else ""
-            log.error("an informer's handler has failed", error, kind=self.kind.plural, object=name)
+            log.error("an informer's handler has failed", error, kind=self.kind.resource, object=name)
 
     def _advance(self, revision: int) -> None:
         self._revision = revision
@@ -317,13 +317,16 @@ class Informer:
 
 
 class Informers:
-    """The shared informers of the process: one for each kind in use."""
+    """The shared informers of the process: one for each kind in use. That of a removed kind ends."""
 
     def __init__(self, objects: ObjectStore, unreadable: Report = _log_unreadable) -> None:
         self._objects = objects
         self._unreadable = unreadable
         self._informers: dict[Kind, Informer] = {}
         self._supervisor: Supervisor | None = None
+        self._followers: list[Callable[[], None]] = []
+        # The names of the informers' tasks.
+        self._tasks: dict[Kind, str] = {}
 
     def of(self, kind: Kind) -> Informer:
         """The informer of a kind, created at first use. It runs while run() does."""
@@ -333,19 +336,58 @@ class Informers:
             self._start(informer)
         return informer
 
+    def of_all(self, wanted: Callable[[Kind], bool], handler: Handler) -> Mapping[Kind, Informer]:
+        """The informers of every stored kind that is `wanted`, in a mapping that follows the registry.
+
+        `handler` is subscribed to each of them.
+        """
+        caches: dict[Kind, Informer] = {}
+
+        def update() -> None:
+            fresh = {kind: self.of(kind) for kind in self._objects.kinds.stored() if wanted(kind)}
+            new = [cache for kind, cache in fresh.items() if caches.get(kind) is not cache]
+            caches.clear()
+            caches.update(fresh)
+            for cache in new:
+                cache.subscribe(handler)
+
+        self.follow_kinds(update)
+        update()
+        return caches
+
+    def follow_kinds(self, changed: Callable[[], None]) -> None:
+        """Calls `changed` after each change of the registry, while the informers run."""
+        self._followers.append(changed)
+
+    def _kinds_changed(self) -> None:
+        stored = set(self._objects.kinds.stored())
+        for kind in [kind for kind in self._informers if kind not in stored]:
+            del self._informers[kind]
+            if (name := self._tasks.pop(kind, None)) is not None and self._supervisor is not None:
+                self._supervisor.cancel(name)
+        for changed in self._followers:
+            changed()
+
     def _start(self, informer: Informer) -> None:
         if self._supervisor is not None:
-            self._supervisor.start(f"informer/{informer.kind.plural}", informer.run)
+            kind = informer.kind
+            # An added kind can come back before its last informer has ended.
+            name = kind.plural if kind.is_built_in else f"{kind.resource}/{self._objects.kinds.version}"
+            self._tasks[kind] = f"informer/{name}"
+            self._supervisor.start(self._tasks[kind], informer.run)
 
     async def run(self) -> None:
         """Runs every informer until cancelled; one that crashes is restarted without the others."""
+        self._kinds_changed()
         async with Supervisor("informers", rng=self._objects.rng) as supervisor:
             self._supervisor = supervisor
+            unfollow = self._objects.kinds.follow(self._kinds_changed)
             try:
                 for informer in list(self._informers.values()):
                     self._start(informer)
                 await supervisor.failed()
             finally:
+                unfollow()
                 self._supervisor = None
 
     def status(self) -> list[ActorStatus]:

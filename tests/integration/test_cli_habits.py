@@ -153,7 +153,7 @@ async def test_lax_validation_leaves_unknown_fields_out(shell: Shell) -> None:
 
 CHART = """\
 apiVersion: networking.k8s.io/v1
-kind: Ingress
+kind: Gateway
 metadata: {name: db}
 ---
 apiVersion: v1
@@ -173,7 +173,7 @@ HIDDEN = (
 async def test_chart_with_unsupported_kinds(shell: Shell) -> None:
     """apply creates the supported objects, and the other verbs find and delete them."""
     path = shell.file("chart.yaml", CHART)
-    absent = f'{path}:2: kind: unknown kind "Ingress": use a service with type: NodePort\n'
+    absent = f'{path}:2: kind: unknown kind "Gateway" (see orchestra api-resources)\n'
     warned = f"Warning: {path}:12: {HIDDEN}{absent}"
     assert await shell(f"apply -f {path}") == (1, "configmap/web created\npod/web created\n", warned)
     assert await shell(f"replace -f {path}") == (1, "configmap/web replaced\npod/web replaced\n", warned)

@@ -8,7 +8,7 @@ from orchestra.aio.rpc.server import RpcServer
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.base.errors import DeadlineExceeded
 from orchestra.control.agents.hub import AgentHub
-from orchestra.objects.kinds import DEPLOYMENT, KINDS, NODE, POD, ApiObject, Kind
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, ApiObject, Kind
 from orchestra.objects.pods.phases import PHASES
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
@@ -49,7 +49,7 @@ async def master_metrics(
 
 
 async def _add_counts(figures: Metrics, objects: ObjectStore) -> None:
-    for kind in KINDS:
+    for kind in objects.kinds.stored():
         prefix = kind.prefix.encode()
         stored = await objects.store.range(
             Range(prefix, prefix_end(prefix), count_only=True, serializable=True)

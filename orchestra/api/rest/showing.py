@@ -11,8 +11,8 @@ from orchestra.api.rest.formats import METADATA, METADATA_LIST, TABLE, Type
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
 from orchestra.objects.codec import to_json
+from orchestra.objects.generic.table import cells, column_definitions
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.printers.table import cells, column_definitions
 from orchestra.pb import meta
 from orchestra.store.objects.encoding import public
 

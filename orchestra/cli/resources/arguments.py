@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from orchestra.base.errors import UsageError
-from orchestra.objects.absent_kinds import ABSENT_KINDS
 from orchestra.objects.kinds import KINDS, Kind, kind_named
+from orchestra.objects.kinds.resources import Resource, view_named
 
 
 class Selection(NamedTuple):
@@ -23,10 +23,8 @@ def kind_word(word: str) -> Kind:
     """The kind that a word names. Raises: UsageError with the most similar name."""
     kind = kind_named(word)
     if kind is None:
-        if word.lower() in ABSENT_KINDS:
-            raise UsageError(
-                f'the server doesn\'t have a resource type "{word}": {ABSENT_KINDS[word.lower()]}'
-            )
+        if (view := view_named(word)) is not None:
+            return view.stored
         import difflib
 
         known = [name for kind in KINDS for name in (kind.plural, kind.singular, *kind.short_names)]
@@ -34,6 +32,13 @@ def kind_word(word: str) -> Kind:
         hint = f', did you mean "{near[0]}"?' if near else " (see orchestra api-resources)"
         raise UsageError(f'the server doesn\'t have a resource type "{word}"{hint}')
     return kind
+
+
+def views_named(words: Sequence[str]) -> dict[Kind, Resource]:
+    """The views that arguments name, such as `hpa.v1.autoscaling`, by their stored kinds."""
+    types = [word.partition("/")[0] for word in words if "/" in word] or words[:1]
+    views = (view_named(part) for word in types for part in word.split(","))
+    return {view.stored: view for view in views if view is not None}
 
 
 def _kinds(word: str) -> tuple[Kind, ...]:
@@ -53,7 +58,8 @@ def all_kinds() -> tuple[Kind, ...]:
     """The kinds that `all` means, in kubectl's order."""
     return tuple(kind for kind in KINDS if "all" in kind.categories and not kind.group) + tuple(
         sorted(
-            (kind for kind in KINDS if "all" in kind.categories and kind.group), key=lambda kind: kind.plural
+            (kind for kind in KINDS if "all" in kind.categories and kind.group),
+            key=lambda kind: (kind.group, kind.plural),
         )
     )
 

@@ -2,11 +2,11 @@
 
 from collections.abc import Sequence
 
-from orchestra.base.errors import InternalError, NotFound, OrchestraError, Reported, UsageError
+from orchestra.base.errors import Forbidden, InternalError, NotFound, OrchestraError, Reported, UsageError
 from orchestra.cli.errors import sentences
 from orchestra.cli.resources.arguments import Selection, select
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, ApiObject, Kind, kind_of
 
 
 class Found:
@@ -71,10 +71,19 @@ async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> F
     """Lists all objects of the kinds that match the selectors."""
     labels = getattr(session.options, "selector", "")
     fields = getattr(session.options, "field_selector", "")
-    lists = await session.gather(
-        session.client.list(k, scope(k, namespace), labels=labels, fields=fields) for k in kinds
-    )
-    return Found([obj for answer in lists for obj in answer.items], as_list=True)
+
+    async def items(kind: Kind) -> Sequence[ApiObject]:
+        try:
+            return (
+                await session.client.list(kind, scope(kind, namespace), labels=labels, fields=fields)
+            ).items
+        except (NotFound, Forbidden):
+            # `all` had no autoscalers in 0.4.0: masters of that release, and roles written for it, lack them.
+            if kind is HORIZONTAL_POD_AUTOSCALER and "all" in ",".join(session.words).split(","):
+                return ()
+            raise
+
+    return Found([obj for found in await session.gather(map(items, kinds)) for obj in found], as_list=True)
 
 
 def check_words(session: Session, selection: Selection, *, need_names: bool) -> None:

@@ -5,15 +5,17 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import KINDS, Kind
+from orchestra.objects.kinds.resources import Resource, built_in
 
 
-def _chosen(session: Session) -> list[Kind]:
+def _chosen(session: Session) -> list[Resource]:
     options = session.options
     kinds = [
         kind
-        for kind in KINDS
-        if ("api-group" not in session.given or kind.group == options.api_group)
+        for kind in built_in()
+        # Of several versions of a resource, kubectl lists the preferred one.
+        if (not kind.is_view or kind.group != kind.stored.group)
+        and ("api-group" not in session.given or kind.group == options.api_group)
         and ("namespaced" not in session.given or kind.namespaced == options.namespaced)
         and set(options.verbs) <= set(kind.verbs)
         and set(options.categories) <= set(kind.categories)
@@ -60,7 +62,7 @@ async def _api_resources(session: Session) -> int:
 
 async def _api_versions(session: Session) -> int:
     session.take_no_words()
-    for version in sorted({kind.api_version for kind in KINDS}):
+    for version in sorted({kind.api_version for kind in built_in()}):
         session.say(version)
     return 0
 

@@ -20,6 +20,7 @@ _TYPES = {
     "BOOL": "boolean",
     "RAW": "Object",
     "STRINGS": "[]string",
+    "JSON_SCHEMA": "JSONSchemaProps",
 }
 _INTEGERS = ("INT32", "INT64", "UINT32", "UINT64")
 

@@ -18,7 +18,7 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.printing.output import Output, output_of
 from orchestra.cli.printing.tables import TableOptions, TablePrinter
-from orchestra.cli.resources.arguments import Selection, select
+from orchestra.cli.resources.arguments import Selection, select, views_named
 from orchestra.cli.resources.finding import Found, check_words, filenames, find, scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
@@ -46,6 +46,12 @@ def _sorted(expression: str, objects: Sequence[ApiObject]) -> list[ApiObject]:
     from orchestra.cli.printing.structured import manifest
 
     return [objects[at] for at in sort_by(expression, [manifest(obj) for obj in objects])]
+
+
+def _as_named(session: Session, output: Output, objects: Sequence[ApiObject]) -> Sequence[ApiObject]:
+    """The objects in the forms that the line names. Their names are the same in all forms."""
+    views = {} if output.form == "name" else views_named(session.words)
+    return [views[kind].from_stored(obj) if (kind := kind_of(obj)) in views else obj for obj in objects]
 
 
 def _none_found(session: Session, kinds: Sequence[Kind]) -> str:
@@ -90,6 +96,8 @@ async def _get(session: Session) -> int:
     selection = Selection() if filenames(session) else select(session.words)
     if not filenames(session) and not session.words:
         raise UsageError('you must specify the type of resource to get: see "orchestra api-resources"')
+    if len(selection.kinds) == 1 and (view := views_named(session.words).get(selection.kinds[0])):
+        options.field_selector = view.stored_selector(options.field_selector)
     if options.watch or options.watch_only:
         return await _watch(session, output, selection)
     found = await find(session, need_names=False)
@@ -99,7 +107,7 @@ async def _get(session: Session) -> int:
         kinds = selection.kinds or tuple({kind_of(obj).kind: kind_of(obj) for obj in found.objects}.values())
         _print_tables(session, output, found, kinds, selection.several or len(kinds) > 1)
     elif found.objects or (found.as_list and not selection.targets):
-        objects = _sorted(options.sort_by, found.objects)
+        objects = _sorted(options.sort_by, _as_named(session, output, found.objects))
         output.write(session.out, objects, as_list=found.as_list)
     found.raise_failures()
     return 0
@@ -143,7 +151,7 @@ class _Rows:
             first = (event,) if marked else ()
             self._session.write(self._table.text(objects, self._session.now_ns(), first=first))
             return
-        for obj in objects:
+        for obj in _as_named(self._session, self._output, objects):
             if marked and self._output.form in ("json", "yaml"):
                 from orchestra.cli.printing.structured import json_text, manifest
                 from orchestra.objects.syntax.yaml_writer import yaml_text

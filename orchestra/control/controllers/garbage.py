@@ -1,5 +1,6 @@
 """The garbage collector: deletes the dependents of deleted owners, or orphans them."""
 
+from collections.abc import Mapping
 from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
@@ -10,18 +11,18 @@ from orchestra.control.controllers.plans import garbage
 from orchestra.control.controllers.plans.garbage import DependentObserved, OwnerState, awaits_dependents
 from orchestra.control.controllers.plans.ownership import remove_owner
 from orchestra.control.controllers.writes import all_of, delete_options, unless_gone
-from orchestra.objects.kinds import BY_PLURAL, EVENT, KINDS, ApiObject, kind_for, kind_of
+from orchestra.objects.kinds import EVENT, ApiObject, Kind, kind_of
 from orchestra.pb import meta
 from orchestra.store.informer import BY_OWNER, Informer
 
 log = get_logger("controllers.garbage")
 
-# Plural of the kind, namespace, name.
-ObjectKey = tuple[str, str, str]
+# Kind, namespace, name.
+ObjectKey = tuple[Kind, str, str]
 
 
 def _key(obj: ApiObject) -> ObjectKey:
-    return kind_of(obj).plural, obj.metadata.namespace, obj.metadata.name
+    return kind_of(obj), obj.metadata.namespace, obj.metadata.name
 
 
 class GarbageCollector:
@@ -30,14 +31,16 @@ class GarbageCollector:
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[ObjectKey] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
-        self._caches = {kind: context.informers.of(kind) for kind in KINDS if kind is not EVENT}
-        for cache in self._caches.values():
-            cache.subscribe(self._changed)
+        # Empty while the first caches are subscribed to: all_keys() finds what they have.
+        self._caches: Mapping[Kind, Informer] = {}
+        self._known = self._objects.kinds.resources()
+        self._caches = context.informers.of_all(lambda kind: kind is not EVENT, self._changed)
+        context.informers.follow_kinds(self._kinds_changed)
 
     @property
     def informers(self) -> tuple[Informer, ...]:
-        """The caches of all kinds but Event."""
-        return tuple(self._caches.values())
+        """The caches of the built-in kinds but Event. An added kind may go before its cache is filled."""
+        return tuple(cache for kind, cache in self._caches.items() if kind.is_built_in)
 
     def all_keys(self) -> list[ObjectKey]:
         """Every object that has owners, or whose deletion waits for its dependents."""
@@ -47,6 +50,20 @@ class GarbageCollector:
             for obj in cache.list()
             if obj.metadata.ownerReferences or awaits_dependents(obj.metadata)
         ]
+
+    def _kinds_changed(self) -> None:
+        """Queues the dependents of new kinds, whose owners could not be looked for until now."""
+        resources = self._objects.kinds.resources()
+        new = {(one.api_version, one.kind) for one in set(resources).difference(self._known)}
+        self._known = resources
+        for cache in self._caches.values() if new else ():
+            for obj in cache.list():
+                if any((owner.apiVersion, owner.kind) in new for owner in obj.metadata.ownerReferences):
+                    self.queue.add(_key(obj))
+
+    def _kind_named(self, reference: meta.OwnerReference) -> Kind | None:
+        resource = self._objects.kinds.named(reference.apiVersion, reference.kind)
+        return None if resource is None else resource.stored
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None:
@@ -77,7 +94,7 @@ class GarbageCollector:
         return [obj for cache in self._caches.values() for obj in cache.by_index(BY_OWNER, uid)]
 
     def _cached_owner(self, obj: ApiObject, reference: meta.OwnerReference) -> ApiObject | None:
-        kind = kind_for(reference.apiVersion, reference.kind)
+        kind = self._kind_named(reference)
         if kind is None or kind not in self._caches:
             return None
         owner = self._caches[kind].get(obj.metadata.namespace if kind.namespaced else "", reference.name)
@@ -92,7 +109,7 @@ class GarbageCollector:
         state = self._cached_state(obj, reference)
         if state is not OwnerState.ABSENT:
             return state
-        kind = kind_for(reference.apiVersion, reference.kind)
+        kind = self._kind_named(reference)
         if kind is None:
             # Another system's kind. That system deletes the dependents.
             return OwnerState.PRESENT
@@ -106,8 +123,8 @@ class GarbageCollector:
 
     async def reconcile(self, key: ObjectKey) -> Outcome:
         """Treats an object as an owner if its deletion waits for its dependents, else as a dependent."""
-        plural, namespace, name = key
-        obj = self._caches[BY_PLURAL[plural]].get(namespace, name)
+        kind, namespace, name = key
+        obj = self._caches[kind].get(namespace, name) if kind in self._caches else None
         if obj is None:
             return DONE
         if awaits_dependents(obj.metadata):
@@ -130,7 +147,7 @@ class GarbageCollector:
             # The caches may not show the newest dependents yet. They would be deleted later instead of
             # orphaned.
             revision = int(obj.metadata.resourceVersion)
-            caches = self._caches.values()
+            caches = tuple(self._caches.values())
             await all_of([partial(cache.wait_revision, revision) for cache in caches], len(caches))
             plan = self._plan_owner(obj)
         await all_of([partial(self._remove_owner, dependent, obj.metadata.uid) for dependent in plan.orphan])

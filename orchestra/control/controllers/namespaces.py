@@ -3,7 +3,7 @@
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, cooldown_for
 from orchestra.control.controllers.plans import namespaces
-from orchestra.control.controllers.plans.namespaces import CONTENT, NamespaceObserved
+from orchestra.control.controllers.plans.namespaces import NamespaceObserved
 from orchestra.control.controllers.writes import unless_gone
 from orchestra.objects.kinds import EVENT, NAMESPACE, ApiObject, Kind
 from orchestra.objects.strategies.namespace import FINALIZER
@@ -23,10 +23,11 @@ class NamespacesReconciler:
         self._namespaces = context.informers.of(NAMESPACE)
         self._namespaces.subscribe(self._namespace_changed)
         # Events change often and block no deletion, so that they need no cache here.
-        caches = tuple(context.informers.of(kind) for kind in CONTENT if kind is not EVENT)
-        for cache in caches:
-            cache.subscribe(self._content_changed)
-        self.informers = (self._namespaces, *caches)
+        caches = context.informers.of_all(
+            lambda kind: kind.namespaced and kind is not EVENT, self._content_changed
+        )
+        # An added kind may go again, so that no work waits for its cache.
+        self.informers = (self._namespaces, *(cache for kind, cache in caches.items() if kind.is_built_in))
 
     def all_keys(self) -> list[str]:
         """Every namespace that is being deleted."""
@@ -49,7 +50,7 @@ class NamespacesReconciler:
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
             return DONE
         counts = {}
-        for kind in CONTENT:
+        for kind in [kind for kind in self._objects.kinds.stored() if kind.namespaced]:
             page = await self._objects.list(kind, key, limit=1)
             counts[kind] = len(page.items)
         plan = namespaces.plan(NamespaceObserved(namespace, counts))

@@ -1,5 +1,7 @@
 """The quota controller: counts what namespaces use of their ResourceQuotas."""
 
+from weakref import WeakSet
+
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import (
     DONE,
@@ -28,20 +30,25 @@ class QuotasReconciler:
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._context = context
-        self._followed: set[Kind] = set()
+        self._followed: WeakSet[Informer] = WeakSet()
         self._quotas = context.informers.of(RESOURCE_QUOTA)
         self._quotas.subscribe(lambda old, new: self.queue.add(key_of(new or old)))
         self.informers = (self._quotas,)
+        context.informers.follow_kinds(self._kinds_changed)
 
     def all_keys(self) -> list[Key]:
         """Every quota."""
         return [key_of(quota) for quota in self._quotas.list()]
 
+    def _kinds_changed(self) -> None:
+        for key in self.all_keys():
+            self.queue.add(key)
+
     def _cache(self, kind: Kind) -> Informer:
         """Returns the informer of a kind, and subscribes to it the first time that a quota names the kind."""
         cache = self._context.informers.of(kind)
-        if kind not in self._followed:
-            self._followed.add(kind)
+        if cache not in self._followed:
+            self._followed.add(cache)
             cache.subscribe(self._changed)
         return cache
 
@@ -63,7 +70,7 @@ class QuotasReconciler:
         now_ns = self._context.clock.wall_ns()
         used = dict.fromkeys(quota.spec.hard, ZERO)
         objects: dict[Kind, list[ApiObject]] = {}
-        for kind in quotas.kinds_counted(quota):
+        for kind in quotas.kinds_counted(quota, self._context.objects.kinds.stored()):
             cache = self._cache(kind)
             await cache.wait_revision(int(quota.metadata.resourceVersion))
             objects[kind] = cache.list(key[0])

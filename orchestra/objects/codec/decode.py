@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from orchestra.base.errors import Violation
 from orchestra.objects import intstr
+from orchestra.objects.codec.json_schema import SchemaReader
 from orchestra.objects.codec.problems import (
     PROBLEMS_MAX,
     TYPE_INVALID,
@@ -205,6 +206,9 @@ class _Decoder:
                 hint = ': leave out the "- "' if isinstance(value, list) else ""
                 self.add(path, f"expected an object, got {shown(value)}{hint}")
             return
+        if field.shape is Shape.JSON_SCHEMA:
+            SchemaReader(self.add, self.strict).fill(message, value, path)
+            return
         try:
             _WRITERS[field.shape](message, value)
         except _Wrong as problem:
@@ -379,4 +383,4 @@ _WRITERS: dict[Shape, Callable[[Any, Any], None]] = {
     Shape.STRINGS: _write_strings,
     Shape.RAW: _write_raw,
 }
-_MESSAGES = frozenset((Shape.OBJECT, *_WRITERS))
+_MESSAGES = frozenset((Shape.OBJECT, Shape.JSON_SCHEMA, *_WRITERS))

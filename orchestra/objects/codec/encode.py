@@ -10,6 +10,7 @@ from typing import Any, Literal, TypeAlias
 from google.protobuf.message import Message
 
 from orchestra.objects import intstr
+from orchestra.objects.codec.json_schema import schema_to_json
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.objects.quantity import canonical
 from orchestra.objects.times import format_duration, format_micros, format_seconds, is_unset
@@ -197,6 +198,7 @@ _SPECIAL: dict[Shape, Callable[[Any], Any]] = {
     Shape.DURATION: lambda value: format_duration(value.duration),
     Shape.STRINGS: lambda value: list(value.items),
     Shape.RAW: _raw,
+    Shape.JSON_SCHEMA: schema_to_json,
     Shape.BYTES: _bytes,
 }
 

@@ -6,7 +6,6 @@ from google.protobuf.message import Message
 
 from orchestra.base.errors import Violation
 from orchestra.objects import kinds
-from orchestra.objects.absent_kinds import ABSENT_KINDS
 from orchestra.objects.codec.decode import decode
 from orchestra.objects.codec.encode import to_json
 from orchestra.objects.codec.problems import (
@@ -17,6 +16,7 @@ from orchestra.objects.codec.problems import (
     shown,
 )  # fmt: skip
 from orchestra.objects.codec.suggestions import nearest
+from orchestra.objects.kinds.resources import VIEWS, view_for, view_of_message
 from orchestra.pb import autoscaling, core, meta
 
 # Types with an apiVersion and a kind that are not stored.
@@ -29,7 +29,7 @@ _NOT_STORED: dict[type[Message], tuple[str, str]] = {
 
 def type_meta(message_type: type[Message]) -> tuple[str, str] | None:
     """The (apiVersion, kind) of a message type; None if it is only a part of objects."""
-    kind = kinds.kind_of_message(message_type)
+    kind = kinds.kind_of_message(message_type) or view_of_message(message_type)
     return (kind.api_version, kind.kind) if kind is not None else _NOT_STORED.get(message_type)
 
 
@@ -47,7 +47,7 @@ def decode_manifest(
 ) -> tuple[kinds.ApiObject | None, tuple[FieldProblem, ...]]:
     """Decodes a manifest. Returns the object, or None if its kind is missing or unknown, and all mistakes.
 
-    strict: unknown fields are mistakes too.
+    The manifest of a view yields an object of the stored kind. strict: unknown fields are mistakes too.
     """
     if not isinstance(data, dict):
         return None, (FieldProblem((), f"expected an object, got {shown(data)}", TYPE_INVALID),)
@@ -57,20 +57,23 @@ def decode_manifest(
         for problem in (_check_word("apiVersion", api_version), _check_word("kind", kind_name))
         if problem is not None
     ]
-    kind = None
+    kind = view = None
     if isinstance(kind_name, str) and kind_name:
         kind = kinds.BY_NAME.get(kind_name)
         if kind is None:
             problems.append(FieldProblem(("kind",), _unknown_kind(kind_name), NOT_SUPPORTED))
         elif isinstance(api_version, str) and api_version and api_version != kind.api_version:
-            problems.append(
-                FieldProblem(("apiVersion",), f"{kind.kind} is in {kind.api_version}", NOT_SUPPORTED)
-            )
+            view = view_for(api_version, kind_name)
+            if view is None:
+                versions = " or ".join(
+                    (kind.api_version, *(one.api_version for one in VIEWS if one.stored is kind))
+                )
+                problems.append(FieldProblem(("apiVersion",), f"{kind.kind} is in {versions}", NOT_SUPPORTED))
     if kind is None:
         return None, tuple(problems)
     body = {key: value for key, value in data.items() if key not in ("apiVersion", "kind")}
-    decoded = decode(kind.message, body, strict=strict)
-    return decoded.message, (*problems, *decoded.problems)
+    decoded = decode((view or kind).message, body, strict=strict)
+    return view.to_stored(decoded.message) if view else decoded.message, (*problems, *decoded.problems)
 
 
 def from_manifest(data: Any, *, strict: bool = True) -> tuple[kinds.ApiObject | None, list[Violation]]:
@@ -90,8 +93,6 @@ def _check_word(field: str, value: Any) -> FieldProblem | None:
 
 def _unknown_kind(name: str) -> str:
     unknown = f"unknown kind {shown(name).removesuffix(' (a string)')}"
-    if name.lower() in ABSENT_KINDS:
-        return f"{unknown}: {ABSENT_KINDS[name.lower()]}"
     exact = kinds.kind_named(name)
     similar = exact.kind if exact is not None else nearest(name, list(kinds.BY_NAME))
     if similar is not None:

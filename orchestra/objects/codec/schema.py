@@ -28,6 +28,7 @@ class Shape(Enum):
     DURATION = "duration"
     STRINGS = "list of strings"
     RAW = "raw JSON"
+    JSON_SCHEMA = "schema of a custom kind"
     OBJECT = "object"
 
     # Enum's own hash is written in Python, and the codec looks up a shape for each value.
@@ -43,6 +44,7 @@ _SPECIAL: Mapping[str, Shape] = {
     meta.ExtraValue.DESCRIPTOR.full_name: Shape.STRINGS,
     meta.FieldsV1.DESCRIPTOR.full_name: Shape.RAW,
     meta.RawExtension.DESCRIPTOR.full_name: Shape.RAW,
+    "orchestra.apiextensions.v1.JSONSchemaProps": Shape.JSON_SCHEMA,
 }
 _SCALAR: Mapping[int, Shape] = {
     FieldDescriptor.CPPTYPE_STRING: Shape.STRING,

@@ -1,13 +1,13 @@
-"""The registry of the API's kinds: their names, and lookups by name, number and object.
+"""The kinds that every cluster has: their names, and lookups by name, number and object.
 
-Nearly everything imports the registry, so it depends on no kind's rules: those are in
-`orchestra.objects.strategies`. A kind's message loads when it is first needed, so that looking up names costs
-little.
+Nearly everything imports this, so it depends on no kind's rules: those are in `orchestra.objects.strategies`.
+A kind's message loads when it is first needed, so that looking up names costs little. What a master serves
+now, with views and added kinds, is in its `registry.Registry`.
 """
 
 import re
 from collections.abc import Mapping
-from functools import cached_property
+from functools import cached_property, partial
 from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, TypeAlias
@@ -36,6 +36,7 @@ class Kind:
     scalable: the kind has the subresource `scale`: spec.replicas, and their counts in the status.
     """
 
+    is_built_in = True
     verbs = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
 
     def __init__(
@@ -100,13 +101,15 @@ class Kind:
     def message(self) -> "type[Message]":
         """The generated class of the kind's objects, from the module of its API group in `orchestra.pb`."""
         group = "storage" if self.kind in _KEPT_WITH_STORAGE else self.group.partition(".")[0] or "core"
-        found: type[Message] = getattr(import_module(f"orchestra.pb.{group}"), self.kind)
+        module = group if self.version == "v1" else f"{group}_{self.version}"
+        found: type[Message] = getattr(import_module(f"orchestra.pb.{module}"), self.kind)
         return found
 
     @cached_property
     def module(self) -> ModuleType:
-        """The module of the kind's strategy. Only released programs use this; we call `strategy_of`."""
-        return import_module(f"orchestra.objects.strategies.{self.oneof}")
+        """The module of the kind's strategy, which loads at the first call."""
+        name = self.oneof if self.is_built_in else "added_kinds"
+        return import_module(f"orchestra.objects.strategies.{name}")
 
     @cached_property
     def has_status(self) -> bool:
@@ -120,11 +123,14 @@ class Kind:
 
 # A new kind is a row here, a strategy named after it, its message, and its number in api.Kind and api.Object.
 _ALL = ("all",)
+_ADMISSION = "admissionregistration.k8s.io/v1"
 _CERTIFICATES = "certificates.k8s.io/v1"
 _DEVICES = "resource.k8s.io/v1"
+_FLOW_CONTROL = "flowcontrol.apiserver.k8s.io/v1"
 _NETWORKING = "networking.k8s.io/v1"
 _RBAC = "rbac.authorization.k8s.io/v1"
 _STORAGE = "storage.k8s.io/v1"
+_extension = partial(Kind, namespaced=False, categories=("api-extensions",))
 
 NAMESPACE = Kind(1, "Namespace", "namespaces", namespaced=False, short_names=("ns",))
 NODE = Kind(2, "Node", "nodes", namespaced=False, short_names=("no",))
@@ -189,6 +195,45 @@ CERTIFICATE_SIGNING_REQUEST = Kind(
     short_names=("csr",),
 )
 CLUSTER_TRUST_BUNDLE = Kind(42, "ClusterTrustBundle", "clustertrustbundles", _CERTIFICATES, namespaced=False)
+HORIZONTAL_POD_AUTOSCALER = Kind(
+    43,
+    "HorizontalPodAutoscaler",
+    "horizontalpodautoscalers",
+    "autoscaling/v2",
+    short_names=("hpa",),
+    categories=_ALL,
+)
+INGRESS = Kind(44, "Ingress", "ingresses", _NETWORKING, short_names=("ing",))
+INGRESS_CLASS = Kind(45, "IngressClass", "ingressclasses", _NETWORKING, namespaced=False)
+NETWORK_POLICY = Kind(46, "NetworkPolicy", "networkpolicies", _NETWORKING, short_names=("netpol",))
+CSI_DRIVER = Kind(47, "CSIDriver", "csidrivers", _STORAGE, namespaced=False)
+CSI_NODE = Kind(48, "CSINode", "csinodes", _STORAGE, namespaced=False)
+CSI_STORAGE_CAPACITY = Kind(49, "CSIStorageCapacity", "csistoragecapacities", _STORAGE)
+VOLUME_ATTACHMENT = Kind(50, "VolumeAttachment", "volumeattachments", _STORAGE, namespaced=False)
+FLOW_SCHEMA = Kind(51, "FlowSchema", "flowschemas", _FLOW_CONTROL, namespaced=False)
+PRIORITY_LEVEL_CONFIGURATION = Kind(
+    52, "PriorityLevelConfiguration", "prioritylevelconfigurations", _FLOW_CONTROL, namespaced=False
+)
+MUTATING_WEBHOOK_CONFIGURATION = _extension(
+    53, "MutatingWebhookConfiguration", "mutatingwebhookconfigurations", _ADMISSION
+)
+VALIDATING_WEBHOOK_CONFIGURATION = _extension(
+    54, "ValidatingWebhookConfiguration", "validatingwebhookconfigurations", _ADMISSION
+)
+VALIDATING_ADMISSION_POLICY = _extension(
+    55, "ValidatingAdmissionPolicy", "validatingadmissionpolicies", _ADMISSION
+)
+VALIDATING_ADMISSION_POLICY_BINDING = _extension(
+    56, "ValidatingAdmissionPolicyBinding", "validatingadmissionpolicybindings", _ADMISSION
+)
+CUSTOM_RESOURCE_DEFINITION = _extension(
+    57,
+    "CustomResourceDefinition",
+    "customresourcedefinitions",
+    "apiextensions.k8s.io/v1",
+    short_names=("crd", "crds"),
+)
+API_SERVICE = _extension(58, "APIService", "apiservices", "apiregistration.k8s.io/v1")
 
 # Every kind defined above, in that order.
 KINDS: tuple[Kind, ...] = tuple(kind for kind in list(globals().values()) if isinstance(kind, Kind))
@@ -209,6 +254,11 @@ class _ByMessage(dict["type[Message]", "Kind | None"]):
 
 
 _BY_MESSAGE = _ByMessage()
+
+
+def register_message(message: "type[Message]", kind: Kind) -> None:
+    """Tells `kind_of` of a class that was made for a kind while the process runs."""
+    _BY_MESSAGE[message] = kind
 
 
 def kind_of(obj: "Message") -> Kind:
@@ -245,13 +295,15 @@ def kind_for(api_version: str, kind: str) -> Kind | None:
 
 
 def kind_named(word: str) -> Kind | None:
-    """The kind that a user names: plural, singular, short name, Kind, or `deployments.apps`."""
-    wanted = word.lower()
+    """The kind that a user names: plural, singular, short name or Kind, also as `deployments.v1.apps`."""
+    name, dot, where = word.lower().partition(".")
     for kind in KINDS:
-        if wanted in (kind.plural, kind.singular, *kind.short_names):
-            return kind
-        if kind.group and wanted in (kind.resource, f"{kind.plural}.{kind.version}.{kind.group}"):
-            return kind
+        if name in (kind.plural, kind.singular, *kind.short_names):
+            return (
+                kind
+                if not dot or (kind.group and where in (kind.group, f"{kind.version}.{kind.group}"))
+                else None
+            )
     return None
 
 

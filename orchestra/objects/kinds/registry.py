@@ -1,8 +1,10 @@
 """The kinds that one API server has now, and the forms in which it serves them."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
+from orchestra.base.errors import AlreadyExists, BadRequest
+from orchestra.objects.kinds import KINDS, Kind
 from orchestra.objects.kinds.resources import Resource, built_in
 
 # Kubernetes' order of groups in discovery. A client takes the first resource that has an ambiguous name.
@@ -32,23 +34,76 @@ GROUP_ORDER = (
 
 
 class Registry:
-    """Finds resources by group, version and plural.
+    """Finds resources by group, version and plural, and tells its followers of kinds that come and go.
 
     version: grows at each change, so that what is derived from the registry can be cached by it.
     """
 
     def __init__(self) -> None:
         self.version = 0
-        self._resources = tuple(sorted(built_in(), key=_place_in_discovery))
-        self._by_path = {(one.group, one.version, one.plural): one for one in self._resources}
+        self._followers: list[Callable[[], None]] = []
+        self._set(KINDS, built_in())
 
     def find(self, group: str, version: str, plural: str) -> Resource | None:
         """The resource that a path of the REST API names, None if there is none."""
         return self._by_path.get((group, version, plural))
 
+    def named(self, api_version: str, kind: str) -> Resource | None:
+        """The resource that a manifest or an owner reference names, None if there is none."""
+        return self._by_type.get((api_version, kind))
+
     def resources(self) -> Sequence[Resource]:
         """All served forms in the order of discovery: by group, the preferred version first, by name."""
         return self._resources
+
+    def stored(self) -> Sequence[Kind]:
+        """The kinds that are stored: the built-in ones, and then the added ones."""
+        return self._kinds
+
+    def add(self, kind: Kind, *forms: Resource) -> None:
+        """Serves a kind of `added_kind` in these forms, or else as it is stored. A second call replaces them.
+
+        Raises: AlreadyExists if another kind has one of the names; BadRequest for a built-in kind.
+        """
+        forms = forms or (Resource(kind),)
+        if kind.is_built_in or any(form.stored is not kind for form in forms):
+            raise BadRequest(
+                f"only an added kind can be added, and only with its own forms: not {kind.resource}"
+            )
+        others = [one for one in self._resources if one.stored is not kind]
+        taken = {(one.group, name) for one in others for name in (one.plural, one.kind)}
+        taken.update((one.stored.group, one.stored.plural) for one in others)
+        for group in sorted({kind.group, *(form.group for form in forms)}):
+            if not taken.isdisjoint({(group, kind.plural), (group, kind.kind)}):
+                raise AlreadyExists(
+                    f'{kind.resource} cannot be added: its names are taken in the group "{group}"'
+                )
+        self._set(self._kinds if kind in self._kinds else (*self._kinds, kind), (*others, *forms))
+
+    def remove(self, kind: Kind) -> None:
+        """Stops serving an added kind. Its objects stay in the store, and are back if it is added again.
+
+        Raises: BadRequest for a built-in kind.
+        """
+        if kind.is_built_in:
+            raise BadRequest(f"{kind.resource} are built in, and cannot be removed")
+        if kind in self._kinds:
+            kinds = [one for one in self._kinds if one is not kind]
+            self._set(kinds, [one for one in self._resources if one.stored is not kind])
+
+    def follow(self, changed: Callable[[], None]) -> Callable[[], None]:
+        """Calls `changed` after each change. It must not block. Returns a function that ends the calls."""
+        self._followers.append(changed)
+        return lambda: self._followers.remove(changed)
+
+    def _set(self, kinds: Sequence[Kind], resources: Sequence[Resource]) -> None:
+        self._kinds = tuple(kinds)
+        self._resources = tuple(sorted(resources, key=_place_in_discovery))
+        self._by_path = {(one.group, one.version, one.plural): one for one in self._resources}
+        self._by_type = {(one.api_version, one.kind): one for one in self._resources}
+        self.version += 1
+        for changed in tuple(self._followers):
+            changed()
 
 
 def _place_in_discovery(resource: Resource) -> tuple[int, str, tuple[int, int, int], str, str]:

@@ -10,7 +10,7 @@ from functools import cache, cached_property
 from importlib import import_module
 from typing import TYPE_CHECKING, ClassVar
 
-from orchestra.objects.kinds import KINDS, ApiObject, Kind
+from orchestra.objects.kinds import EVENT, HORIZONTAL_POD_AUTOSCALER, KINDS, ApiObject, Kind
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -46,9 +46,18 @@ class Resource:
     """One served form of a stored kind: a resource in one version of one API group.
 
     view: a View, or the name of the module in `orchestra.objects.views` that has it and loads at first use.
+    Another version without a view shows the stored fields under its own apiVersion.
     """
 
-    def __init__(self, stored: Kind, api_version: str = "", view: View | str | None = None) -> None:
+    def __init__(
+        self,
+        stored: Kind,
+        api_version: str = "",
+        view: View | str | None = None,
+        *,
+        short_names: tuple[str, ...] = (),
+        categories: tuple[str, ...] = (),
+    ) -> None:
         self.stored = stored
         self.api_version = api_version or stored.api_version
         self.group, _, self.version = self.api_version.rpartition("/")
@@ -60,8 +69,8 @@ class Resource:
         # `deployments.apps`, and `pods` for the core group: the name used in errors.
         self.resource = f"{self.plural}.{self.group}" if self.group else self.plural
         self.namespaced = stored.namespaced
-        self.short_names = stored.short_names
-        self.categories = stored.categories
+        self.short_names = short_names or stored.short_names
+        self.categories = categories or stored.categories
         self.verbs = stored.verbs
         self.scalable = stored.scalable
 
@@ -97,7 +106,34 @@ class Resource:
         return text if self.view is None else self.view.stored_selector(text)
 
 
-VIEWS: tuple[Resource, ...] = ()
+VIEWS = (
+    Resource(EVENT, "events.k8s.io/v1", "events"),
+    Resource(HORIZONTAL_POD_AUTOSCALER, "autoscaling/v1", "autoscaling_v1"),
+)
+
+
+def view_for(api_version: str, kind: str) -> Resource | None:
+    """The built-in view that a manifest names by apiVersion and kind, None if there is none."""
+    return next((one for one in VIEWS if (one.api_version, one.kind) == (api_version, kind)), None)
+
+
+def view_of_message(message: "type[Message]") -> Resource | None:
+    """The built-in view whose objects have this class, None if there is none."""
+    return next(
+        (one for one in VIEWS if one.kind == message.DESCRIPTOR.name and one.message is message), None
+    )
+
+
+def view_named(word: str) -> Resource | None:
+    """The built-in view that a user names, as in `hpa.v1.autoscaling` or `events.events.k8s.io`."""
+    name, _, where = word.lower().partition(".")
+    for one in VIEWS:
+        is_own_group = where == one.group != one.stored.group
+        if name in (one.plural, one.singular, *one.short_names) and (
+            is_own_group or where == f"{one.version}.{one.group}"
+        ):
+            return one
+    return None
 
 
 @cache

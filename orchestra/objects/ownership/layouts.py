@@ -59,6 +59,7 @@ _LEAVES: Final = {
     Shape.INT_OR_STRING: _SCALAR,
     Shape.STRINGS: Layout((list,), "list", items=_STRING),
     Shape.RAW: ANYTHING,
+    Shape.JSON_SCHEMA: ANYTHING,
 }
 
 _fields: dict[Schema, dict[str, Layout]] = {}

@@ -43,7 +43,7 @@ _KINDS: Final[Mapping[str, Kind]] = {
 
 
 def kind_using(resource: str) -> Kind | None:
-    """The kind whose objects use a resource of a quota, None if nothing does."""
+    """The built-in kind whose objects use a resource of a quota, None if nothing does."""
     if resource.partition(_OF_CLASS)[2] in ("requests.storage", "persistentvolumeclaims"):
         return PERSISTENT_VOLUME_CLAIM
     is_extended = resource.startswith("requests.") and "/" in resource
@@ -52,9 +52,18 @@ def kind_using(resource: str) -> Kind | None:
     return _KINDS.get(resource)
 
 
-def kinds_counted(quota: core.ResourceQuota) -> list[Kind]:
-    """The kinds that the quota limits."""
-    return list(dict.fromkeys(filter(None, map(kind_using, sorted(quota.spec.hard)))))
+def kinds_counted(quota: core.ResourceQuota, stored: Iterable[Kind] = ()) -> list[Kind]:
+    """The kinds that the quota limits: built-in ones, and the added ones among `stored`."""
+    added = (
+        kind
+        for kind in stored
+        if not kind.is_built_in and kind.namespaced and _count(kind) in quota.spec.hard
+    )
+    return [*dict.fromkeys(filter(None, map(kind_using, sorted(quota.spec.hard)))), *added]
+
+
+def _count(kind: Kind) -> str:
+    return f"count/{kind.resource}"
 
 
 def counts_until_ns(pod: core.Pod) -> int | None:
@@ -113,7 +122,7 @@ def _usage(quota: core.ResourceQuota, obj: ApiObject, now_ns: int) -> Amounts:
     if not in_scope(quota, obj):
         return {}
     kind = kind_of(obj)
-    used = {f"count/{kind.resource}": _ONE, kind.plural: _ONE}
+    used = {_count(kind): _ONE, kind.resource: _ONE}
     if kind in MEASURED:
         used |= MEASURED[kind](obj, now_ns)
     return {name: amount for name, amount in used.items() if name in quota.spec.hard}
@@ -121,7 +130,7 @@ def _usage(quota: core.ResourceQuota, obj: ApiObject, now_ns: int) -> Amounts:
 
 def total(quota: core.ResourceQuota, kind: Kind, objects: Iterable[ApiObject], now_ns: int) -> Amounts:
     """What all objects of a kind use of the quota."""
-    used = {name: ZERO for name in quota.spec.hard if kind_using(name) is kind}
+    used = {name: ZERO for name in quota.spec.hard if kind_using(name) is kind or name == _count(kind)}
     for obj in objects:
         own = _usage(quota, obj, now_ns)
         used = {name: amount + own.get(name, ZERO) for name, amount in used.items()}

@@ -90,7 +90,10 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
             found.immutable("addressType", new.addressType)
 
     def row(self, obj: discovery.EndpointSlice, now_ns: int) -> list[str]:
-        ports = [str(port.port) if port.HasField("port") else "*" for port in obj.ports]
+        ports = [
+            str(port.port) if port.HasField("port") else port.name if port.HasField("name") else "*"
+            for port in obj.ports
+        ]
         addresses = [address for endpoint in obj.endpoints for address in endpoint.addresses]
         return [
             obj.metadata.name,

@@ -68,7 +68,7 @@ class EventStrategy(Strategy[core.Event]):
             last,
             obj.type,
             obj.reason,
-            f"{obj.involvedObject.kind.lower()}/{obj.involvedObject.name}",
+            f"{obj.involvedObject.kind.lower()}/{obj.involvedObject.name}".removesuffix("/"),
             obj.message.strip(),
             obj.involvedObject.fieldPath,
             f"{source}, {host}" if source and host else source or host,

@@ -16,7 +16,11 @@ DOCS = {
 class ServiceAccountStrategy(Strategy[core.ServiceAccount]):
     """Its tokens are not stored: they name its uid, and end with it."""
 
+    wide_columns = ("SECRETS",)
     docs = DOCS
+
+    def row(self, obj: core.ServiceAccount, now_ns: int) -> list[str]:
+        return [*super().row(obj, now_ns), str(len(obj.secrets))]
 
 
 STRATEGY = ServiceAccountStrategy()

@@ -6,7 +6,6 @@ correspond to Kubernetes' registry strategies, printers and describers.
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
-from importlib import import_module
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, NamedTuple, TypeVar
 
 from orchestra.objects.kinds import ApiObject, Kind
@@ -73,6 +72,9 @@ class Strategy(Generic[T]):
     update_needs_version = False
     # Whether a delete that names no propagation policy leaves the object's dependents.
     orphans_by_default = False
+
+    # For a kind that nothing acts on: the warning that each write of an object gets.
+    unheeded = ""
 
     # Columns of `get`, and those that `-o wide` adds.
     columns: tuple[str, ...] = ("NAME", "AGE")
@@ -176,5 +178,5 @@ class WorkloadStrategy(Strategy[T]):
 @cache
 def strategy_of(kind: Kind) -> Strategy[Any]:
     """The strategy of a kind, from the kind's module, which loads at the first call."""
-    found: Strategy[Any] = import_module(f"{__package__}.{kind.oneof}").STRATEGY
+    found: Strategy[Any] = kind.module.STRATEGY
     return found

@@ -12,9 +12,10 @@ from typing import Final, NamedTuple
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Forbidden, NotFound, invalid
 from orchestra.objects.kinds import Kind
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
-from orchestra.store.objects.admission.contract import Operation, Plugin
+from orchestra.store.objects.admission.contract import DELETE, Operation, Plugin
 from orchestra.store.objects.admission.facts import Facts
 from orchestra.store.objects.committing import Committer, WriteConflict, Written
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -99,3 +100,9 @@ def _validate(request: Write) -> None:
     # The command line finds the strategies' warnings itself, with their lines.
     for each in request.warnings() if how.strict else found:
         how.warn(str(each))
+    if (
+        not request.subresource
+        and request.operation is not DELETE
+        and (unheeded := strategy_of(request.kind).unheeded)
+    ):
+        how.warn(unheeded)

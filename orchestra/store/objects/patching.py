@@ -11,7 +11,7 @@ from orchestra.objects.codec import (
     FieldProblem,
     Path,
     decode,
-    from_manifest,
+    from_json,
     render_path,
     served_json,
     to_json,
@@ -21,7 +21,7 @@ from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.templates import template_of
-from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.ownership.recording import with_visible_reset
 from orchestra.objects.patches import json_patch, load_patch, merge_patch, strategic_merge, three_way
@@ -192,13 +192,15 @@ def _judge(
         how.warn(remark)
 
 
-def _object(kind: Kind, name: str, body: Any) -> ApiObject:
-    obj, violations = from_manifest(body)
+def _object(kind: Kind, name: str, body: dict[str, Any]) -> ApiObject:
+    obj, violations = from_json(kind.message, _content(body))
     if violations:
         raise invalid(kind.kind, name, violations)
-    if obj is None or kind_of(obj) is not kind:
-        raise BadRequest(f"a patch must not change apiVersion or kind of a {kind.kind}")
     return obj
+
+
+def _content(manifest: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in manifest.items() if key not in ("apiVersion", "kind")}
 
 
 def applied_manifest(obj: ApiObject) -> dict[str, Any]:
@@ -235,9 +237,11 @@ def _json(data: Any) -> str:
 
 def _without_long_texts(value: Any) -> Any:
     if isinstance(value, dict):
+        # The schema of a custom kind can have megabytes, and is replaced as a whole.
         return {
             key: "" if isinstance(inner, str) and len(inner) > LONG_TEXT else _without_long_texts(inner)
             for key, inner in value.items()
+            if key != "openAPIV3Schema"
         }
     return [_without_long_texts(item) for item in value] if isinstance(value, list) else value
 
@@ -279,7 +283,6 @@ def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mappin
     template, old = template_of(new), template_of(current)
     if template is None or old is None:
         return
-    applied = from_manifest(dict(manifest), strict=False)[0]
-    written = template_of(applied) if applied is not None else None
+    written = template_of(decode(type(new), _content(manifest), strict=False).message)
     if written is not None:
         forget_copied_requests(template, old, written)

@@ -8,10 +8,11 @@ import pytest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, ApiObject, Kind
 from tests.contract.doors.door import Door
+from tests.unit.store.samples import NAMED_BY_SPEC
 
 # The name of an IPAddress is an address. The conformance tests run every verb on it.
 EVERY_KIND = pytest.mark.parametrize(
-    "kind", [kind for kind in KINDS if kind is not IP_ADDRESS], ids=lambda kind: kind.plural
+    "kind", [kind for kind in KINDS if kind not in (IP_ADDRESS, *NAMED_BY_SPEC)], ids=lambda kind: kind.plural
 )
 # For what Kubernetes' REST API leaves to its clients, or answers in another way.
 NOT_OVER_REST = pytest.mark.parametrize("door", ["store", "grpc"], indirect=True)

@@ -32,6 +32,7 @@ ALL = READ | {"create", "update", "patch", "delete", "deletecollection"}
 WORKLOADS = [
     "jobs", "cronjobs",
     "poddisruptionbudgets",
+    "horizontalpodautoscalers", "ingresses", "networkpolicies",
     "daemonsets",
     "statefulsets",
     "pods", "replicationcontrollers", "services", "events", "replicasets", "deployments", "configmaps",

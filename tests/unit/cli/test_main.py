@@ -94,7 +94,7 @@ async def typed(line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> t
         ("apply --force-conflicts -f x", "error: --force-conflicts only works with --server-side"),
         ("apply --server-side --dry-run -f x", "error: --dry-run=client doesn't work with --server-side"),
         ("apply -k x", "error: there is no --kustomize: let kustomize write the manifests"),
-        ("create ingress x", 'error: unknown command "ingress" for "orchestra create": use a service'),
+        ("create ingress x", 'error: unknown command "ingress" for "orchestra create": write a manifest'),
         ("create deploymnt x --image=a", 'error: unknown command "deploymnt" for "orchestra create", did you'),
         ("taint node a", "error: at least one taint update is required"),
         ("taint node a b=c:Never", 'error: invalid taint "b=c:Never": expected KEY=VALUE:EFFECT'),
@@ -244,11 +244,18 @@ def test_full_disk_is_reported_for_bytes(tmp_path: Path) -> None:
 def test_main_returns_the_exit_code(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["api-versions"]) == 0
     assert capsys.readouterr().out.split() == [
+        "admissionregistration.k8s.io/v1",
+        "apiextensions.k8s.io/v1",
+        "apiregistration.k8s.io/v1",
         "apps/v1",
+        "autoscaling/v1",
+        "autoscaling/v2",
         "batch/v1",
         "certificates.k8s.io/v1",
         "coordination.k8s.io/v1",
         "discovery.k8s.io/v1",
+        "events.k8s.io/v1",
+        "flowcontrol.apiserver.k8s.io/v1",
         "networking.k8s.io/v1",
         "node.k8s.io/v1",
         "policy/v1",

@@ -14,7 +14,7 @@ from orchestra.objects.codec import Field, Schema, Shape, schema_of
 from orchestra.objects.kinds import BY_NAME, KINDS
 from orchestra.objects.times import format_duration
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.pb import apps, autoscaling, core, meta
+from orchestra.pb import apiextensions, apps, autoscaling, core, meta
 
 
 def reachable() -> list[Schema]:
@@ -44,6 +44,7 @@ ONE: dict[Shape, Any] = {
     Shape.INT_OR_STRING: meta.IntOrString(type=1, strVal="25%"),
     Shape.DURATION: meta.Duration(duration=90_500_000_000),
     Shape.STRINGS: meta.ExtraValue(items=["a", "b"]),
+    Shape.JSON_SCHEMA: apiextensions.JSONSchemaProps(type="number", minimum=0.5),
     # Such messages have one field, of bytes.
     Shape.RAW: b'{"f:spec":{"f:replicas":{}}}',
 }

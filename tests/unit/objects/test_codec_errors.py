@@ -130,7 +130,7 @@ HEADS: list[tuple[Any, list[tuple[str, str]]]] = [
     ({"kind": "deploy", "apiVersion": "apps/v1"}, [("kind", 'did you mean "Deployment"?')]),
     ({"kind": "pod", "apiVersion": "v1"}, [("kind", 'did you mean "Pod"?')]),
     ({"kind": "Unicorn", "apiVersion": "v1"}, [("kind", "see orchestra api-resources")]),
-    ({"kind": "Ingress", "apiVersion": "v1"}, [("kind", '"Ingress": use a service')]),
+    ({"kind": "Event", "apiVersion": "v2"}, [("apiVersion", "Event is in v1 or events.k8s.io/v1")]),
     ({"kind": "Pod"}, [("apiVersion", "is missing")]),
     ({"kind": 1, "apiVersion": 2}, [("apiVersion", "expected a string"), ("kind", "expected a string")]),
     (

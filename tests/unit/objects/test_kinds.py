@@ -2,7 +2,6 @@
 
 import pytest
 
-from orchestra.objects.absent_kinds import ABSENT_KINDS
 from orchestra.objects.codec import schema_of
 from orchestra.objects.generic import docs
 from orchestra.objects.generic.docs import field_doc, message_doc
@@ -43,7 +42,6 @@ def test_registry_has_the_kinds_of_the_api() -> None:
 def test_names_of_kinds_are_unique() -> None:
     names = [name for kind in KINDS for name in {kind.plural, kind.singular, *kind.short_names}]
     assert len(names) == len(set(names))
-    assert not ABSENT_KINDS.keys() & set(names)
 
 
 @EVERY_KIND
@@ -92,7 +90,9 @@ def test_every_field_of_the_object_is_documented(kind: Kind) -> None:
 
 @EVERY_KIND
 def test_documented_fields_exist(kind: Kind) -> None:
-    messages = messages_of(kind)
+    # The kinds of one API group may share their texts.
+    sharing = [each for each in KINDS if strategy_of(each).docs is strategy_of(kind).docs]
+    messages = {name: fields for each in sharing for name, fields in messages_of(each).items()}
     documented = {(message, field) for message, fields in strategy_of(kind).docs.items() for field in fields}
     assert [f"{m}.{f}" for m, f in documented if f and f not in messages.get(m, ())] == []
 

@@ -11,6 +11,7 @@ from orchestra.objects.strategies.strategy import WorkloadStrategy, strategy_of
 from orchestra.pb import apps, core, discovery, meta, networking, rbac, resource, scheduling, storage
 from orchestra.pb import node as node_pb
 from tests.signing_requests import signing_request, trust_bundle
+from tests.unit.objects import unheeded
 
 
 def metadata(
@@ -138,6 +139,8 @@ def _taint_rule(name: str, labels: Mapping[str, str]) -> resource.DeviceTaintRul
     return made
 
 
+# The name of such an object has to be like `first.example.com`.
+NAMED_BY_SPEC = (kinds.CUSTOM_RESOURCE_DEFINITION, kinds.API_SERVICE)
 _VIEW = rbac.RoleRef(kind="ClusterRole", name="view")
 # Kinds with fields that a create requires, other than a template and its selector.
 MAKERS: Mapping[Kind, Callable[[str, Mapping[str, str]], ApiObject]] = {
@@ -185,10 +188,24 @@ MAKERS: Mapping[Kind, Callable[[str, Mapping[str, str]], ApiObject]] = {
 }
 
 
+def _unheeded(kind: Kind, name: str, labels: Mapping[str, str]) -> ApiObject:
+    made = unheeded.decoded(unheeded.manifests()[kind.kind])
+    made.metadata.CopyFrom(metadata(name, labels, "default" if kind.namespaced else ""))
+    if kind in NAMED_BY_SPEC:
+        first, _, made.spec.group = name.partition(".")
+        if kind is kinds.API_SERVICE:
+            made.spec.version = first
+        else:
+            made.spec.names.plural = first
+    return made
+
+
 def sample(kind: Kind, name: str, **labels: str) -> ApiObject:
     """An object of the kind that can be created."""
     if kind in MAKERS:
         return MAKERS[kind](name, labels)
+    if kind.kind in unheeded.manifests():
+        return _unheeded(kind, name, labels)
     made = kind.new()
     made.metadata.CopyFrom(metadata(name, labels, "default" if kind.namespaced else ""))
     strategy = strategy_of(kind)

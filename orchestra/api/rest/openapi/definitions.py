@@ -43,6 +43,7 @@ _NAMED: Final = {
     Shape.QUANTITY: _QUANTITY,
     Shape.INT_OR_STRING: _INT_OR_STRING,
     Shape.RAW: "io.k8s.apimachinery.pkg.runtime.RawExtension",
+    Shape.JSON_SCHEMA: f"{_PACKAGES['orchestra.apiextensions.v1']}.JSONSchemaProps",
 }
 _TIME: Final = {"type": "string", "format": "date-time"}
 # The definitions of values that are no messages in JSON.
@@ -53,6 +54,7 @@ _VALUES: Final[Mapping[str, Json]] = {
     _QUANTITY: {"description": "An amount with an optional suffix, such as 500m or 128Mi.", "type": "string"},
     _INT_OR_STRING: {"description": "A number or a string.", "type": "string", "format": "int-or-string"},
     _NAMED[Shape.RAW]: {"description": "Any JSON object.", "type": "object"},
+    _NAMED[Shape.JSON_SCHEMA]: {"description": "A schema in OpenAPI 3.0.", "type": "object"},
     _FIELDS: {"description": "A set of fields.", "type": "object"},
     PATCH: {"description": "A patch in the format that the header Content-Type names.", "type": "object"},
 }

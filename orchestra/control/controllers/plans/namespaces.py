@@ -6,11 +6,9 @@ Source: Kubernetes' pkg/controller/namespace/deletion, with ordered deletion.
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from orchestra.objects.kinds import KINDS, POD, Kind
+from orchestra.objects.kinds import POD, Kind
 from orchestra.objects.strategies.namespace import FINALIZER
 from orchestra.pb import core
-
-CONTENT: tuple[Kind, ...] = tuple(kind for kind in KINDS if kind.namespaced)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +34,7 @@ def plan(observed: NamespaceObserved) -> NamespacePlan:
     namespace = observed.namespace
     if not namespace.metadata.HasField("deletionTimestamp"):
         return NamespacePlan()
-    left = tuple(kind for kind in CONTENT if observed.counts.get(kind, 0))
+    left = tuple(kind for kind, count in observed.counts.items() if count)
     if POD in left:
         return NamespacePlan(delete=(POD,))
     if left:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.facts import Facts
 from orchestra.store.objects.admission.namespaces import NamespaceLifecycle, PodSecurity
-from orchestra.store.objects.admission.network import ServiceAddresses, ServiceRanges
+from orchestra.store.objects.admission.network import DefaultIngressClass, ServiceAddresses, ServiceRanges
 from orchestra.store.objects.admission.nodes import NewNodeTaint
 from orchestra.store.objects.admission.pods import (
     DefaultTolerations,
@@ -39,6 +39,7 @@ def built_in(
         PodRuntimeClass(facts),
         DefaultStorageClass(facts),
         ClaimGrowth(facts),
+        DefaultIngressClass(facts),
         ServiceRanges(facts),
         ServiceAddresses(ports, addresses),
     )

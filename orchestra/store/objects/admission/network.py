@@ -1,8 +1,8 @@
-"""Admission of Services and of the ranges that their addresses come from."""
+"""Admission of Services, of the ranges that their addresses come from, and of Ingresses."""
 
 from dataclasses import replace
 
-from orchestra.objects.kinds import SERVICE, SERVICE_CIDR
+from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.cluster_ips import addresses_of
 from orchestra.objects.network.ranges import KUBERNETES, conflict, ranges_of, service_networks
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
@@ -30,6 +30,29 @@ class ServiceRanges(InformedPlugin):
             why := conflict(replace(ranges_of(cidrs[KUBERNETES]), services=services))
         ):
             raise request.forbidden(why)
+
+
+class DefaultIngressClass(InformedPlugin):
+    """Gives a new Ingress that names no class the default one; of several, the newest."""
+
+    kinds = (INGRESS,)
+
+    async def mutate(self, request: Request) -> None:
+        ingress = request.obj
+        if (
+            ingress.spec.HasField("ingressClassName")
+            or "kubernetes.io/ingress.class" in ingress.metadata.annotations
+        ):
+            return
+        if defaults := await self._facts.all(request, INGRESS_CLASS, only=_is_default_class):
+            newest = max(defaults, key=lambda each: each.metadata.creationTimestamp.seconds)
+            ingress.spec.ingressClassName = newest.metadata.name
+
+
+def _is_default_class(ingress_class: ApiObject) -> bool:
+    return bool(
+        ingress_class.metadata.annotations.get("ingressclass.kubernetes.io/is-default-class") == "true"
+    )
 
 
 class ServiceAddresses(Plugin):

@@ -1,0 +1,74 @@
+"""APIService: names the server of one version of an API group."""
+
+from orchestra.objects import names
+from orchestra.objects.docs.extensions import API_SERVICE_DOCS
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.rules import choice, each
+from orchestra.objects.validation.webhooks import set_client_defaults, validate_service
+from orchestra.pb import apiregistration
+
+Service = apiregistration.APIService
+
+
+class ApiServiceStrategy(Strategy[Service]):
+    """The rules of APIServices. None becomes Available: the masters hand no request on."""
+
+    name_syntax = "path_segment"
+    has_generation = False
+    unheeded = (
+        "Orchestra stores APIServices and forwards no request to them: this one adds nothing to the API"
+    )
+    columns = ("NAME", "SERVICE", "AVAILABLE", "AGE")
+    docs = API_SERVICE_DOCS
+
+    def set_defaults(self, obj: Service) -> None:
+        set_client_defaults(obj.spec)
+
+    def validate(self, found: Findings, obj: Service) -> None:
+        spec = obj.spec
+        name = f"{spec.version}.{spec.group}"
+        if obj.metadata.name != name:
+            found.invalid(
+                "metadata.name", obj.metadata.name, f'must be `spec.version+"."+spec.group`: "{name[:320]}"'
+            )
+        if spec.group or spec.version != "v1":
+            found.check_required(
+                "spec.group", spec.group, names.dns_subdomain, "only v1 may have an empty group"
+            )
+        found.check("spec.version", spec.version, names.dns_1035_label)
+        for field, most in (("groupPriorityMinimum", 20_000), ("versionPriority", 1000)):
+            if not 0 < getattr(spec, field) <= most:
+                found.invalid(f"spec.{field}", getattr(spec, field), f"must be positive and less than {most}")
+        if spec.HasField("service"):
+            validate_service(found, spec.service, "spec.service")
+            if spec.insecureSkipTLSVerify and spec.caBundle:
+                found.invalid("spec.insecureSkipTLSVerify", True, "may not be true if caBundle is present")
+            return
+        if spec.caBundle:
+            found.invalid(
+                "spec.caBundle", f"{len(spec.caBundle)} bytes", "local APIServices may not have a caBundle"
+            )
+        if spec.insecureSkipTLSVerify:
+            found.invalid(
+                "spec.insecureSkipTLSVerify", True, "local APIServices may not have insecureSkipTLSVerify"
+            )
+
+    def validate_status_update(self, found: Findings, new: Service, old: Service) -> None:
+        for path, condition in each("status.conditions", new.status.conditions):
+            choice(found, f"{path}.status", condition.status, ("True", "False", "Unknown"))
+
+    def row(self, obj: Service, now_ns: int) -> list[str]:
+        service = obj.spec.service
+        available = "Unknown"
+        for one in obj.status.conditions:
+            if one.type == "Available":
+                available = (
+                    f"{one.status} ({one.reason})" if one.status != "True" and one.reason else one.status
+                )
+        server = f"{service.namespace}/{service.name}" if obj.spec.HasField("service") else "Local"
+        return [obj.metadata.name, server, available, age(obj.metadata, now_ns)]
+
+
+STRATEGY = ApiServiceStrategy()

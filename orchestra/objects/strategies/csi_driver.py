@@ -1,0 +1,87 @@
+"""CSIDriver: what a driver of the Container Storage Interface can do and needs."""
+
+from typing import Any
+
+from orchestra.objects.defaults import default_number
+from orchestra.objects.docs.csi import CSI_DOCS
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.rules import choice, each, optional_choice
+from orchestra.pb import storage
+
+_FLAGS = ("attachRequired", "podInfoOnMount", "storageCapacity", "requiresRepublish", "seLinuxMount")
+_GROUP_POLICIES = ("File", "None", "ReadWriteOnceWithFSType")
+_TOKEN_SECONDS_MIN = 600
+
+
+class CsiDriverStrategy(Strategy[storage.CSIDriver]):
+    """A driver keeps the way in which its volumes reach a pod."""
+
+    unheeded = (
+        "Orchestra stores CSIDrivers, and its nodes call none: a pod that mounts such a volume cannot start"
+    )
+    columns = (
+        "NAME",
+        "ATTACHREQUIRED",
+        "PODINFOONMOUNT",
+        "STORAGECAPACITY",
+        "TOKENREQUESTS",
+        "REQUIRESREPUBLISH",
+        "MODES",
+        "AGE",
+    )
+    docs = CSI_DOCS
+
+    def set_defaults(self, obj: storage.CSIDriver) -> None:
+        spec: Any = obj.spec
+        for flag in _FLAGS:
+            default_number(spec, flag, flag == "attachRequired")
+        if not spec.HasField("fsGroupPolicy"):
+            spec.fsGroupPolicy = "ReadWriteOnceWithFSType"
+        if not spec.volumeLifecycleModes:
+            spec.volumeLifecycleModes.append("Persistent")
+
+    def prepare_create(self, obj: storage.CSIDriver, now_ns: int) -> None:
+        # Kubernetes counts only the changes of a driver, from 0.
+        obj.metadata.ClearField("generation")
+
+    def validate(self, found: Findings, obj: storage.CSIDriver) -> None:
+        spec = obj.spec
+        optional_choice(found, spec, "spec", "fsGroupPolicy", _GROUP_POLICIES)
+        audiences = set[str]()
+        for path, request in each("spec.tokenRequests", spec.tokenRequests):
+            found.unique(f"{path}.audience", request.audience, audiences)
+            seconds, at = request.expirationSeconds, f"{path}.expirationSeconds"
+            if request.HasField("expirationSeconds") and seconds < _TOKEN_SECONDS_MIN:
+                found.invalid(at, seconds, "may not specify a duration less than 10 minutes")
+            elif seconds > 2**32:
+                found.invalid(at, seconds, "may not specify a duration larger than 2^32 seconds")
+        for mode in spec.volumeLifecycleModes:
+            choice(found, "spec.volumeLifecycleModes", mode, ("Persistent", "Ephemeral"))
+        if spec.HasField("nodeAllocatableUpdatePeriodSeconds"):
+            found.at_least(
+                "spec.nodeAllocatableUpdatePeriodSeconds", spec.nodeAllocatableUpdatePeriodSeconds, 10
+            )
+
+    def validate_update(self, found: Findings, new: storage.CSIDriver, old: storage.CSIDriver) -> None:
+        if new.spec.attachRequired != old.spec.attachRequired:
+            # The path is misspelt as in Kubernetes, whose causes programs compare.
+            found.immutable("spec.attachedRequired", new.spec.attachRequired)
+        if new.spec.volumeLifecycleModes != old.spec.volumeLifecycleModes:
+            found.immutable("spec.volumeLifecycleModes", list(new.spec.volumeLifecycleModes))
+
+    def row(self, obj: storage.CSIDriver, now_ns: int) -> list[str]:
+        spec = obj.spec
+        *flags, republishes = (str(getattr(spec, flag)).lower() for flag in _FLAGS[:4])
+        return [
+            obj.metadata.name,
+            *flags,
+            ",".join(request.audience for request in spec.tokenRequests) if spec.tokenRequests else "<unset>",
+            republishes,
+            ",".join(spec.volumeLifecycleModes) or "<none>",
+            age(obj.metadata, now_ns),
+        ]
+
+
+STRATEGY = CsiDriverStrategy()

@@ -1,0 +1,39 @@
+"""CSIStorageCapacity: the free space of a StorageClass for some nodes."""
+
+from orchestra.objects import names
+from orchestra.objects.docs.csi import CSI_DOCS
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.times import format_time
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.pb import storage
+
+
+class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
+    """Only the amounts can change."""
+
+    unheeded = "Orchestra stores CSIStorageCapacities, and its scheduler does not read them"
+    columns = ("NAME", "CREATED AT")
+    docs = CSI_DOCS
+
+    def validate(self, found: Findings, obj: storage.CSIStorageCapacity) -> None:
+        validate_label_selector(found, obj.nodeTopology, "nodeTopology")
+        found.check("storageClassName", obj.storageClassName, names.dns_subdomain)
+        if obj.HasField("capacity"):
+            found.quantity("capacity", obj.capacity.string)
+
+    def validate_update(
+        self, found: Findings, new: storage.CSIStorageCapacity, old: storage.CSIStorageCapacity
+    ) -> None:
+        if new.nodeTopology != old.nodeTopology or new.HasField("nodeTopology") != old.HasField(
+            "nodeTopology"
+        ):
+            found.immutable("nodeTopology", new.nodeTopology)
+        if new.storageClassName != old.storageClassName:
+            found.immutable("storageClassName", new.storageClassName)
+
+    def row(self, obj: storage.CSIStorageCapacity, now_ns: int) -> list[str]:
+        return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
+
+
+STRATEGY = CapacityStrategy()

@@ -1,0 +1,223 @@
+"""CustomResourceDefinition: the names, versions and fields of a kind that a user adds."""
+
+from urllib.parse import urlsplit
+
+from orchestra.objects import names
+from orchestra.objects.defaults import default_text
+from orchestra.objects.docs.extensions import DEFINITION_DOCS
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.times import format_time
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.rules import each, kind_name, present
+from orchestra.objects.validation.webhooks import (
+    set_client_defaults,
+    validate_client,
+    validate_review_versions,
+)
+from orchestra.pb import apiextensions
+
+Definition = apiextensions.CustomResourceDefinition
+
+_APPROVAL = "api-approved.kubernetes.io"
+_COLUMN_TYPES = ("boolean", "date", "integer", "number", "string")
+_COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int64", "password")
+_SELECTABLE_MAX = 8
+_WARNING_LENGTH_MAX = 256
+
+
+class DefinitionStrategy(Strategy[Definition]):
+    """The rules of definitions. None becomes Established: nothing adds its kind to the registry."""
+
+    unheeded = "Orchestra only stores CustomResourceDefinitions: objects of this kind cannot be created"
+    columns = ("NAME", "CREATED AT")
+    docs = DEFINITION_DOCS
+
+    def set_defaults(self, obj: Definition) -> None:
+        spec = obj.spec
+        if spec.names.kind:
+            default_text(spec.names, "singular", spec.names.kind.lower())
+            default_text(spec.names, "listKind", f"{spec.names.kind}List")
+        if not spec.HasField("conversion"):
+            spec.conversion.strategy = "None"
+        set_client_defaults(spec.conversion.webhook.clientConfig)
+
+    def prepare_create(self, obj: Definition, now_ns: int) -> None:
+        _note_storage_version(obj)
+
+    def prepare_update(self, new: Definition, old: Definition, now_ns: int) -> None:
+        _note_storage_version(new)
+
+    def validate(self, found: Findings, obj: Definition) -> None:
+        spec = obj.spec
+        if obj.metadata.name != f"{spec.names.plural}.{spec.group}":
+            found.invalid("metadata.name", obj.metadata.name, 'must be spec.names.plural+"."+spec.group')
+        if found.check_required("spec.group", spec.group, names.dns_subdomain) and "." not in spec.group:
+            found.invalid("spec.group", spec.group, "should be a domain with at least one dot")
+        found.one_of("spec.scope", spec.scope, ("Cluster", "Namespaced"), optional=False)
+        for path, version in each("spec.versions", spec.versions):
+            _version(found, version, path)
+        versions = [version.name for version in spec.versions]
+        if len(set(versions)) < len(versions):
+            found.invalid("spec.versions", versions, "must contain unique version names")
+        if sum(version.storage for version in spec.versions) != 1:
+            found.invalid(
+                "spec.versions", versions, "must have exactly one version marked as storage version"
+            )
+        for field in ("plural", "singular", "kind", "listKind"):
+            present(found, f"spec.names.{field}", getattr(spec.names, field))
+        _names(found, spec.names, "spec.names")
+        _conversion(found, spec.conversion, "spec.conversion")
+        if spec.preserveUnknownFields:
+            detail = "cannot set to true, set x-kubernetes-preserve-unknown-fields in the schemas instead"
+            found.invalid("spec.preserveUnknownFields", True, detail)
+        _approval(found, obj)
+        _stored_versions(found, obj)
+
+    def validate_update(self, found: Findings, new: Definition, old: Definition) -> None:
+        fixed = [
+            ("group", new.spec.group, old.spec.group),
+            ("names.plural", new.spec.names.plural, old.spec.names.plural),
+        ]
+        if any(one.type == "Established" and one.status == "True" for one in old.status.conditions):
+            fixed += [
+                ("scope", new.spec.scope, old.spec.scope),
+                ("names.kind", new.spec.names.kind, old.spec.names.kind),
+            ]
+        for path, value, before in fixed:
+            if value != before:
+                found.immutable(f"spec.{path}", value)
+
+    def validate_status_update(self, found: Findings, new: Definition, old: Definition) -> None:
+        _names(found, new.status.acceptedNames, "status.acceptedNames")
+
+    def row(self, obj: Definition, now_ns: int) -> list[str]:
+        return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
+
+
+def _note_storage_version(definition: Definition) -> None:
+    stored = definition.status.storedVersions
+    name = next((version.name for version in definition.spec.versions if version.storage), None)
+    if name is not None and name not in stored:
+        stored.append(name)
+
+
+def _stored_versions(found: Findings, definition: Definition) -> None:
+    known = {version.name for version in definition.spec.versions}
+    for path, name in each("status.storedVersions", definition.status.storedVersions):
+        if name not in known:
+            detail = (
+                "missing from spec.versions: objects may be stored in it until it is removed from this list"
+            )
+            found.invalid(path, name, detail)
+
+
+def _approval(found: Findings, definition: Definition) -> None:
+    """Kubernetes keeps its own domains for APIs that its project has reviewed."""
+    if not f".{definition.spec.group}".endswith((".k8s.io", ".kubernetes.io")):
+        return
+    path, text = f"metadata.annotations[{_APPROVAL}]", definition.metadata.annotations.get(_APPROVAL, "")
+    detail = f'protected groups must have approval annotation "{_APPROVAL}"'
+    if present(found, path, text, detail) and not text.startswith("unapproved") and not _is_url(text):
+        found.invalid(path, text, f'{detail} with either a URL or a reason starting with "unapproved"')
+
+
+def _is_url(text: str) -> bool:
+    try:
+        url = urlsplit(text)
+    except ValueError:
+        return False
+    return bool(url.scheme and url.netloc)
+
+
+def _names(found: Findings, given: apiextensions.CustomResourceDefinitionNames, path: str) -> None:
+    for field in ("plural", "singular", "kind", "listKind"):
+        if text := getattr(given, field):
+            found.check(
+                f"{path}.{field}", text, kind_name if field in ("kind", "listKind") else names.dns_1035_label
+            )
+    for field in ("shortNames", "categories"):
+        for at, text in each(f"{path}.{field}", getattr(given, field)):
+            found.check(at, text, names.dns_1035_label)
+    if given.kind and given.kind == given.listKind:
+        found.invalid(f"{path}.listKind", given.listKind, "kind and listKind may not be the same")
+
+
+def _version(found: Findings, version: apiextensions.CustomResourceDefinitionVersion, path: str) -> None:
+    from orchestra.objects.validation.custom_schemas import validate_schema
+
+    found.check(f"{path}.name", version.name, names.dns_1035_label)
+    if version.HasField("deprecationWarning"):
+        text, at = version.deprecationWarning, f"{path}.deprecationWarning"
+        if not version.deprecated:
+            found.invalid(at, text, "can only be set for deprecated versions")
+        elif not 0 < len(text.encode()) <= _WARNING_LENGTH_MAX or not text.isprintable():
+            found.invalid(at, text, f"must have 1 to {_WARNING_LENGTH_MAX} printable characters")
+    at = f"{path}.schema.openAPIV3Schema"
+    if present(found, at, version.schema.HasField("openAPIV3Schema")):
+        has_status = version.subresources.HasField("status")
+        validate_schema(found, version.schema.openAPIV3Schema, at, has_status=has_status)
+    if version.subresources.HasField("scale"):
+        _scale(found, version.subresources.scale, f"{path}.subresources.scale")
+    for at, column in each(f"{path}.additionalPrinterColumns", version.additionalPrinterColumns):
+        present(found, f"{at}.name", column.name)
+        found.one_of(f"{at}.type", column.type, _COLUMN_TYPES, optional=False)
+        found.one_of(f"{at}.format", column.format, _COLUMN_FORMATS)
+        if present(found, f"{at}.jsonPath", column.jsonPath) and not column.jsonPath.startswith("."):
+            found.invalid(f"{at}.jsonPath", column.jsonPath, "must be a simple json path starting with .")
+    _selectable_fields(found, version, f"{path}.selectableFields")
+
+
+def _scale(found: Findings, scale: apiextensions.CustomResourceSubresourceScale, path: str) -> None:
+    for field, parts in (
+        ("specReplicasPath", (".spec",)),
+        ("statusReplicasPath", (".status",)),
+        ("labelSelectorPath", (".spec", ".status")),
+    ):
+        text = getattr(scale, field)
+        if field != "labelSelectorPath":
+            present(found, f"{path}.{field}", text)
+        if text and not any(text.startswith(f"{part}.") for part in parts):
+            found.invalid(f"{path}.{field}", text, f"should be a json path under {' or '.join(parts)}")
+
+
+def _selectable_fields(
+    found: Findings, version: apiextensions.CustomResourceDefinitionVersion, path: str
+) -> None:
+    from orchestra.objects.validation.custom_schemas import field_at
+
+    seen = set[str]()
+    for item_path, selectable in each(path, version.selectableFields):
+        text, at = selectable.jsonPath, f"{item_path}.jsonPath"
+        if not present(found, at, text):
+            continue
+        first, *steps = text.split(".")
+        schema = None if first else field_at(version.schema.openAPIV3Schema, steps)
+        if schema is None:
+            found.invalid(at, text, "is an invalid path: does not refer to a valid field")
+        elif steps[0] == "metadata":
+            found.invalid(at, text, "must not point to fields in metadata")
+        elif schema.type not in ("string", "boolean", "integer"):
+            found.invalid(at, text, "must point to a field of type string, boolean or integer")
+        found.unique(at, text, seen)
+    if len(seen) > _SELECTABLE_MAX:
+        found.too_many(path, len(seen), _SELECTABLE_MAX)
+
+
+def _conversion(found: Findings, conversion: apiextensions.CustomResourceConversion, path: str) -> None:
+    found.one_of(f"{path}.strategy", conversion.strategy, ("None", "Webhook"), optional=False)
+    webhook, path = conversion.webhook, f"{path}.webhook"
+    if conversion.strategy != "Webhook":
+        for field, _ in webhook.ListFields():
+            found.forbidden(f"{path}.{field.name}", "should not be set when strategy is not set to Webhook")
+        return
+    if present(
+        found,
+        f"{path}.clientConfig",
+        webhook.HasField("clientConfig"),
+        "required when strategy is set to Webhook",
+    ):
+        validate_client(found, webhook.clientConfig, f"{path}.clientConfig")
+    validate_review_versions(found, webhook.conversionReviewVersions, f"{path}.conversionReviewVersions")
+
+
+STRATEGY = DefinitionStrategy()

@@ -1,0 +1,130 @@
+"""FlowSchema: assigns requests to a priority level."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from orchestra.objects import names
+from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.rules import choice, each, present, validate_condition_types, wildcard_alone
+from orchestra.pb import flowcontrol
+
+_PRECEDENCE_MAX = 10_000
+_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch")
+_SUBJECTS = {"Group": "group", "ServiceAccount": "serviceAccount", "User": "user"}
+
+
+class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
+    """The rules of FlowSchemas."""
+
+    unheeded = (
+        "Orchestra stores FlowSchemas and does not follow them: each caller has the masters' own limits"
+    )
+    columns = ("NAME", "PRIORITYLEVEL", "MATCHINGPRECEDENCE", "DISTINGUISHERMETHOD", "AGE", "MISSINGPL")
+    docs = FLOW_CONTROL_DOCS
+
+    def set_defaults(self, obj: flowcontrol.FlowSchema) -> None:
+        obj.spec.matchingPrecedence = obj.spec.matchingPrecedence or 1000
+
+    def validate(self, found: Findings, obj: flowcontrol.FlowSchema) -> None:
+        spec, path = obj.spec, "spec.matchingPrecedence"
+        if spec.matchingPrecedence <= 0:
+            found.invalid(path, spec.matchingPrecedence, "must be a positive value")
+        elif spec.matchingPrecedence > _PRECEDENCE_MAX:
+            found.invalid(path, spec.matchingPrecedence, f"must not be greater than {_PRECEDENCE_MAX}")
+        elif spec.matchingPrecedence == 1 and obj.metadata.name != "exempt":
+            found.invalid(path, 1, "only the schema named 'exempt' may have matchingPrecedence 1")
+        if spec.HasField("distinguisherMethod"):
+            choice(
+                found,
+                "spec.distinguisherMethod.type",
+                spec.distinguisherMethod.type,
+                ("ByNamespace", "ByUser"),
+            )
+        level = spec.priorityLevelConfiguration.name
+        found.check_required(
+            "spec.priorityLevelConfiguration.name",
+            level,
+            names.dns_subdomain,
+            "must reference a priority level",
+        )
+        for path, rule in each("spec.rules", spec.rules):
+            _rule(found, rule, path)
+
+    def validate_status_update(
+        self, found: Findings, new: flowcontrol.FlowSchema, old: flowcontrol.FlowSchema
+    ) -> None:
+        validate_condition_types(found, new.status.conditions)
+
+    def row(self, obj: flowcontrol.FlowSchema, now_ns: int) -> list[str]:
+        return [
+            obj.metadata.name,
+            obj.spec.priorityLevelConfiguration.name,
+            str(obj.spec.matchingPrecedence),
+            obj.spec.distinguisherMethod.type or "<none>",
+            age(obj.metadata, now_ns),
+            next((one.status for one in obj.status.conditions if one.type == "Dangling"), "?"),
+        ]
+
+
+def _rule(found: Findings, rule: flowcontrol.PolicyRulesWithSubjects, path: str) -> None:
+    present(found, f"{path}.subjects", rule.subjects, "subjects must contain at least one value")
+    for at, subject in each(f"{path}.subjects", rule.subjects):
+        _subject(found, subject, at)
+    detail = "at least one of resourceRules and nonResourceRules has to be non-empty"
+    present(found, path, rule.resourceRules or rule.nonResourceRules, detail)
+    for at, one in each(f"{path}.resourceRules", rule.resourceRules):
+        _verbs(found, one.verbs, f"{at}.verbs")
+        wildcard_alone(found, f"{at}.apiGroups", one.apiGroups, "api groups")
+        wildcard_alone(found, f"{at}.resources", one.resources, "resources")
+        detail = "resource rules that are not cluster scoped must supply at least one namespace"
+        if (one.namespaces or not one.clusterScope) and wildcard_alone(
+            found, f"{at}.namespaces", one.namespaces, "namespaces", detail
+        ):
+            for name_path, name in each(f"{at}.namespaces", one.namespaces):
+                found.check(name_path, name, names.dns_label)
+    for at, one in each(f"{path}.nonResourceRules", rule.nonResourceRules):
+        _verbs(found, one.verbs, f"{at}.verbs")
+        if wildcard_alone(found, f"{at}.nonResourceURLs", one.nonResourceURLs, "non-resource URLs"):
+            for url_path, url in each(f"{at}.nonResourceURLs", one.nonResourceURLs):
+                found.check(url_path, url, _url)
+
+
+def _subject(found: Findings, subject: Any, path: str) -> None:
+    if not choice(found, f"{path}.kind", subject.kind, tuple(_SUBJECTS)):
+        return
+    for kind, field in _SUBJECTS.items():
+        at = f"{path}.{field}"
+        if kind != subject.kind:
+            if subject.HasField(field):
+                found.forbidden(at, f"{field} is forbidden when subject kind is not '{kind}'")
+        elif present(
+            found, at, subject.HasField(field), f"{field} is required when subject kind is '{kind}'"
+        ):
+            named = getattr(subject, field)
+            present(found, f"{at}.name", named.name)
+            if kind == "ServiceAccount":
+                if named.name not in ("", "*"):
+                    found.check(f"{at}.name", named.name, names.dns_subdomain)
+                found.check_required(f"{at}.namespace", named.namespace, names.dns_label)
+
+
+def _verbs(found: Findings, verbs: Sequence[str], path: str) -> None:
+    if wildcard_alone(found, path, verbs, "verbs", "verbs must contain at least one value"):
+        for verb in verbs:
+            choice(found, path, verb, _VERBS)
+
+
+def _url(text: str) -> str | None:
+    if not text.startswith("/"):
+        return "must start with slash"
+    if " " in text:
+        return "must not contain white-space"
+    if "//" in text:
+        return "must not contain double slash"
+    return "wildcard can only do suffix matching" if "*" in text.removesuffix("/*") else None
+
+
+STRATEGY = FlowSchemaStrategy()

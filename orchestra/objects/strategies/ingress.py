@@ -1,0 +1,156 @@
+"""Ingress: routes of HTTP requests from outside the cluster to Services."""
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from orchestra.base.errors import Violation
+from orchestra.objects import names
+from orchestra.objects.docs.traffic import TRAFFIC_DOCS
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.addresses import ip_problem
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.ports import validate_port_number
+from orchestra.objects.validation.rules import choice, each, optional_text, present
+from orchestra.pb import networking
+
+# Named the class before spec.ingressClassName did.
+CLASS_ANNOTATION = "kubernetes.io/ingress.class"
+_PATH_TYPES = ("Exact", "ImplementationSpecific", "Prefix")
+_HOSTS_SHOWN = 3
+
+
+class IngressStrategy(Strategy[networking.Ingress]):
+    """The rules of Ingresses."""
+
+    unheeded = (
+        "Orchestra stores Ingresses and has no controller for them: unless you run one, no request is routed"
+    )
+    columns = ("NAME", "CLASS", "HOSTS", "ADDRESS", "PORTS", "AGE")
+    docs = TRAFFIC_DOCS
+
+    def validate(self, found: Findings, obj: networking.Ingress) -> None:
+        spec = obj.spec
+        if spec.HasField("defaultBackend"):
+            _backend(found, spec.defaultBackend, "spec.defaultBackend")
+        elif not spec.rules:
+            found.invalid("spec", None, "either `defaultBackend` or `rules` must be specified")
+        for path, rule in each("spec.rules", spec.rules):
+            if rule.host:
+                found.check(f"{path}.host", rule.host, lambda host: _no_address(host) or _host(host))
+            if rule.ingressRuleValue.HasField("http"):
+                present(found, f"{path}.http.paths", rule.ingressRuleValue.http.paths)
+            for at, route in each(f"{path}.http.paths", rule.ingressRuleValue.http.paths):
+                _route(found, route, at)
+        for path, tls in each("spec.tls", spec.tls):
+            for at, host in each(f"{path}.hosts", tls.hosts):
+                found.check(at, host, _host)
+            if tls.secretName:
+                found.check(f"{path}.secretName", tls.secretName, names.dns_subdomain)
+        optional_text(found, spec, "spec", "ingressClassName", names.dns_subdomain)
+
+    def validate_create(self, found: Findings, obj: networking.Ingress) -> None:
+        named = obj.metadata.annotations.get(CLASS_ANNOTATION)
+        if named is not None and obj.spec.HasField("ingressClassName") and named != obj.spec.ingressClassName:
+            found.invalid(
+                f"annotations.{CLASS_ANNOTATION}",
+                named,
+                "must match `ingressClassName` when both are specified",
+            )
+
+    def validate_status_update(
+        self, found: Findings, new: networking.Ingress, old: networking.Ingress
+    ) -> None:
+        for path, entry in each("status.loadBalancer.ingress", new.status.loadBalancer.ingress):
+            if entry.ip:
+                found.check(f"{path}.ip", entry.ip, ip_problem)
+            if entry.hostname:
+                found.check(
+                    f"{path}.hostname",
+                    entry.hostname,
+                    lambda host: _no_address(host) or names.dns_subdomain(host),
+                )
+
+    def warnings(self, obj: networking.Ingress) -> Iterator[Violation]:
+        if CLASS_ANNOTATION in obj.metadata.annotations and not obj.spec.HasField("ingressClassName"):
+            yield Violation(
+                "",
+                f'annotation "{CLASS_ANNOTATION}" is deprecated, '
+                "please use 'spec.ingressClassName' instead",
+            )
+
+    def row(self, obj: networking.Ingress, now_ns: int) -> list[str]:
+        addresses = {entry.ip or entry.hostname for entry in obj.status.loadBalancer.ingress} - {""}
+        return [
+            obj.metadata.name,
+            obj.spec.ingressClassName or "<none>",
+            _hosts_text(obj.spec.rules),
+            ",".join(sorted(addresses)),
+            "80, 443" if obj.spec.tls else "80",
+            age(obj.metadata, now_ns),
+        ]
+
+
+def validate_object_reference(found: Findings, reference: Any, path: str) -> None:
+    """Checks the apiGroup, kind and name of an object of any kind."""
+    optional_text(found, reference, path, "apiGroup", names.dns_subdomain)
+    found.check_required(f"{path}.kind", reference.kind, names.path_segment)
+    found.check_required(f"{path}.name", reference.name, names.path_segment)
+
+
+def _hosts_text(rules: Sequence[networking.IngressRule]) -> str:
+    shown = [(index, rule.host) for index, rule in enumerate(rules) if rule.host][:_HOSTS_SHOWN]
+    text = ",".join(host for _, host in shown) or "*"
+    has_more = len(shown) == _HOSTS_SHOWN and shown[-1][0] < len(rules) - 1
+    return f"{text} + {len(rules) - _HOSTS_SHOWN} more..." if has_more else text
+
+
+def _no_address(text: str) -> str | None:
+    return None if ip_problem(text) else "must be a DNS name, not an IP address"
+
+
+def _host(text: str) -> str | None:
+    if "*" not in text:
+        return names.dns_subdomain(text)
+    if not text.startswith("*.") or names.dns_subdomain("a" + text[1:]):
+        return "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain"
+    return None
+
+
+def _route(found: Findings, route: networking.HTTPIngressPath, path: str) -> None:
+    if not route.HasField("pathType"):
+        found.required(f"{path}.pathType", "pathType must be specified")
+        return
+    text, is_literal = route.path, route.pathType in ("Exact", "Prefix")
+    is_known = choice(found, f"{path}.pathType", route.pathType, _PATH_TYPES)
+    if is_known and (text or is_literal) and not text.startswith("/"):
+        found.invalid(f"{path}.path", text, "must be an absolute path")
+    if is_literal:
+        for part in ("//", "/./", "/../", "%2f", "%2F"):
+            if part in text:
+                found.invalid(f"{path}.path", text, f"must not contain '{part}'")
+        for end in ("/..", "/."):
+            if text.endswith(end):
+                found.invalid(f"{path}.path", text, f"cannot end with '{end}'")
+    _backend(found, route.backend, f"{path}.backend")
+
+
+def _backend(found: Findings, backend: networking.IngressBackend, path: str) -> None:
+    if backend.HasField("resource") and backend.HasField("service"):
+        found.invalid(path, "", "cannot set both resource and service backends")
+    elif backend.HasField("resource"):
+        validate_object_reference(found, backend.resource, f"{path}.resource")
+    elif not backend.HasField("service"):
+        found.invalid(path, "", "resource or service backend is required")
+    else:
+        port = backend.service.port
+        found.check_required(f"{path}.service.name", backend.service.name, names.dns_1035_label)
+        if port.name and port.number:
+            found.invalid(path, "", "cannot set both port name & port number")
+        elif port.name:
+            found.check(f"{path}.service.port.name", port.name, names.port_name)
+        elif present(found, path, port.number, "port name or number is required"):
+            validate_port_number(found, f"{path}.service.port.number", port.number)
+
+
+STRATEGY = IngressStrategy()

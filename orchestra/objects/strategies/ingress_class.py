@@ -1,0 +1,56 @@
+"""IngressClass: names the controller that serves some Ingresses."""
+
+from orchestra.objects import names
+from orchestra.objects.docs.traffic import TRAFFIC_DOCS
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.ingress import validate_object_reference
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.rules import choice, domain_path
+from orchestra.pb import networking
+
+_CONTROLLER_LENGTH_MAX = 250
+
+
+class IngressClassStrategy(Strategy[networking.IngressClass]):
+    """A class keeps its controller."""
+
+    unheeded = (
+        "Orchestra stores IngressClasses and has no controller for them: run the one that this class names"
+    )
+    columns = ("NAME", "CONTROLLER", "PARAMETERS", "AGE")
+    docs = TRAFFIC_DOCS
+
+    def set_defaults(self, obj: networking.IngressClass) -> None:
+        if obj.spec.HasField("parameters") and not obj.spec.parameters.HasField("scope"):
+            obj.spec.parameters.scope = "Cluster"
+
+    def validate(self, found: Findings, obj: networking.IngressClass) -> None:
+        if len(obj.spec.controller) > _CONTROLLER_LENGTH_MAX:
+            found.too_long("spec.controller", _CONTROLLER_LENGTH_MAX)
+        found.check_required("spec.controller", obj.spec.controller, domain_path)
+        if not obj.spec.HasField("parameters"):
+            return
+        parameters, path = obj.spec.parameters, "spec.parameters"
+        validate_object_reference(found, parameters, path)
+        choice(found, f"{path}.scope", parameters.scope, ("Cluster", "Namespace"))
+        why = f"`parameters.scope` is set to '{parameters.scope}'"
+        if parameters.scope == "Namespace":
+            found.check_required(f"{path}.namespace", parameters.namespace, names.dns_label, why)
+        elif parameters.scope == "Cluster" and parameters.HasField("namespace"):
+            found.forbidden(f"{path}.namespace", why)
+
+    def validate_update(
+        self, found: Findings, new: networking.IngressClass, old: networking.IngressClass
+    ) -> None:
+        if new.spec.controller != old.spec.controller:
+            found.immutable("spec.controller", new.spec.controller)
+
+    def row(self, obj: networking.IngressClass, now_ns: int) -> list[str]:
+        given = obj.spec.parameters
+        kind = f"{given.kind}.{given.apiGroup}" if given.apiGroup else given.kind
+        parameters = f"{kind}/{given.name}" if obj.spec.HasField("parameters") else "<none>"
+        return [obj.metadata.name, obj.spec.controller, parameters, age(obj.metadata, now_ns)]
+
+
+STRATEGY = IngressClassStrategy()

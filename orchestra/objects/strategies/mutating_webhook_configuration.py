@@ -1,0 +1,19 @@
+"""MutatingWebhookConfiguration: servers that are asked to change objects before they are stored."""
+
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.strategies.validating_webhook_configuration import WebhooksStrategy
+from orchestra.objects.validation.webhooks import default_absent
+
+
+class MutatingWebhooksStrategy(WebhooksStrategy):
+    """A mutating webhook also says whether it is called twice."""
+
+    unheeded = "these webhooks are NOT CALLED: Orchestra only stores them, and they change no object"
+
+    def set_defaults(self, obj: ApiObject) -> None:
+        super().set_defaults(obj)
+        for hook in obj.webhooks:
+            default_absent(hook, "reinvocationPolicy", "Never")
+
+
+STRATEGY = MutatingWebhooksStrategy()

@@ -1,0 +1,109 @@
+"""NetworkPolicy: the connections that some pods may accept and open."""
+
+from collections.abc import Iterator
+from ipaddress import ip_network
+from typing import Any
+
+from orchestra.objects import intstr, names
+from orchestra.objects.docs.traffic import TRAFFIC_DOCS
+from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.labels import selector_text
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.addresses import cidr_problem
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
+from orchestra.objects.validation.rules import (
+    choice,
+    each,
+    optional_choice,
+    present,
+)
+from orchestra.pb import networking
+
+_DIRECTIONS = ("Ingress", "Egress")
+_SELECTORS = ("podSelector", "namespaceSelector")
+
+
+class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
+    """The rules of NetworkPolicies."""
+
+    unheeded = (
+        "this NetworkPolicy is NOT ENFORCED: Orchestra only stores it, and every connection is still allowed"
+    )
+    columns = ("NAME", "POD-SELECTOR", "AGE")
+    docs = TRAFFIC_DOCS
+
+    def set_defaults(self, obj: networking.NetworkPolicy) -> None:
+        spec = obj.spec
+        if not spec.policyTypes:
+            spec.policyTypes.extend(_DIRECTIONS if spec.egress else _DIRECTIONS[:1])
+        for _, rule, _ in _rules(spec):
+            for port in rule.ports:
+                if not port.HasField("protocol"):
+                    port.protocol = "TCP"
+
+    def validate(self, found: Findings, obj: networking.NetworkPolicy) -> None:
+        spec = obj.spec
+        validate_label_selector(found, spec.podSelector, "spec.podSelector")
+        for path, rule, peers in _rules(spec):
+            for at, port in each(f"{path}.ports", rule.ports):
+                _port(found, port, at)
+            for at, peer in each(f"{path}.{peers}", getattr(rule, peers)):
+                _peer(found, peer, at)
+        if len(spec.policyTypes) > len(_DIRECTIONS):
+            found.invalid(
+                "spec.policyTypes", list(spec.policyTypes), "may not specify more than two policyTypes"
+            )
+            return
+        for path, direction in each("spec.policyTypes", spec.policyTypes):
+            choice(found, path, direction, _DIRECTIONS)
+
+    def row(self, obj: networking.NetworkPolicy, now_ns: int) -> list[str]:
+        return [obj.metadata.name, selector_text(obj.spec.podSelector), age(obj.metadata, now_ns)]
+
+
+def _rules(spec: networking.NetworkPolicySpec) -> Iterator[tuple[str, Any, str]]:
+    """The rules of both directions, each with its path and the name of its list of peers."""
+    for field, peers in (("ingress", "from"), ("egress", "to")):
+        for path, rule in each(f"spec.{field}", getattr(spec, field)):
+            yield path, rule, peers
+
+
+def _port(found: Findings, port: networking.NetworkPolicyPort, path: str) -> None:
+    optional_choice(found, port, path, "protocol", PROTOCOLS)
+    first = intstr.value_of(port.port) if port.HasField("port") else None
+    if isinstance(first, str):
+        found.check(f"{path}.port", first, names.port_name)
+    elif first is not None:
+        validate_port_number(found, f"{path}.port", first)
+    if not port.HasField("endPort"):
+        return
+    if isinstance(first, int):
+        if port.endPort < first:
+            found.invalid(f"{path}.endPort", first, "must be greater than or equal to `port`")
+        validate_port_number(found, f"{path}.endPort", port.endPort)
+    else:
+        why = "not specified" if first is None else "non-numeric"
+        found.invalid(f"{path}.endPort", port.endPort, f"may not be specified when `port` is {why}")
+
+
+def _peer(found: Findings, peer: Any, path: str) -> None:
+    selectors = [field for field in _SELECTORS if peer.HasField(field)]
+    for field in selectors:
+        validate_label_selector(found, getattr(peer, field), f"{path}.{field}")
+    if not peer.HasField("ipBlock"):
+        present(found, path, selectors, "must specify a peer")
+        return
+    if selectors:
+        found.forbidden(path, "may not specify both ipBlock and another peer")
+    if found.check_required(f"{path}.ipBlock.cidr", peer.ipBlock.cidr, cidr_problem):
+        block = ip_network(peer.ipBlock.cidr, strict=False)
+        for at, text in each(f"{path}.ipBlock.except", getattr(peer.ipBlock, "except")):
+            if found.check(at, text, cidr_problem):
+                gap = ip_network(text, strict=False)
+                if gap.network_address not in block or gap.prefixlen <= block.prefixlen:
+                    found.invalid(at, text, "must be a strict subset of `cidr`")
+
+
+STRATEGY = NetworkPolicyStrategy()

@@ -1,0 +1,112 @@
+"""PriorityLevelConfiguration: a share of the requests that an API server works on at once."""
+
+import math
+from typing import Any
+
+from orchestra.objects.defaults import default_number
+from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
+from orchestra.objects.printers.ages import age
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.rules import choice, present, validate_condition_types
+from orchestra.pb import flowcontrol
+
+Level = flowcontrol.PriorityLevelConfiguration
+
+_QUEUING = {"queues": 64, "handSize": 8, "queueLengthLimit": 50}
+_QUEUES_MAX = 10**7
+# A flow's queues are dealt from one hash.
+_HASH_BITS = 60
+
+
+class PriorityLevelStrategy(Strategy[Level]):
+    """The rules of priority levels."""
+
+    unheeded = "Orchestra only stores PriorityLevelConfigurations: each caller has the masters' own limits"
+    columns = ("NAME", "TYPE", "NOMINALCONCURRENCYSHARES", "QUEUES", "HANDSIZE", "QUEUELENGTHLIMIT", "AGE")
+    docs = FLOW_CONTROL_DOCS
+
+    def set_defaults(self, obj: Level) -> None:
+        spec: Any = obj.spec
+        for field, shares in (("limited", 30), ("exempt", 0)):
+            if spec.HasField(field):
+                default_number(getattr(spec, field), "nominalConcurrencyShares", shares)
+                default_number(getattr(spec, field), "lendablePercent", 0)
+        response = spec.limited.limitResponse
+        if response.HasField("queuing"):
+            for field, value in _QUEUING.items():
+                setattr(response.queuing, field, getattr(response.queuing, field) or value)
+
+    def validate(self, found: Findings, obj: Level) -> None:
+        spec = obj.spec
+        if (obj.metadata.name == "exempt") != (spec.type == "Exempt"):
+            found.invalid("spec.type", spec.type, "must be 'Exempt' if and only if `name` is 'exempt'")
+        if not choice(found, "spec.type", spec.type, ("Exempt", "Limited")):
+            return
+        if spec.type == "Exempt":
+            if spec.HasField("limited"):
+                found.forbidden("spec.limited", "must be nil if the type is not Limited")
+            _share(found, spec.exempt, "spec.exempt")
+            return
+        if spec.HasField("exempt"):
+            found.forbidden("spec.exempt", "must be nil if the type is Limited")
+        if present(found, "spec.limited", spec.HasField("limited"), "must not be empty when type is Limited"):
+            _share(found, spec.limited, "spec.limited")
+            found.at_least("spec.limited.borrowingLimitPercent", spec.limited.borrowingLimitPercent, 0)
+            _response(found, spec.limited.limitResponse, "spec.limited.limitResponse")
+
+    def validate_status_update(self, found: Findings, new: Level, old: Level) -> None:
+        validate_condition_types(found, new.status.conditions)
+
+    def row(self, obj: Level, now_ns: int) -> list[str]:
+        limited = obj.spec.limited
+        response = limited.limitResponse
+        return [
+            obj.metadata.name,
+            obj.spec.type,
+            str(limited.nominalConcurrencyShares) if obj.spec.HasField("limited") else "<none>",
+            *(
+                str(getattr(response.queuing, field)) if response.HasField("queuing") else "<none>"
+                for field in _QUEUING
+            ),
+            age(obj.metadata, now_ns),
+        ]
+
+
+def _share(found: Findings, share: Any, path: str) -> None:
+    found.at_least(f"{path}.nominalConcurrencyShares", share.nominalConcurrencyShares, 0)
+    if not 0 <= share.lendablePercent <= 100:
+        found.invalid(
+            f"{path}.lendablePercent", share.lendablePercent, "must be between 0 and 100, inclusive"
+        )
+
+
+def _response(found: Findings, response: flowcontrol.LimitResponse, path: str) -> None:
+    if not choice(found, f"{path}.type", response.type, ("Queue", "Reject")):
+        return
+    path, queuing = f"{path}.queuing", response.queuing
+    if response.type == "Reject":
+        if response.HasField("queuing"):
+            found.forbidden(path, "must be nil if limited.limitResponse.type is not Queue")
+        return
+    if not present(
+        found, path, response.HasField("queuing"), "must not be empty if limited.limitResponse.type is Queue"
+    ):
+        return
+    for field in _QUEUING:
+        if getattr(queuing, field) <= 0:
+            found.invalid(f"{path}.{field}", getattr(queuing, field), "must be positive")
+    if queuing.queues > _QUEUES_MAX:
+        found.invalid(f"{path}.queues", queuing.queues, f"must not be greater than {_QUEUES_MAX}")
+    if queuing.handSize > queuing.queues:
+        found.invalid(
+            f"{path}.handSize", queuing.handSize, f"should not be greater than queues ({queuing.queues})"
+        )
+    elif queuing.handSize > 0 and math.log2(queuing.queues) * queuing.handSize > _HASH_BITS:
+        detail = (
+            f"is too large for {queuing.queues} queues: dealing a hand may take at most {_HASH_BITS} bits"
+        )
+        found.invalid(f"{path}.handSize", queuing.handSize, detail)
+
+
+STRATEGY = PriorityLevelStrategy()

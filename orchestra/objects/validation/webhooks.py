@@ -1,0 +1,202 @@
+"""Rules of webhooks, and of what selects the writes that a webhook or an admission policy sees.
+
+Expressions in CEL are only checked for being there.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+from urllib.parse import urlsplit
+
+from orchestra.objects import names
+from orchestra.objects.defaults import default_number
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import validate_label_selector
+from orchestra.objects.validation.rules import choice, each, optional_choice, present, wildcard_alone
+from orchestra.pb import admissionregistration as admission
+
+FAILURE_POLICIES = ("Fail", "Ignore")
+_SELECTORS = ("namespaceSelector", "objectSelector")
+_REVIEW_VERSIONS = ("v1", "v1beta1")
+_CONDITIONS_MAX = 64
+_URL_FORM = "; desired format: https://host[/path]"
+
+
+def default_absent(message: Any, field: str, value: str) -> None:
+    """Sets a text that is absent. An empty one stays, and is invalid."""
+    if not message.HasField(field):
+        setattr(message, field, value)
+
+
+def set_match_defaults(match: Any, rules: Iterable[admission.RuleWithOperations]) -> None:
+    """The defaults of a webhook or of MatchResources, which select writes alike."""
+    default_absent(match, "matchPolicy", "Equivalent")
+    for field in _SELECTORS:
+        getattr(match, field).SetInParent()
+    for rule in rules:
+        default_absent(rule.rule, "scope", "*")
+
+
+def set_resources_defaults(match: admission.MatchResources) -> None:
+    """The defaults of what a policy or its binding matches."""
+    named = (*match.resourceRules, *match.excludeResourceRules)
+    set_match_defaults(match, (rule.ruleWithOperations for rule in named))
+
+
+def set_client_defaults(client: Any) -> None:
+    """The defaults of a message that may name a Service."""
+    if client.HasField("service"):
+        default_number(client.service, "port", 443)
+
+
+def validate_webhook(found: Findings, hook: Any, path: str) -> None:
+    """Checks a mutating or a validating webhook."""
+    name_path = f"{path}.name"
+    if found.check_required(name_path, hook.name, names.dns_subdomain) and hook.name.count(".") < 2:
+        found.invalid(
+            name_path, hook.name, "should be a domain with at least three segments separated by dots"
+        )
+    for rule_path, rule in each(f"{path}.rules", hook.rules):
+        _rule(found, rule, rule_path)
+    optional_choice(found, hook, path, "failurePolicy", FAILURE_POLICIES)
+    _match(found, hook, path)
+    if hook.HasField("sideEffects"):
+        choice(found, f"{path}.sideEffects", hook.sideEffects, ("None", "NoneOnDryRun"))
+    else:
+        found.required(f"{path}.sideEffects", "must specify one of None, NoneOnDryRun")
+    if not 1 <= hook.timeoutSeconds <= 30:
+        detail = "the timeout value must be between 1 and 30 seconds"
+        found.invalid(f"{path}.timeoutSeconds", hook.timeoutSeconds, detail)
+    if isinstance(hook, admission.MutatingWebhook):
+        optional_choice(found, hook, path, "reinvocationPolicy", ("IfNeeded", "Never"))
+    validate_client(found, hook.clientConfig, f"{path}.clientConfig")
+    validate_match_conditions(found, hook.matchConditions, f"{path}.matchConditions")
+    validate_review_versions(found, hook.admissionReviewVersions, f"{path}.admissionReviewVersions")
+
+
+def validate_review_versions(found: Findings, versions: Sequence[str], path: str) -> None:
+    """Checks the versions of the reviews that a webhook reads."""
+    known = ", ".join(_REVIEW_VERSIONS)
+    if not present(found, path, versions, f"must specify one of {known}"):
+        return
+    seen = set[str]()
+    for item_path, version in each(path, versions):
+        if version in seen:
+            found.invalid(item_path, version, "duplicate version")
+        else:
+            found.check(item_path, version, names.dns_1035_label)
+        seen.add(version)
+    if seen.isdisjoint(_REVIEW_VERSIONS):
+        found.invalid(path, list(versions), f"must include at least one of {known}")
+
+
+def validate_client(found: Findings, client: Any, path: str) -> None:
+    """Checks how a webhook is reached."""
+    if client.HasField("url") == client.HasField("service"):
+        found.required(path, "exactly one of url or service is required")
+    elif client.HasField("url"):
+        _url(found, client.url, f"{path}.url")
+    else:
+        validate_service(found, client.service, f"{path}.service")
+        _service_path(found, client.service.path, f"{path}.service.path")
+
+
+def validate_service(found: Findings, service: Any, path: str) -> None:
+    """Checks a reference to a port of a Service."""
+    present(found, f"{path}.namespace", service.namespace)
+    present(found, f"{path}.name", service.name)
+    if problem := names.port_number(service.port):
+        found.invalid(f"{path}.port", service.port, f"port is not valid: {problem}")
+
+
+def _url(found: Findings, text: str, path: str) -> None:
+    try:
+        url = urlsplit(text)
+    except ValueError as problem:
+        found.required(path, f"url must be a valid URL: {problem}{_URL_FORM}")
+        return
+    if url.scheme != "https":
+        found.invalid(path, url.scheme, f"'https' is the only allowed URL scheme{_URL_FORM}")
+    if not url.netloc:
+        found.invalid(path, "", f"host must be specified{_URL_FORM}")
+    elif any(character <= " " for character in url.netloc):
+        found.required(path, f"url must be a valid URL: the host has a space{_URL_FORM}")
+    if url.username is not None:
+        found.invalid(path, url.username, "user information is not permitted in the URL")
+    if url.fragment:
+        found.invalid(path, url.fragment, "fragments are not permitted in the URL")
+    if url.query:
+        found.invalid(path, url.query, "query parameters are not permitted in the URL")
+
+
+def _service_path(found: Findings, text: str, path: str) -> None:
+    if text in ("", "/"):
+        return
+    if not text.startswith("/"):
+        found.invalid(path, text, "must start with a '/'")
+    for index, segment in enumerate(text[1:].removesuffix("/").split("/")):
+        if not segment:
+            found.invalid(path, text, f"segment[{index}] may not be empty")
+        elif problem := names.dns_subdomain(segment):
+            found.invalid(path, text, f"segment[{index}]: {problem}")
+
+
+def validate_match_conditions(
+    found: Findings, conditions: Sequence[admission.MatchCondition], path: str
+) -> None:
+    """Checks the conditions of a webhook or a policy."""
+    if len(conditions) > _CONDITIONS_MAX:
+        found.too_many(path, len(conditions), _CONDITIONS_MAX)
+    seen = set[str]()
+    for item_path, condition in each(path, conditions):
+        present(found, f"{item_path}.expression", condition.expression.strip())
+        if found.check_required(f"{item_path}.name", condition.name, names.qualified_name):
+            found.unique(f"{item_path}.name", condition.name, seen)
+
+
+def validate_match_resources(found: Findings, match: admission.MatchResources, path: str) -> None:
+    """Checks what a policy or its binding matches."""
+    _match(found, match, path)
+    for field in ("resourceRules", "excludeResourceRules"):
+        for rule_path, rule in each(f"{path}.{field}", getattr(match, field)):
+            seen = set[str]()
+            for name_path, name in each(f"{rule_path}.resourceNames", rule.resourceNames):
+                found.check(name_path, name, names.path_segment)
+                found.unique(name_path, name, seen)
+            _rule(found, rule.ruleWithOperations, rule_path)
+
+
+def _match(found: Findings, match: Any, path: str) -> None:
+    optional_choice(found, match, path, "matchPolicy", ("Equivalent", "Exact"))
+    for field in _SELECTORS:
+        validate_label_selector(found, getattr(match, field), f"{path}.{field}")
+
+
+def _rule(found: Findings, rule: admission.RuleWithOperations, path: str) -> None:
+    wildcard_alone(found, f"{path}.operations", rule.operations, "operations")
+    for item_path, operation in each(f"{path}.operations", rule.operations):
+        choice(found, item_path, operation, ("*", "CONNECT", "CREATE", "DELETE", "UPDATE"))
+    wildcard_alone(found, f"{path}.apiGroups", rule.rule.apiGroups, "API groups")
+    wildcard_alone(found, f"{path}.apiVersions", rule.rule.apiVersions, "API versions")
+    for item_path, version in each(f"{path}.apiVersions", rule.rule.apiVersions):
+        present(found, item_path, version)
+    _resources(found, rule.rule.resources, f"{path}.resources")
+    optional_choice(found, rule.rule, path, "scope", ("*", "Cluster", "Namespaced"))
+
+
+def _resources(found: Findings, resources: Sequence[str], path: str) -> None:
+    present(found, path, resources)
+    earlier = set[str]()
+    for item_path, text in each(path, resources):
+        resource, slash, part = text.partition("/")
+        if present(found, item_path, text) and slash:
+            for wider in (f"{resource}/*", f"*/{part}"):
+                if wider in earlier:
+                    found.invalid(item_path, text, f"if '{wider}' is present, must not specify {text}")
+        earlier.add(text)
+    if "*/*" in earlier and len(resources) > 1:
+        found.invalid(path, list(resources), "if '*/*' is present, must not specify other resources")
+    # Kubernetes looks only at the last name without a subresource, and manifests rely on that.
+    whole = [text for text in resources if text and "/" not in text]
+    if "*" in earlier and whole[-1] != "*":
+        detail = "if '*' is present, must not specify other resources without subresources"
+        found.invalid(path, list(resources), detail)

@@ -1,0 +1,97 @@
+"""events.k8s.io/v1: the core group's Events, with other names for some fields and stricter rules."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from orchestra.base.errors import Violation
+from orchestra.objects import names
+from orchestra.objects.codec.zeros import same
+from orchestra.objects.docs.events import EVENT_DOCS
+from orchestra.objects.field_selectors import FieldRequirement, parse_field_selector
+from orchestra.objects.kinds.resources import View
+from orchestra.objects.times import is_unset
+from orchestra.objects.validation.findings import Findings
+from orchestra.pb import core, events
+
+# The view's fields that have another name in the store.
+_STORED: Final = {
+    "regarding": "involvedObject",
+    "note": "message",
+    "reportingController": "reportingComponent",
+    "deprecatedSource": "source",
+    "deprecatedFirstTimestamp": "firstTimestamp",
+    "deprecatedLastTimestamp": "lastTimestamp",
+    "deprecatedCount": "count",
+}
+_SERVED: Final = {stored: served for served, stored in _STORED.items()}
+_CHANGEABLE: Final = ("metadata", "series")
+
+
+class EventsView(View):
+    """An event that was written through this view only ever gets a longer series."""
+
+    message = events.Event
+    docs = EVENT_DOCS
+
+    def from_stored(self, obj: core.Event) -> events.Event:
+        return events.Event(**_renamed(obj, _SERVED))
+
+    def to_stored(self, obj: events.Event) -> core.Event:
+        return core.Event(**_renamed(obj, _STORED))
+
+    def stored_selector(self, text: str) -> str:
+        requirements = []
+        for one in parse_field_selector(text, events.Event).requirements:
+            first, dot, rest = one.path.partition(".")
+            path = _STORED.get(first, first) + dot + rest
+            requirements.append(FieldRequirement(path, one.value, one.negated))
+        return ",".join(map(str, requirements))
+
+    def violations(self, new: core.Event, old: core.Event | None) -> list[Violation]:
+        found = Findings()
+        if new.HasField("series") and (old is None or not same(new.series, old.series)):
+            if new.series.count < 2:
+                found.invalid("series.count", "", "should be at least 2")
+            if is_unset(new.series.lastObservedTime):
+                found.required("series.lastObservedTime")
+        if old is None:
+            _validate_new(found, new)
+        else:
+            for field in core.Event.DESCRIPTOR.fields_by_name:
+                if field not in _CHANGEABLE and not same(_only(new, field), _only(old, field)):
+                    found.immutable(
+                        _SERVED[field] if field == "reportingComponent" else field, getattr(new, field)
+                    )
+        return found.violations
+
+
+def _renamed(obj: Any, renames: Mapping[str, str]) -> dict[str, Any]:
+    fields = {renames.get(field.name, field.name): value for field, value in obj.ListFields()}
+    if "series" in fields:
+        # Each group has a message of its own for it.
+        fields["series"] = {field.name: value for field, value in obj.series.ListFields()}
+    return fields
+
+
+def _only(event: Any, field: str) -> core.Event:
+    return core.Event(**{field: getattr(event, field)}) if event.HasField(field) else core.Event()
+
+
+def _validate_new(found: Findings, event: core.Event) -> None:
+    if event.metadata.name:
+        found.check("metadata.name", event.metadata.name, names.dns_subdomain)
+    if is_unset(event.eventTime):
+        found.required("eventTime")
+    if event.type not in ("Normal", "Warning"):
+        found.invalid("type", "", f"has invalid value: {event.type[:64]}")
+    for field, is_set in (
+        ("firstTimestamp", not is_unset(event.firstTimestamp)),
+        ("lastTimestamp", not is_unset(event.lastTimestamp)),
+        ("count", event.count),
+        ("source", event.source.component or event.source.host),
+    ):
+        if is_set:
+            found.invalid(field, "", "needs to be unset")
+
+
+VIEW = EventsView()

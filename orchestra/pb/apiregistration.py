@@ -1,0 +1,3 @@
+"""apiregistration.k8s.io/v1 messages."""
+
+from orchestra.pb.apiregistration_v1_pb2 import *
