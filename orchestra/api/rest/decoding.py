@@ -1,13 +1,12 @@
 """Turns the body of a request into an object, from JSON, YAML or Kubernetes' protobuf. Pure."""
 
-import json
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
 from orchestra.api.rest.formats import JSON, MAGIC, PROTOBUF, YAML, Type
 from orchestra.api.rest.status import UnsupportedMediaType
-from orchestra.base.errors import BadRequest, TooLarge
+from orchestra.base.errors import BadRequest
 from orchestra.objects.codec import decode, render_path
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.wire import from_wire
@@ -15,20 +14,11 @@ from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership.recording import with_visible_reset
 from orchestra.objects.syntax.documents import read_value
-from orchestra.objects.syntax.tree import Unreadable
+from orchestra.objects.syntax.json_values import NotJson, load_json
+from orchestra.objects.syntax.tree import TreePath, Unreadable
 from orchestra.pb.rest_v1_pb2 import Unknown
 
-# Definitions of custom resources, the deepest objects in use, have about 40 levels.
-DEPTH_MAX: Final = 100
-VALUES_MAX: Final = 250_000
 _REMARKS_MAX: Final = 100
-_BOM: Final = b"\xef\xbb\xbf"
-
-
-class _Repeating(dict[str, Any]):
-    """A JSON object in which some keys stood more than once. The last value counts."""
-
-    repeated: list[str]
 
 
 def media_type(header: str) -> str:
@@ -38,68 +28,23 @@ def media_type(header: str) -> str:
 
 def read_tree(media: str, body: bytes) -> tuple[Any, list[str]]:
     """Parses JSON or YAML. Returns the value, and a remark for each repeated key. Raises: BadRequest."""
-    if media != JSON and body.lstrip()[:1] != b"{":
-        return _read_yaml(body)
-    try:
-        return _read_json(body.removeprefix(_BOM))
-    except RecursionError:
-        raise _too_deep() from None
-    except ValueError as error:
-        if media != JSON:
+    value, repeated = _parsed(media, body)
+    return value, [f'duplicate field "{render_path(path)}"' for path in repeated]
+
+
+def _parsed(media: str, body: bytes) -> tuple[Any, list[TreePath]]:
+    if media == JSON or body.lstrip()[:1] == b"{":
+        try:
+            return load_json(body, "the request's body")
+        except NotJson:
             # YAML has braces too.
-            return _read_yaml(body)
-        raise BadRequest(f"the request's body is not JSON: {error}") from None
-
-
-def _read_yaml(body: bytes) -> tuple[Any, list[str]]:
+            if media == JSON:
+                raise
+    repeated: list[TreePath] = []
     try:
-        return read_value(body), []
+        return read_value(body, repeated), repeated
     except Unreadable as error:
         raise BadRequest(f"error decoding YAML: line {error.line}: {error}") from None
-
-
-def _read_json(body: bytes) -> tuple[Any, list[str]]:
-    repeats = False
-
-    def mapping(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-        nonlocal repeats
-        if len(made := dict(pairs)) == len(pairs):
-            return made
-        repeats, marked = True, _Repeating(made)
-        marked.repeated = [key for key, _ in pairs if made.pop(key, marked) is marked]
-        return marked
-
-    # As Go does, it replaces what is not UTF-8.
-    value = json.loads(body.decode(errors="replace"), object_pairs_hook=mapping, parse_constant=_no_constant)
-    is_small = body.count(b"{") + body.count(b"[") <= DEPTH_MAX and len(body) <= VALUES_MAX
-    return value, [] if is_small and not repeats else _walk(value)
-
-
-def _no_constant(word: str) -> None:
-    raise ValueError(f"{word} is no value of JSON")
-
-
-def _walk(root: Any) -> list[str]:
-    """Checks the depth and the size of a value, and returns a remark for each repeated key."""
-    remarks: list[str] = []
-    pending: list[tuple[Any, tuple[Any, ...]]] = [(root, ())] if isinstance(root, dict | list) else []
-    count = 0
-    while pending:
-        value, path = pending.pop()
-        if len(path) >= DEPTH_MAX:
-            raise _too_deep()
-        if (count := count + len(value)) > VALUES_MAX:
-            raise TooLarge(f"Request entity too large: the body has more than {VALUES_MAX} values")
-        if isinstance(value, _Repeating):
-            keys = value.repeated[: _REMARKS_MAX - len(remarks)]
-            remarks += (f'duplicate field "{render_path((*path, key))}"' for key in keys)
-        children = value.items() if isinstance(value, dict) else enumerate(value)
-        pending += ((child, (*path, step)) for step, child in children if isinstance(child, dict | list))
-    return remarks
-
-
-def _too_deep() -> BadRequest:
-    return BadRequest(f"the request's body is nested more than {DEPTH_MAX} levels deep")
 
 
 def decode_object(media: str, body: bytes, type_: Type) -> tuple[ApiObject, list[str]]:

@@ -10,9 +10,9 @@ from orchestra.aio.rpc.web import Reply
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call, Route
 from orchestra.api.rest.routes import Routes
+from orchestra.api.rest.showing import small_table
 from orchestra.api.rest.status import no_such_path
 from orchestra.base.errors import not_found
-from orchestra.objects.codec import to_json
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import ComponentCondition, ComponentStatus
 
@@ -110,26 +110,9 @@ class _Health:
             for each in ([name] if name else _COMPONENTS)
         ]
         if form.as_kind:
-            columns = [
-                {
-                    "name": header,
-                    "type": "string",
-                    "format": "name" * (header == "Name"),
-                    "description": "",
-                    "priority": 0,
-                }
-                for header in ("Name", "Status", "Message", "Error")
-            ]
             cells = ["Unhealthy", "", problem] if problem else ["Healthy", "ok", ""]
-            rows = [
-                {
-                    "cells": [each.metadata.name, *cells],
-                    "object": {"kind": "ComponentStatus", "apiVersion": "v1", **to_json(each)},
-                }
-                for each in found
-            ]
-            table = {"kind": form.as_kind, "apiVersion": form.as_version, "metadata": {}}
-            return call.document({**table, "columnDefinitions": columns, "rows": rows}, form)
+            rows = [(each, [each.metadata.name, *cells]) for each in found]
+            return small_table(call, form, ("Name", "Status", "Message", "Error"), rows)
         if name:
             return call.reply(found[0])
         items = [each.SerializeToString() for each in found]

@@ -4,10 +4,12 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from google.protobuf.message import Message
+
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call
-from orchestra.api.rest.formats import METADATA, METADATA_LIST, TABLE, Type
+from orchestra.api.rest.formats import METADATA, METADATA_LIST, TABLE, Format, Type
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
 from orchestra.objects.codec import to_json
@@ -17,6 +19,29 @@ from orchestra.pb import meta
 from orchestra.store.objects.encoding import public
 
 _INCLUDED: Final = ("Metadata", "Object", "None")
+
+
+def small_table(
+    call: Call, form: Format, headers: Sequence[str], rows: Iterable[tuple[Message, Sequence[Any]]]
+) -> Reply:
+    """Returns a Table for a kind that is not stored. Each row is an object and its cells."""
+    listed = [
+        {"cells": row, "object": json.loads(formats.typed_json(call.route.type, obj.SerializeToString()))}
+        for obj, row in rows
+    ]
+    cells_of_first = listed[0]["cells"] if listed else headers
+    columns = [
+        {
+            "name": header,
+            "type": "integer" if isinstance(cell, int) else "string",
+            "format": "name" if header == "Name" else "",
+            "description": "",
+            "priority": 0,
+        }
+        for header, cell in zip(headers, cells_of_first, strict=True)
+    ]
+    head = {"kind": TABLE, "apiVersion": form.as_version, "metadata": {}}
+    return call.document({**head, "columnDefinitions": columns, "rows": listed}, form)
 
 
 class Showing:

@@ -1,6 +1,7 @@
 """Errors as Kubernetes' Status objects, with their HTTP codes. Pure."""
 
 import math
+from collections.abc import Mapping
 from typing import Final
 
 from orchestra.base.errors import (
@@ -9,6 +10,7 @@ from orchestra.base.errors import (
     Expired,
     Invalid,
     NotFound,
+    PreconditionFailed,
     TooLarge,
     Violation,
     invalid,
@@ -33,8 +35,6 @@ _CODES: Final = {
     "ServiceUnavailable": 503,
     "Timeout": 504,
 }
-# Kubernetes has no reason of its own for these.
-_REASONS: Final = {"PreconditionFailed": "Conflict"}
 _CAUSES_MAX: Final = 200
 _TEXT_CHARS_MAX: Final = 64 << 10
 
@@ -42,13 +42,18 @@ _TEXT_CHARS_MAX: Final = 64 << 10
 class NotAcceptable(BadRequest):
     """The response exists in none of the forms that the client accepts."""
 
-    reason = "NotAcceptable"
-
 
 class UnsupportedMediaType(BadRequest):
     """The request's body is of a type that this path does not take."""
 
-    reason = "UnsupportedMediaType"
+
+# These have another reason over REST than over gRPC.
+_REASONS: Final[Mapping[type[ApiError], str]] = {
+    PreconditionFailed: "Conflict",
+    TooLarge: "RequestEntityTooLarge",
+    NotAcceptable: "NotAcceptable",
+    UnsupportedMediaType: "UnsupportedMediaType",
+}
 
 
 def no_such_path() -> NotFound:
@@ -63,9 +68,7 @@ def invalid_options(kind: str, field: str, message: str, reason: str) -> Invalid
 
 def failure(error: ApiError, group: str = "") -> Status:
     """Returns the Status of an error. `group` is that of the request's path, for an error that names none."""
-    reason = (
-        "RequestEntityTooLarge" if isinstance(error, TooLarge) else _REASONS.get(error.reason, error.reason)
-    )
+    reason = _REASONS.get(type(error), error.reason)
     status = Status(
         status="Failure", message=_text(error.message), reason=reason, code=_CODES.get(reason, 500)
     )

@@ -6,13 +6,14 @@ from orchestra.aio.rpc.web import Reply
 from orchestra.api.requests.objects import shown_after_delete
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.decoding import read_tree, unsupported
-from orchestra.api.rest.formats import STATUS
+from orchestra.api.rest.formats import STATUS, TABLE
 from orchestra.api.rest.options import check_delete_options, delete_options, is_dry_run, write_options
 from orchestra.api.rest.reading import selection
-from orchestra.api.rest.showing import Showing
+from orchestra.api.rest.showing import Showing, small_table
 from orchestra.api.rest.status import invalid_options, success
 from orchestra.base.errors import BadRequest, Violation, invalid
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.printers.ages import age
 from orchestra.pb import meta
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectStore
@@ -132,8 +133,17 @@ class Writing:
 
     async def get_scale(self, call: Call) -> Reply:
         """Answers with an object's Scale."""
-        target = call.target
-        return call.reply(await self._objects.scale(call.resource.stored, target.namespace, target.name))
+        form, target = call.format(TABLE), call.target
+        scale = await self._objects.scale(call.resource.stored, target.namespace, target.name)
+        if not form.as_kind:
+            return call.reply(scale, form=form)
+        cells = [
+            target.name,
+            scale.spec.replicas,
+            scale.status.replicas,
+            age(scale.metadata, self._objects.clock.wall_ns()),
+        ]
+        return small_table(call, form, ("Name", "Desired", "Available", "Age"), [(scale, cells)])
 
     async def update_scale(self, call: Call) -> Reply:
         """Sets an object's replicas from a Scale."""

@@ -1,32 +1,27 @@
 """Copies and compares JSON values, and limits their size."""
 
-import json
-from collections.abc import Callable, Hashable
-from typing import Any, Final, NoReturn
+from collections.abc import Hashable
+from typing import Any, Final
 
 from orchestra.base.errors import BadRequest, TooLarge
+from orchestra.objects.syntax.json_values import load_json
+from orchestra.objects.syntax.tree import TreePath
 
 PATCH_BYTES_MAX: Final = 3 * 1024 * 1024
 DEPTH_MAX: Final = 64
 
 
-def load_patch(data: bytes, gather: Callable[[list[tuple[str, Any]]], Any] | None = None) -> Any:
-    """Parses a patch. `gather` makes each of its objects from their keys and values.
+def load_patch(data: bytes, repeated: list[TreePath] | None = None) -> Any:
+    """Parses a patch, and adds the paths of the keys that it repeats to `repeated`.
 
-    Raises: BadRequest if it is not JSON. Bound: PATCH_BYTES_MAX, DEPTH_MAX.
+    Raises: BadRequest if it is not JSON. Bound: PATCH_BYTES_MAX, and the limits of `load_json`.
     """
     if len(data) > PATCH_BYTES_MAX:
         raise TooLarge(f"the patch has {len(data)} bytes; at most {PATCH_BYTES_MAX} are accepted")
-    try:
-        patch = json.loads(data, parse_constant=_no_constant, object_pairs_hook=gather)
-    except (ValueError, RecursionError) as problem:
-        raise BadRequest(f"the patch is not JSON: {problem}") from None
-    check_size(patch)
+    patch, paths = load_json(data, "the patch")
+    if repeated is not None:
+        repeated += paths
     return patch
-
-
-def _no_constant(word: str) -> NoReturn:
-    raise ValueError(f"{word} is not a JSON number")
 
 
 def check_size(patch: Any) -> None:

@@ -1,9 +1,7 @@
 """Applies patches and client-side apply to objects, on their JSON form. Pure."""
 
 import json
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from orchestra.base.errors import BadRequest, Violation, invalid
@@ -42,12 +40,6 @@ REMARKS_MAX = 100
 _SCALE = ("autoscaling/v1", "Scale")
 
 
-class _Repeating(dict[str, Any]):
-    """A JSON object in which keys occur twice. The last value counts."""
-
-    keys_repeated: list[str]
-
-
 def parse_patch(patch: bytes) -> Any:
     """The patch as JSON. Raises: BadRequest."""
     return read_patch(patch, "")[0]
@@ -55,35 +47,17 @@ def parse_patch(patch: bytes) -> Any:
 
 def read_patch(patch: bytes, patch_type: str) -> tuple[Any, list[str]]:
     """The patch as JSON, and a remark on each field that it repeats. Raises: BadRequest."""
-    repeats = False
-
-    def gather(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-        nonlocal repeats
-        if len(made := dict(pairs)) == len(pairs):
-            return made
-        repeats, marked = True, _Repeating(made)
-        marked.keys_repeated = [key for key, count in Counter(key for key, _ in pairs).items() if count > 1]
-        return marked
-
-    body = load_patch(patch, gather)
+    paths: list[Path] = []
+    body = load_patch(patch, paths)
     try:
-        if b"\\u" in patch or b"\xed" in patch:
+        if b"\\u" in patch:
             # A lone surrogate has no UTF-8 form: it can neither be stored nor sent in an error.
             json.dumps(body, ensure_ascii=False).encode()
     except UnicodeEncodeError as error:
         raise BadRequest("the patch is not JSON: it has half of a surrogate pair in a string") from error
-    paths = islice(_repeated(body, ()), REMARKS_MAX) if repeats else ()
     return body, [
         f'{"json patch " * (patch_type == "json")}duplicate field "{render_path(each)}"' for each in paths
     ]
-
-
-def _repeated(value: Any, path: Path) -> Iterator[Path]:
-    if isinstance(value, _Repeating):
-        yield from ((*path, key) for key in value.keys_repeated)
-    if isinstance(value, dict | list):
-        for step, inner in value.items() if isinstance(value, dict) else enumerate(value):
-            yield from _repeated(inner, (*path, step))
 
 
 def patched(

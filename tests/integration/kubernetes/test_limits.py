@@ -8,8 +8,8 @@ import aiohttp
 import pytest
 
 from orchestra.api.rest.bodies import BODY_BYTES_MAX
-from orchestra.api.rest.decoding import VALUES_MAX
 from orchestra.objects.kinds import CONFIG_MAP
+from orchestra.objects.syntax.tree import VALUES_MAX
 from orchestra.pb import core, meta
 from tests.integration.access.secure_master import secure_master
 from tests.integration.kubernetes.kubectl import Kubectl
@@ -72,6 +72,8 @@ async def test_both_versions_of_http_carry_rest_the_registry_and_refusals(admin)
             status, answer = await curl(admin, post, body)
             assert (status, words in answer) == (f"{version} {code}", True), answer[:500]
             assert (code == 201) == ('warning: 299 - "unknown field \\"dta\\""' in answer.lower())
+        for header, code in (("accept:text/html", 406), ("content-type:text/plain", 415)):
+            assert (await curl(admin, f"{flag} -H {header} -d a {admin.url}{MAPS}"))[0] == f"{version} {code}"
         status, listed = await curl(admin, f"{flag} {admin.url}{MAPS}")
         assert json.loads(listed)["items"][0]["data"] == large["data"]
 

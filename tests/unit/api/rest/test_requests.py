@@ -141,6 +141,7 @@ async def test_an_error_names_its_object_and_its_causes(rest):
     ("body", "media"),
     [
         (b"metadata:\n  name: a\ndata: {k: v}\n", "application/yaml"),
+        (b"metadata:\n  name: a\ndata: {k: first, k: v}\n", "application/yaml"),
         (b"{metadata: {name: a}, data: {k: v}}", "application/yaml"),
         (b'\xef\xbb\xbf{"metadata":{"name":"a","creationTimestamp":null},"data":{"k":"v"}}', ""),
         (b'{"metadata":{"name":"a"},"data":{"k":"v"},"unknown":1}', "Application/JSON; charset=utf-8"),
@@ -215,6 +216,8 @@ async def test_a_patch_of_the_scale_answers_with_the_scale(rest):
     await rest.objects.create(deployment("web"))
     scale = (await rest.ask("PATCH", f"{WEB}/scale", {"spec": {"replicas": 4}}, **MERGE)).json
     assert (scale["apiVersion"], scale["kind"], scale["spec"]) == ("autoscaling/v1", "Scale", {"replicas": 4})
+    table = await rest.ask("GET", f"{WEB}/scale", accept="application/json;as=Table;g=meta.k8s.io;v=v1")
+    assert table.json["rows"][0]["cells"] == ["web", 4, 0, "0s"]
 
 
 async def test_both_forms_of_discovery_list_the_same_resources(rest):
