@@ -10,6 +10,7 @@ from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.http2.hpack import encode
 from orchestra.aio.http2.stream import Stream
 from orchestra.aio.rpc.http2.link import WRITE_BYTES, Link, peer_of
+from orchestra.aio.rpc.http2.plain import UnreadBody
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.web import CLOSE, Headers, Reply, Request, Web
 from orchestra.base.log import get_logger
@@ -104,10 +105,12 @@ class WebCall(Request):
             sender.send_headers(stream, block, end=not has_body)
             if has_body:
                 sender.send_data(stream, body, end=True)
-        if not stream.remote_ended:
-            # The client need not send the rest. Source: RFC 9113 §8.1.
-            sender.reset_when_sent(stream, ErrorCode.NO_ERROR)
+        unread = len(self._parts)
         self._close()
+        if not stream.remote_ended:
+            sender.keep(stream, 0)
+            stream.owner = rest = UnreadBody(sender, stream)
+            rest.drop(unread)
 
     def _block(self, status: int, headers: Headers) -> bytes:
         if CLOSE in headers:
