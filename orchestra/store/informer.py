@@ -87,6 +87,26 @@ class _Index:
             self.objects.setdefault(value, {})[key] = new
 
 
+class _SparseIndex(_Index):
+    """An index by something in the spec that few objects have. The others are asked once for each spec."""
+
+    __slots__ = ("_keys",)
+
+    def __init__(self, name: str, by: IndexBy) -> None:
+        super().__init__(name, by)
+        self._keys: set[Key] = set()
+
+    def change(self, key: Key, old: ApiObject | None, new: ApiObject | None) -> None:
+        if key in self._keys:
+            super().change(key, old, new)
+            if not self._values(new):
+                self._keys.discard(key)
+        elif new is not None and (old is None or old.spec != new.spec):
+            for value in self._values(new):
+                self._keys.add(key)
+                self.objects.setdefault(value, {})[key] = new
+
+
 @dataclass(frozen=True, slots=True)
 class InformerStatus:
     """An informer's state. lists: full lists read. errors: handlers and index functions that raised."""
@@ -152,9 +172,12 @@ class Informer:
         """The objects with a value in an index: BY_OWNER, BY_CONTROLLER, BY_NODE or one added."""
         return list(self._indexes[index].objects.get(value, {}).values())
 
-    def add_index(self, name: str, by: IndexBy) -> None:
-        """Adds an index by the values that `by`, a pure function, returns for each object."""
-        index = _Index(name, by)
+    def add_index(self, name: str, by: IndexBy, *, sparse: bool = False) -> None:
+        """Adds an index by the values that `by`, a pure function, returns for each object.
+
+        sparse: most objects have no values, and get none while their spec stays the same.
+        """
+        index = (_SparseIndex if sparse else _Index)(name, by)
         for key, obj in self._cache.items():
             index.change(key, None, obj)
         self._indexes[name] = index

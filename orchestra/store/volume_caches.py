@@ -21,7 +21,7 @@ class VolumeCaches:
         self.volumes = informers.of(PERSISTENT_VOLUME)
         self.classes = informers.of(STORAGE_CLASS)
         self.informers = (self.pods, self.claims, self.volumes, self.classes)
-        self.pods.add_index(_BY_CLAIM, matching.claim_keys)
+        self.pods.add_index(_BY_CLAIM, matching.claim_keys, sparse=True)
         self.volumes.add_index(_BY_CLAIM, lambda volume: [matching.reservation_key(volume)])
         self.claims.add_index(_BY_VOLUME, lambda claim: [claim.spec.volumeName or matching.UNBOUND])
 

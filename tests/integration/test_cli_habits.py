@@ -179,7 +179,7 @@ async def test_chart_with_unsupported_kinds(shell: Shell) -> None:
     assert await shell(f"replace -f {path}") == (1, "configmap/web replaced\npod/web replaced\n", warned)
     assert await shell(f"get -f {path} -o name") == (1, "configmap/web\npod/web\n", absent)
     code, out, err = await shell(f"describe -f {path}")
-    assert (code, out.count("Name:  "), err) == (1, 2, absent)
+    assert (code, f"\n{out}".count("\nName:  "), err) == (1, 2, absent)
     deleted = 'configmap "web" deleted\npod "web" deleted\n'
     assert await shell(f"delete -f {path} --now --wait=false") == (
         1, deleted, absent

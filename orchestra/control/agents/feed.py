@@ -54,7 +54,7 @@ class Feed:
         self._selections = Selections()
         self._slices = informers.of(ENDPOINT_SLICE)
         self._slices.add_index(_BY_STOPPING, _stopping)
-        self.pods.add_index(_BY_CONFIG, _config_keys)
+        self.pods.add_index(_BY_CONFIG, _config_keys, sparse=True)
         # ConfigMaps and Secrets, by the kind's singular name.
         self._configs = {kind.singular: informers.of(kind) for kind in (CONFIG_MAP, SECRET)}
         self._bundles = TrustBundles(informers)

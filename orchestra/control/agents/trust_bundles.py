@@ -33,7 +33,7 @@ class TrustBundles:
         self.informer = informers.of(CLUSTER_TRUST_BUNDLE)
         self.informer.add_index(_BY_SIGNER, lambda bundle: (bundle.spec.signerName,))
         self._pods = informers.of(POD)
-        self._pods.add_index(_BY_BUNDLE, _named_by)
+        self._pods.add_index(_BY_BUNDLE, _named_by, sparse=True)
         # The data is cached by the ConfigMap's name, because all pods of a workload ask for the same.
         self._cached: dict[str, dict[str, str]] = {}
 

@@ -57,6 +57,8 @@ class VolumeFeed:
             self._send(node, new, removed=False)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        if old is not None and new is not None and old.spec == new.spec:
+            return
         for node, key in sorted(_uses(old) ^ _uses(new)):
             for obj in self._behind(key):
                 self._send(node, obj, removed=node not in self._audience(obj))

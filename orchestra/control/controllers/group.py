@@ -7,6 +7,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
 from orchestra.control.controllers import volume_copies
 from orchestra.control.controllers.api_service import ApiEndpoints, ApiServiceReconciler
+from orchestra.control.controllers.attributes_classes import AttributesClassesReconciler
 from orchestra.control.controllers.budgets import BudgetsReconciler
 from orchestra.control.controllers.certificates import Authority, RootCaReconciler, SigningReconciler
 from orchestra.control.controllers.cluster_ips import ClusterIpsReconciler
@@ -87,6 +88,7 @@ class ControllerGroup:
             Controller("pod-garbage-collector", PodGarbageCollector(context), workers),
             Controller("persistentvolume", VolumesReconciler(context), workers),
             Controller("ephemeral-volume", EphemeralVolumesReconciler(context), 2),
+            Controller("attributes-class", AttributesClassesReconciler(context), 1),
             Controller("disruption", BudgetsReconciler(context), 2),
             Controller("resourcequota", QuotasReconciler(context), 2),
             Controller("namespace", NamespacesReconciler(context), 2),

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from orchestra.base.errors import BadRequest, Conflict, Violation, invalid
+from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
@@ -62,7 +63,7 @@ def check_update(wanted: ApiObject, old: ApiObject, subresource: str) -> None:
         found.immutable("metadata.uid", new.uid)
     if not subresource:
         if new.deletionTimestamp.seconds and not stored.HasField("deletionTimestamp"):
-            found.immutable("metadata.deletionTimestamp", new.deletionTimestamp.seconds)
+            found.immutable("metadata.deletionTimestamp", to_json(new)["deletionTimestamp"])
         grace = "deletionGracePeriodSeconds"
         if new.HasField(grace) and not (
             stored.HasField(grace) and getattr(new, grace) == getattr(stored, grace)

@@ -48,6 +48,7 @@ ERASED_ON: Final = "orchestra.dev/erased-on"
 
 CLAIM_PROTECTION: Final = "kubernetes.io/pvc-protection"
 VOLUME_PROTECTION: Final = "kubernetes.io/pv-protection"
+ATTRIBUTES_PROTECTION: Final = "kubernetes.io/vac-protection"
 
 _NODE_NAME: Final = "metadata.name"
 
@@ -140,7 +141,8 @@ def claim_name(pod: core.Pod, volume: core.Volume) -> str:
 
 def claim_names(pod: core.Pod) -> list[str]:
     """The claims that a pod uses, each once."""
-    return list(dict.fromkeys(name for volume in pod.spec.volumes if (name := claim_name(pod, volume))))
+    found = [name for volume in pod.spec.volumes[:] if (name := claim_name(pod, volume))]
+    return list(dict.fromkeys(found)) if found else found
 
 
 def storage_bytes(amounts: Mapping[str, meta.Quantity]) -> int:

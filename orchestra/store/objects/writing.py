@@ -346,6 +346,8 @@ class Writer:
         """
 
         async def request(old: ApiObject) -> Bind:
+            if how.strict:
+                strict.check_uid(POD, namespace, name, uid, old.metadata.uid)
             lifecycle.check_same_object(POD, old.metadata, uid, resource_version)
             bound = lifecycle.prepare_binding(old, node_name, now_ns=self.clock.wall_ns())
             if annotations:

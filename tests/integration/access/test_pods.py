@@ -12,6 +12,9 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import Forbidden, Unauthorized
 from orchestra.base.pod_account import MOUNT_PATH
 from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.base.errors import Unauthorized
+from orchestra.objects.kinds import SECRET
+from orchestra.objects.pods.service_accounts import ACCOUNT_NAME, TOKEN_TYPE
 from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from tests.integration.access.secure_master import Callers
@@ -139,6 +142,44 @@ async def test_the_pod_decides_before_its_account_whether_it_gets_a_token(site, 
     pod.spec.MergeFrom(core.PodSpec(serviceAccountName=name, automountServiceAccountToken=own))
     await start(site, pod)
     assert (await run_in(site.owner, name, "cat", f"{MOUNT_PATH}/namespace") == "default") == is_mounted
+
+
+async def test_an_empty_dir_above_the_token_does_not_take_it_away(site):
+    pod = samples.pod("above")
+    pod.spec.volumes.add(name="run").volumeSource.emptyDir.SetInParent()
+    pod.spec.containers[0].volumeMounts.add(name="run", mountPath="/var/run")
+    await start(site, pod)
+    assert await run_in(site.owner, "above", "cat", f"{MOUNT_PATH}/namespace") == "default"
+
+
+async def test_a_token_secret_is_filled_and_ends_with_itself_or_its_account(site):
+    async def token_in(name):
+        metadata = samples.metadata(name)
+        metadata.annotations[ACCOUNT_NAME] = "keeper"
+        await site.owner.create(core.Secret(metadata=metadata, type=TOKEN_TYPE))
+
+        async def filled():
+            return (await site.owner.get(SECRET, "default", name)).data.get("token")
+
+        return (await until(filled)).decode()
+
+    async def has_ended(token):
+        try:
+            await site.owner.review_token(token)
+        except Unauthorized:
+            return True
+        return False
+
+    async def none_is_left():
+        return "secret/second" not in await site.good("get secrets -o name")
+
+    await site.good("create sa keeper")
+    first, second = await token_in("first"), await token_in("second")
+    await site.good("delete secret first")
+    await until(lambda: has_ended(first))
+    assert (await site.owner.review_token(second)).name == "system:serviceaccount:default:keeper"
+    await site.good("delete sa keeper")
+    await until(none_is_left)
 
 
 async def test_a_pod_starts_without_its_account_and_gets_the_token_later(site):

@@ -1,10 +1,16 @@
 """Admission of claims and volumes."""
 
-from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS
-from orchestra.objects.volumes import CLAIM_PROTECTION, VOLUME_PROTECTION, class_of, storage_bytes
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS, VOLUME_ATTRIBUTES_CLASS
+from orchestra.objects.volumes import ATTRIBUTES_PROTECTION, CLAIM_PROTECTION, VOLUME_PROTECTION, class_of, storage_bytes
 from orchestra.objects.volumes.matching import default_class, lacks_class
 from orchestra.store.objects.admission.contract import UPDATE, Plugin, Request
 from orchestra.store.objects.admission.facts import InformedPlugin
+
+_PROTECTIONS = {
+    PERSISTENT_VOLUME_CLAIM: CLAIM_PROTECTION,
+    PERSISTENT_VOLUME: VOLUME_PROTECTION,
+    VOLUME_ATTRIBUTES_CLASS: ATTRIBUTES_PROTECTION,
+}
 
 
 class DefaultStorageClass(InformedPlugin):
@@ -19,13 +25,13 @@ class DefaultStorageClass(InformedPlugin):
 
 
 class StorageProtection(Plugin):
-    """Gives a new claim or volume the finalizer that keeps it while it is in use."""
+    """Gives a new claim, volume or class of attributes the finalizer that keeps it while it is in use."""
 
-    kinds = (PERSISTENT_VOLUME_CLAIM, PERSISTENT_VOLUME)
+    kinds = tuple(_PROTECTIONS)
     needs_caller = True
 
     async def mutate(self, request: Request) -> None:
-        finalizer = VOLUME_PROTECTION if request.kind is PERSISTENT_VOLUME else CLAIM_PROTECTION
+        finalizer = _PROTECTIONS[request.kind]
         if finalizer not in request.obj.metadata.finalizers:
             request.obj.metadata.finalizers.append(finalizer)
 
