@@ -4,7 +4,12 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
 from orchestra.control.controllers.plans.reclaiming import without_finalizer
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
-from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, VOLUME_ATTRIBUTES_CLASS, ApiObject
+from orchestra.objects.kinds import (
+    PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
+    VOLUME_ATTRIBUTES_CLASS,
+    ApiObject,
+)
 from orchestra.objects.volumes import ATTRIBUTES_PROTECTION
 
 

@@ -15,6 +15,8 @@ Service = apiregistration.APIService
 class ApiServiceStrategy(Strategy[Service]):
     """The rules of APIServices. None becomes Available: the masters hand no request on."""
 
+    update_needs_version = True
+    status_metadata = ()
     name_syntax = "path_segment"
     has_generation = False
     unheeded = (

@@ -18,6 +18,7 @@ _TOKEN_SECONDS_MIN = 600
 class CsiDriverStrategy(Strategy[storage.CSIDriver]):
     """A driver keeps the way in which its volumes reach a pod."""
 
+    update_needs_version = True
     unheeded = (
         "Orchestra stores CSIDrivers, and its nodes call none: a pod that mounts such a volume cannot start"
     )

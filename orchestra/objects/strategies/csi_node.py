@@ -14,6 +14,7 @@ _NODE_ID_LENGTH_MAX = 256
 class CsiNodeStrategy(Strategy[storage.CSINode]):
     """Drivers come and go, and one that stays cannot change."""
 
+    update_needs_version = True
     has_generation = False
     unheeded = "Orchestra stores CSINodes, and its nodes call no CSI driver"
     columns = ("NAME", "DRIVERS", "AGE")

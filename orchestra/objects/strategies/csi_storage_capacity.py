@@ -12,6 +12,7 @@ from orchestra.pb import storage
 class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
     """Only the amounts can change."""
 
+    update_needs_version = True
     unheeded = "Orchestra stores CSIStorageCapacities, and its scheduler does not read them"
     columns = ("NAME", "CREATED AT")
     docs = CSI_DOCS

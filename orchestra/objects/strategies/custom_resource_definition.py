@@ -28,6 +28,8 @@ _WARNING_LENGTH_MAX = 256
 class DefinitionStrategy(Strategy[Definition]):
     """The rules of definitions. None becomes Established: nothing adds its kind to the registry."""
 
+    update_needs_version = True
+    status_metadata = ()
     unheeded = "Orchestra only stores CustomResourceDefinitions: objects of this kind cannot be created"
     columns = ("NAME", "CREATED AT")
     docs = DEFINITION_DOCS

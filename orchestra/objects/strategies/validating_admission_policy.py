@@ -50,6 +50,8 @@ _CEL_WORDS = [
 class PolicyStrategy(Strategy[Policy]):
     """The rules of policies. Their expressions are only checked for being there."""
 
+    update_needs_version = True
+    status_metadata = ()
     unheeded = (
         "this ValidatingAdmissionPolicy is NOT ENFORCED: Orchestra only stores it, and it refuses no write"
     )

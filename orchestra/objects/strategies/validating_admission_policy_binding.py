@@ -21,6 +21,7 @@ Binding = admission.ValidatingAdmissionPolicyBinding
 class PolicyBindingStrategy(Strategy[Binding]):
     """The rules of policies' bindings."""
 
+    update_needs_version = True
     unheeded = (
         "the policy of this binding is NOT ENFORCED: Orchestra only stores both, and they refuse no write"
     )

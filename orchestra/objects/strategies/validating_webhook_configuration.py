@@ -13,6 +13,7 @@ from orchestra.objects.validation.rules import each
 class WebhooksStrategy(Strategy[ApiObject]):
     """The rules that validating and mutating webhooks share."""
 
+    update_needs_version = True
     has_generation = True
     unheeded = "these webhooks are NOT CALLED: Orchestra only stores them, and they refuse no write"
     columns = ("NAME", "WEBHOOKS", "AGE")

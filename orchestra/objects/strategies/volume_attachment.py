@@ -17,6 +17,8 @@ _MESSAGE_BYTES_MAX = 1024
 class AttachmentStrategy(Strategy[storage.VolumeAttachment]):
     """The spec cannot change."""
 
+    update_needs_version = True
+    status_metadata = ()
     has_generation = False
     unheeded = "Orchestra stores VolumeAttachments, and attaches no volume by them"
     columns = ("NAME", "ATTACHER", "PV", "NODE", "ATTACHED", "AGE")

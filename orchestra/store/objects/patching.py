@@ -132,7 +132,11 @@ def _patched(
         body = dict(with_visible_reset(body))
         if (body.pop("apiVersion", None) or type_[0], body.pop("kind", None) or type_[1]) != type_:
             why = f"a patch must not change apiVersion or kind of a {type_[1]}"
-            raise invalid(type_[1], old.metadata.name, [Violation("patch", why)]) if how.strict else BadRequest(why)
+            raise (
+                invalid(type_[1], old.metadata.name, [Violation("patch", why)])
+                if how.strict
+                else BadRequest(why)
+            )
     elif how.strict and patch_type == "merge":
         raise BadRequest("error decoding patch: a merge patch is a JSON object")
     decoded = decode(type(old), body, strict=how.unknown_fields != "Ignore")

@@ -12,7 +12,6 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import Forbidden, Unauthorized
 from orchestra.base.pod_account import MOUNT_PATH
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.base.errors import Unauthorized
 from orchestra.objects.kinds import SECRET
 from orchestra.objects.pods.service_accounts import ACCOUNT_NAME, TOKEN_TYPE
 from orchestra.pb import core, discovery

@@ -66,15 +66,18 @@ async def test_indexes(objects: ObjectStore, store: MemoryStore) -> None:
         assert informer.by_index(BY_CONTROLLER, "u2") == []
         assert [obj.metadata.name for obj in informer.by_index(BY_NODE, "")] == ["a"]
         assert [obj.metadata.name for obj in informer.by_index("app", "")] == ["a"]
+        informer.add_index("bound", lambda obj: filter(None, [obj.spec.nodeName]), sparse=True)
         await objects.bind("default", "a", "", "n1")
         await objects.mutate(POD, "default", "a", lambda obj: obj.metadata.labels.update(app="web"))
         await informer.wait_revision(store.revision)
+        assert informer.by_index("bound", "n1") == [informer.get("default", "a")]
         assert informer.by_index(BY_NODE, "") == informer.by_index("app", "") == []
         (held,) = informer.by_index(BY_NODE, "n1")
         assert held is informer.by_index("app", "web")[0] is informer.get("default", "a")
         await objects.delete(POD, "default", "a", meta.DeleteOptions(gracePeriodSeconds=0))
         await informer.wait_revision(store.revision)
         assert informer.by_index(BY_NODE, "n1") == informer.by_index(BY_OWNER, "u1") == []
+        assert informer.by_index("bound", "n1") == []
 
 
 async def test_subscribers_see_old_and_new(objects: ObjectStore, store: MemoryStore) -> None:

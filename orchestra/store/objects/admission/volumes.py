@@ -1,7 +1,18 @@
 """Admission of claims and volumes."""
 
-from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS, VOLUME_ATTRIBUTES_CLASS
-from orchestra.objects.volumes import ATTRIBUTES_PROTECTION, CLAIM_PROTECTION, VOLUME_PROTECTION, class_of, storage_bytes
+from orchestra.objects.kinds import (
+    PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
+    STORAGE_CLASS,
+    VOLUME_ATTRIBUTES_CLASS,
+)
+from orchestra.objects.volumes import (
+    ATTRIBUTES_PROTECTION,
+    CLAIM_PROTECTION,
+    VOLUME_PROTECTION,
+    class_of,
+    storage_bytes,
+)
 from orchestra.objects.volumes.matching import default_class, lacks_class
 from orchestra.store.objects.admission.contract import UPDATE, Plugin, Request
 from orchestra.store.objects.admission.facts import InformedPlugin

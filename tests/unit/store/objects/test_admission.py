@@ -4,10 +4,11 @@ import pytest
 
 from orchestra.base.clock import ManualClock
 from orchestra.base.errors import Forbidden, Invalid
-from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS
+from orchestra.objects.kinds import NODE, POD, PRIORITY_CLASS, RUNTIME_CLASS
 from orchestra.pb import core, scheduling
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.admission import for_the_api
 from tests.unit.store.samples import pod, sample
 
 
@@ -83,3 +84,10 @@ async def test_a_pod_of_a_missing_runtime_class_is_refused(objects: ObjectStore)
     with pytest.raises(Forbidden, match='RuntimeClass "fast" not found'):
         await objects.create(wanted)
     assert len((await objects.list(POD)).items) == 1
+
+
+async def test_only_a_callers_node_begins_as_not_ready(store: MemoryStore, clock: ManualClock) -> None:
+    api = ObjectStore(store, clock=clock, plugins=for_the_api())
+    (taint,) = (await api.create(sample(NODE, "a"))).spec.taints
+    assert (taint.key, taint.effect) == ("node.kubernetes.io/not-ready", "NoSchedule")
+    assert not (await api.guarded(()).create(sample(NODE, "b"))).spec.taints
