@@ -119,6 +119,8 @@ MOVED = {
 }
 # `from orchestra.machine import notify` looks for the module below the package's new path. So a module that
 # has left a moved package gets a second row, which starts with that path.
+# Newer modules in a package whose earlier modules have moved.
+_NEWER = ("objects.kinds.added", "objects.kinds.registry", "objects.kinds.resources")
 _ROWS = MOVED | {
     f"{MOVED[package]}.{module}": new
     for old, new in MOVED.items()
@@ -161,6 +163,8 @@ def new_path(name: str) -> str | None:
     if not name.startswith("orchestra."):
         return None
     path = old = name.removeprefix("orchestra.")
+    if path in _NEWER:
+        return None
     while old and old not in _ROWS:
         # For a.b.c, the rows are tried in this order: "a.b.c", "a.b.", "a.b", "a.", "a".
         old = old[:-1] if old.endswith(".") else old[: old.rfind(".") + 1]

@@ -101,9 +101,18 @@ class Watches:
                 retry_after_ms=1000,
             )
         watch = self._objects.watch(kind, namespace, **selection)
+        kinds = self._objects.kinds
+        # A watch ends with its kind.
+        unfollow = (
+            None
+            if kind.is_built_in
+            else kinds.follow(lambda: None if kind in kinds.stored() else watch.close())
+        )
         self.count += 1
         try:
             yield watch
         finally:
+            if unfollow is not None:
+                unfollow()
             watch.close()
             self.count -= 1

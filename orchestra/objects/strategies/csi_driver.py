@@ -7,7 +7,7 @@ from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import choice, each, optional_choice
+from orchestra.objects.validation.rules import choice, each
 from orchestra.pb import storage
 
 _FLAGS = ("attachRequired", "podInfoOnMount", "storageCapacity", "requiresRepublish", "seLinuxMount")
@@ -49,7 +49,7 @@ class CsiDriverStrategy(Strategy[storage.CSIDriver]):
 
     def validate(self, found: Findings, obj: storage.CSIDriver) -> None:
         spec = obj.spec
-        optional_choice(found, spec, "spec", "fsGroupPolicy", _GROUP_POLICIES)
+        found.choice("spec", spec, "fsGroupPolicy", _GROUP_POLICIES)
         audiences = set[str]()
         for path, request in each("spec.tokenRequests", spec.tokenRequests):
             found.unique(f"{path}.audience", request.audience, audiences)

@@ -5,7 +5,7 @@ from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import csi_driver_name, each, present
+from orchestra.objects.validation.rules import each, present
 from orchestra.pb import storage
 
 _NODE_ID_LENGTH_MAX = 256
@@ -23,7 +23,7 @@ class CsiNodeStrategy(Strategy[storage.CSINode]):
     def validate(self, found: Findings, obj: storage.CSINode) -> None:
         drivers = set[str]()
         for path, driver in each("spec.drivers", obj.spec.drivers):
-            found.check_required(f"{path}.name", driver.name, csi_driver_name)
+            found.check_required(f"{path}.name", driver.name, names.driver_name)
             found.unique(f"{path}.name", driver.name, drivers)
             if present(found, f"{path}.nodeID", driver.nodeID) and len(driver.nodeID) > _NODE_ID_LENGTH_MAX:
                 found.invalid(

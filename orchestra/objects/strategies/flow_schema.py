@@ -19,6 +19,7 @@ _SUBJECTS = {"Group": "group", "ServiceAccount": "serviceAccount", "User": "user
 class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     """The rules of FlowSchemas."""
 
+    status_metadata = ()
     unheeded = (
         "Orchestra stores FlowSchemas and does not follow them: each caller has the masters' own limits"
     )

@@ -11,7 +11,7 @@ from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.ports import validate_port_number
-from orchestra.objects.validation.rules import choice, each, optional_text, present
+from orchestra.objects.validation.rules import choice, each, present
 from orchestra.pb import networking
 
 # Named the class before spec.ingressClassName did.
@@ -47,7 +47,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
                 found.check(at, host, _host)
             if tls.secretName:
                 found.check(f"{path}.secretName", tls.secretName, names.dns_subdomain)
-        optional_text(found, spec, "spec", "ingressClassName", names.dns_subdomain)
+        found.optional("spec", spec, "ingressClassName", names.dns_subdomain)
 
     def validate_create(self, found: Findings, obj: networking.Ingress) -> None:
         named = obj.metadata.annotations.get(CLASS_ANNOTATION)
@@ -93,7 +93,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
 
 def validate_object_reference(found: Findings, reference: Any, path: str) -> None:
     """Checks the apiGroup, kind and name of an object of any kind."""
-    optional_text(found, reference, path, "apiGroup", names.dns_subdomain)
+    found.optional(path, reference, "apiGroup", names.dns_subdomain)
     found.check_required(f"{path}.kind", reference.kind, names.path_segment)
     found.check_required(f"{path}.name", reference.name, names.path_segment)
 

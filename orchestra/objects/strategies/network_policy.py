@@ -16,7 +16,6 @@ from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.objects.validation.rules import (
     choice,
     each,
-    optional_choice,
     present,
 )
 from orchestra.pb import networking
@@ -71,7 +70,7 @@ def _rules(spec: networking.NetworkPolicySpec) -> Iterator[tuple[str, Any, str]]
 
 
 def _port(found: Findings, port: networking.NetworkPolicyPort, path: str) -> None:
-    optional_choice(found, port, path, "protocol", PROTOCOLS)
+    found.choice(path, port, "protocol", PROTOCOLS)
     first = intstr.value_of(port.port) if port.HasField("port") else None
     if isinstance(first, str):
         found.check(f"{path}.port", first, names.port_name)

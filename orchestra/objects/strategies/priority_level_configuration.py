@@ -22,6 +22,7 @@ _HASH_BITS = 60
 class PriorityLevelStrategy(Strategy[Level]):
     """The rules of priority levels."""
 
+    status_metadata = ()
     unheeded = "Orchestra only stores PriorityLevelConfigurations: each caller has the masters' own limits"
     columns = ("NAME", "TYPE", "NOMINALCONCURRENCYSHARES", "QUEUES", "HANDSIZE", "QUEUELENGTHLIMIT", "AGE")
     docs = FLOW_CONTROL_DOCS

@@ -8,12 +8,11 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation import webhooks
 from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import validate_conditions
 from orchestra.objects.validation.rules import (
     each,
     kind_name,
-    optional_choice,
     present,
-    validate_condition_types,
 )
 from orchestra.pb import admissionregistration as admission
 
@@ -65,7 +64,7 @@ class PolicyStrategy(Strategy[Policy]):
 
     def validate(self, found: Findings, obj: Policy) -> None:
         spec = obj.spec
-        optional_choice(found, spec, "spec", "failurePolicy", webhooks.FAILURE_POLICIES)
+        found.choice("spec", spec, "failurePolicy", webhooks.FAILURE_POLICIES)
         if spec.HasField("paramKind"):
             found.check_required("spec.paramKind.apiVersion", spec.paramKind.apiVersion, _api_version)
             found.check_required("spec.paramKind.kind", spec.paramKind.kind, kind_name)
@@ -84,7 +83,7 @@ class PolicyStrategy(Strategy[Policy]):
         _audit_annotations(found, obj)
 
     def validate_status_update(self, found: Findings, new: Policy, old: Policy) -> None:
-        validate_condition_types(found, new.status.conditions)
+        validate_conditions(found, new.status.conditions, "status.conditions")
         warnings = new.status.typeChecking.expressionWarnings
         for path, warning in each("status.typeChecking.expressionWarnings", warnings):
             present(found, f"{path}.warning", warning.warning)
@@ -113,7 +112,7 @@ def _validation(found: Findings, validation: admission.Validation, path: str) ->
             found.invalid(f"{path}.{field}", getattr(validation, field), "must be non-empty if specified")
     if "\n" in validation.message.strip():
         found.invalid(f"{path}.message", validation.message, "must not contain line breaks")
-    optional_choice(found, validation, path, "reason", _REASONS)
+    found.choice(path, validation, "reason", _REASONS)
 
 
 def _audit_annotations(found: Findings, policy: Policy) -> None:

@@ -7,7 +7,7 @@ from orchestra.objects.docs.csi import CSI_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import csi_driver_name, present
+from orchestra.objects.validation.rules import present
 from orchestra.pb import storage
 
 _METADATA_BYTES_MAX = 256 * 1024
@@ -26,7 +26,7 @@ class AttachmentStrategy(Strategy[storage.VolumeAttachment]):
 
     def validate(self, found: Findings, obj: storage.VolumeAttachment) -> None:
         spec, source = obj.spec, obj.spec.source
-        found.check_required("spec.attacher", spec.attacher, csi_driver_name)
+        found.check_required("spec.attacher", spec.attacher, names.driver_name)
         found.check("spec.nodeName", spec.nodeName, names.dns_subdomain)
         either = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
         if not source.HasField("inlineVolumeSpec"):

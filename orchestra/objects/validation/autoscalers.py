@@ -4,7 +4,7 @@ from typing import Any
 
 from orchestra.objects import names
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import choice, each, optional_choice, present
+from orchestra.objects.validation.rules import choice, each, present
 from orchestra.pb import autoscaling_v2 as v2
 
 # The field of each type of metric, in the order in which Kubernetes looks for them.
@@ -126,7 +126,7 @@ def _rules(found: Findings, rules: v2.HPAScalingRules, path: str) -> None:
         found.invalid(at, window, "must be greater than or equal to zero")
     elif window > _WINDOW_SECONDS_MAX:
         found.invalid(at, window, f"must be less than or equal to {_WINDOW_SECONDS_MAX}")
-    optional_choice(found, rules, path, "selectPolicy", ("Disabled", "Max", "Min"))
+    found.choice(path, rules, "selectPolicy", ("Disabled", "Max", "Min"))
     for at, policy in each(f"{path}.policies", rules.policies):
         choice(found, f"{at}.type", policy.type, ("Percent", "Pods"))
         for field in ("value", "periodSeconds"):

@@ -10,7 +10,7 @@ from typing import Any, TypeAlias
 
 from orchestra.objects.codec.json_schema import DEPTH_MAX, TOO_DEEP, value_of
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.validation.rules import choice, each, optional_choice, present
+from orchestra.objects.validation.rules import choice, each, present
 from orchestra.pb import apiextensions
 
 Schema: TypeAlias = apiextensions.JSONSchemaProps
@@ -281,7 +281,7 @@ def _validations(found: Findings, schema: Schema, path: str) -> None:
             found.invalid(f"{at}.message", rule.message, "must not contain line breaks")
         elif "\n" in rule.rule.strip() and not rule.message:
             found.required(f"{at}.message", "message must be specified if rule contains line breaks")
-        optional_choice(found, rule, at, "reason", _REASONS)
+        found.choice(at, rule, "reason", _REASONS)
 
 
 def _embedded(found: Findings, schema: Schema, path: str) -> None:

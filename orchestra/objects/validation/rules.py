@@ -4,10 +4,8 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from google.protobuf.message import Message
-
 from orchestra.objects import names
-from orchestra.objects.validation.findings import Check, Findings
+from orchestra.objects.validation.findings import Findings
 
 
 def each(path: str, items: Iterable[Any]) -> Iterable[tuple[str, Any]]:
@@ -20,20 +18,6 @@ def choice(found: Findings, path: str, value: str, supported: Sequence[str]) -> 
     if value not in supported:
         found.not_supported(path, value, supported)
     return value in supported
-
-
-def optional_choice(
-    found: Findings, message: Message, path: str, field: str, supported: Sequence[str]
-) -> None:
-    """Checks a field of the message at `path`, if it is set."""
-    if message.HasField(field):
-        choice(found, f"{path}.{field}", getattr(message, field), supported)
-
-
-def optional_text(found: Findings, message: Message, path: str, field: str, check: Check) -> None:
-    """Runs a check on a field of the message at `path`, if it is set."""
-    if message.HasField(field):
-        found.check(f"{path}.{field}", getattr(message, field), check)
 
 
 def present(found: Findings, path: str, value: object, detail: str = "") -> bool:
@@ -54,11 +38,6 @@ def kind_name(text: str) -> str | None:
     """The name of a kind: `Deployment`."""
     problem = names.dns_1035_label(text.lower())
     return problem and f"may have mixed case, but should otherwise match: {problem}"
-
-
-def csi_driver_name(text: str) -> str | None:
-    """The name of a CSI driver: `disks.example.com`, in any case."""
-    return "must be no more than 63 characters" if len(text) > 63 else names.dns_subdomain(text.lower())
 
 
 def domain_path(text: str) -> str | None:

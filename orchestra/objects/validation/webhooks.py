@@ -11,7 +11,7 @@ from orchestra.objects import names
 from orchestra.objects.defaults import default_number
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_label_selector
-from orchestra.objects.validation.rules import choice, each, optional_choice, present, wildcard_alone
+from orchestra.objects.validation.rules import choice, each, present, wildcard_alone
 from orchestra.pb import admissionregistration as admission
 
 FAILURE_POLICIES = ("Fail", "Ignore")
@@ -57,7 +57,7 @@ def validate_webhook(found: Findings, hook: Any, path: str) -> None:
         )
     for rule_path, rule in each(f"{path}.rules", hook.rules):
         _rule(found, rule, rule_path)
-    optional_choice(found, hook, path, "failurePolicy", FAILURE_POLICIES)
+    found.choice(path, hook, "failurePolicy", FAILURE_POLICIES)
     _match(found, hook, path)
     if hook.HasField("sideEffects"):
         choice(found, f"{path}.sideEffects", hook.sideEffects, ("None", "NoneOnDryRun"))
@@ -67,7 +67,7 @@ def validate_webhook(found: Findings, hook: Any, path: str) -> None:
         detail = "the timeout value must be between 1 and 30 seconds"
         found.invalid(f"{path}.timeoutSeconds", hook.timeoutSeconds, detail)
     if isinstance(hook, admission.MutatingWebhook):
-        optional_choice(found, hook, path, "reinvocationPolicy", ("IfNeeded", "Never"))
+        found.choice(path, hook, "reinvocationPolicy", ("IfNeeded", "Never"))
     validate_client(found, hook.clientConfig, f"{path}.clientConfig")
     validate_match_conditions(found, hook.matchConditions, f"{path}.matchConditions")
     validate_review_versions(found, hook.admissionReviewVersions, f"{path}.admissionReviewVersions")
@@ -166,7 +166,7 @@ def validate_match_resources(found: Findings, match: admission.MatchResources, p
 
 
 def _match(found: Findings, match: Any, path: str) -> None:
-    optional_choice(found, match, path, "matchPolicy", ("Equivalent", "Exact"))
+    found.choice(path, match, "matchPolicy", ("Equivalent", "Exact"))
     for field in _SELECTORS:
         validate_label_selector(found, getattr(match, field), f"{path}.{field}")
 
@@ -180,7 +180,7 @@ def _rule(found: Findings, rule: admission.RuleWithOperations, path: str) -> Non
     for item_path, version in each(f"{path}.apiVersions", rule.rule.apiVersions):
         present(found, item_path, version)
     _resources(found, rule.rule.resources, f"{path}.resources")
-    optional_choice(found, rule.rule, path, "scope", ("*", "Cluster", "Namespaced"))
+    found.choice(path, rule.rule, "scope", ("*", "Cluster", "Namespaced"))
 
 
 def _resources(found: Findings, resources: Sequence[str], path: str) -> None:

@@ -124,12 +124,16 @@ def _change_status(kind: Kind, obj) -> None:
     elif kind is POD:
         status.phase = "Running"
         status.conditions.add(type="Tested", status="True")
-    elif kind in (kinds.SERVICE, kinds.POD_DISRUPTION_BUDGET):
+    elif kind in (kinds.SERVICE, kinds.POD_DISRUPTION_BUDGET, kinds.VALIDATING_ADMISSION_POLICY):
         status.conditions.add(type="Tested", status="True", reason="Test").lastTransitionTime.seconds = 60
     elif kind is kinds.CRON_JOB:
         status.lastScheduleTime.seconds = 60
     elif kind is kinds.PERSISTENT_VOLUME:
         status.phase = "Available"
+    elif kind is kinds.INGRESS:
+        status.loadBalancer.ingress.add(ip="203.0.113.1")
+    elif kind is kinds.VOLUME_ATTACHMENT:
+        status.attached = True
     elif kind is kinds.RESOURCE_CLAIM:
         status.allocation.devices.results.add(request="camera", driver="d", pool="p", device="video0")
     elif "conditions" in status.DESCRIPTOR.fields_by_name:

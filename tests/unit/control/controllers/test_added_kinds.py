@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from orchestra.api.requests.objects import Watches
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound
 from orchestra.objects.codec import from_json, to_manifest
 from orchestra.objects.generic.table import cells
@@ -169,3 +170,14 @@ async def test_quotas_count_an_added_kind_by_its_group(world):
     assert world.informers.of(RESOURCE_QUOTA).get("default", "few").status.used[counted].string == "1"
     await objects.delete(OTHER_POD, "default", "a")
     await world.until(RESOURCE_QUOTA, "default", "few", lambda now: now.status.used[counted].string == "0")
+
+
+async def test_a_callers_watch_ends_with_its_kind(world):
+    world.objects.kinds.add(WIDGET)
+    with Watches(world.objects).open(WIDGET, "default") as watch:
+        assert (await anext(watch)).initial_end
+        world.objects.kinds.add(OTHER_POD)
+        await world.objects.create(made(WIDGET, "a"))
+        assert [event.type for event in (await anext(watch)).events] == ["ADDED"]
+        world.objects.kinds.remove(WIDGET)
+        assert [batch async for batch in watch] == []

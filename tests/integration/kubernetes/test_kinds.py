@@ -1,0 +1,77 @@
+"""The kinds that nothing acts on, and views, through kubectl and through our own command line."""
+
+import json
+import re
+
+from orchestra.objects.kinds import BY_NAME
+from orchestra.objects.strategies.strategy import strategy_of
+from tests.integration.access.secure_master import secure_master
+from tests.integration.kubernetes.kubectl import Kubectl
+from tests.needs import needs
+from tests.unit.objects.unheeded import PATH, manifests
+
+pytestmark = needs("kubectl")
+
+# With a short name, kubectl ignores the version.
+FIRST = "horizontalpodautoscalers.v1.autoscaling"
+VIEWS = """\
+apiVersion: autoscaling/v1
+kind: HorizontalPodAutoscaler
+metadata: {name: first}
+spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}, maxReplicas: 3, targetCPUUtilizationPercentage: 50}
+---
+apiVersion: events.k8s.io/v1
+kind: Event
+metadata: {name: said}
+eventTime: "2026-01-01T00:00:00.000000Z"
+regarding: {kind: Pod, namespace: default, name: web}
+type: Normal
+action: Test
+reason: Tested
+note: hello
+reportingController: example.com/tests
+reportingInstance: one
+---
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: usual, annotations: {ingressclass.kubernetes.io/is-default-class: "true"}}
+spec: {controller: example.com/usual}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: classless}
+spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}
+"""
+
+
+def without_ages(text: str) -> list[list[str]]:
+    return [re.sub(r"\b\d+s\b", "AGE", line).split() for line in text.splitlines()]
+
+
+async def test_both_doors_store_warn_and_print_alike(tmp_path):
+    async with secure_master(tmp_path / "master") as master:
+        kubectl = await Kubectl.of_new_user(master.owner, master.address, tmp_path / "admin")
+        warnings = [f"Warning: {strategy_of(BY_NAME[kind]).unheeded}" for kind in manifests()]
+        assert "NOT ENFORCED" in strategy_of(BY_NAME["NetworkPolicy"]).unheeded
+        code, _, err = await master.run(f"apply -f {PATH} --dry-run=server")
+        assert (code, sorted(err.splitlines())) == (0, sorted(warnings))
+        said = await kubectl.run(f"apply --server-side -f {PATH}")
+        assert (said.code, said.err.splitlines()) == (0, warnings)
+        listed = "get -o wide " + ",".join(BY_NAME[kind].plural for kind in manifests())
+        assert without_ages(await kubectl.good(listed)) == without_ages(await master.good(listed))
+
+        (tmp_path / "views.yaml").write_text(VIEWS)
+        for outcome in ("created", "unchanged"):
+            code, out, err = await master.run(f"apply -f {tmp_path / 'views.yaml'}")
+            assert (code, out.count(outcome)) == (0, 4), err
+        patch = json.dumps({"spec": {"targetCPUUtilizationPercentage": 40}})
+        await kubectl.good(f"patch {FIRST} first -p '{patch}'")
+        for line, path, value in (
+            ("hpa first", ".spec.metrics[0].resource.target.averageUtilization", "40"),
+            (f"{FIRST} first", ".spec.targetCPUUtilizationPercentage", "40"),
+            ("events said", ".message", "hello"),
+            ("events.events.k8s.io --field-selector regarding.name=web", ".items[*].note", "hello"),
+            ("ingress classless", ".spec.ingressClassName", "usual"),
+        ):
+            asked = f"get {line} -o {json.dumps(f'jsonpath={{{path}}}')}"
+            assert (await kubectl.good(asked), await master.good(asked)) == (value, value), line
