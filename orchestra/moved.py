@@ -102,6 +102,7 @@ MOVED = {
     "pki": "security.pki",
     "raft": "store.raft",
     "registry": "images.registry",
+    "registry.issuer": "api.rest.tokens",
     "registry.loading": "aio.loading",
     "scheduling": "control.scheduling",
     "storage": "store.persistence",

@@ -2,6 +2,9 @@
 
 # Every master's certificate has this name. Clients check it in place of an address, which may change.
 CLUSTER_NAME = "orchestra.cluster"
+# A node without a pod network serves Services in one block 127.<number>.0.0/16. These numbers stay clear of
+# 127.0 and 127.1, which other programs use, and of the nodes of `orchestra up`.
+LOOPBACK_BLOCKS = range(128, 255)
 # The default ports of a master: for its API, and for other masters.
 API_PORT, PEER_PORT = 7070, 7071
 

@@ -7,6 +7,7 @@ from ipaddress import ip_address, ip_network
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
+from orchestra.base.addresses import LOOPBACK_BLOCKS
 from orchestra.base.errors import (
     AlreadyExists,
     DeadlineExceeded,
@@ -129,10 +130,7 @@ class MasterNetwork:
             return
         self.ranges = ranges
         log.info("ranges", pods=joined(ranges.pods), services=joined(ranges.services), domain=ranges.domain)
-        parts = (KUBERNETES, "default", "svc", ranges.domain)
-        self._keys.name_service(
-            [str(ranges.api_address), *(".".join(parts[: n + 1]) for n in range(len(parts)))]
-        )
+        self._keys.name_service(_service_hosts(ranges))
         own, blocks = new.metadata.uid[-12:], (*ranges.pods, *ranges.services)
         self._reservations.hold(own, blocks)
         # Routes through a gateway may be those of agents, to the pods of other nodes.
@@ -143,3 +141,16 @@ class MasterNetwork:
         for block, cluster in machine_networks.reserved():
             if cluster != own and not cluster.startswith(_FOUNDING) and any(map(block.overlaps, blocks)):
                 log.warning(f"another cluster on this machine uses {block} too: only one can run agents here")
+
+
+def _service_hosts(ranges: ClusterRanges) -> list[str]:
+    """Returns the names and addresses by which pods call the Service `kubernetes`.
+
+    A node without a pod network serves it at a loopback address that ends like the cluster IP.
+    """
+    parts, (*_, high, low) = (KUBERNETES, "default", "svc", ranges.domain), ranges.api_address.packed
+    return [
+        str(ranges.api_address),
+        *(".".join(parts[: n + 1]) for n in range(len(parts))),
+        *(f"127.{block}.{high}.{low}" for block in LOOPBACK_BLOCKS),
+    ]

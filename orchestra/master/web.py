@@ -8,7 +8,6 @@ from orchestra.aio.rpc.web import Reply, Request
 from orchestra.api.grpc.server import ApiServer
 from orchestra.images.registry.service import RegistryService
 from orchestra.master.backend import StoreBackend
-from orchestra.security.auth.model import ISSUER_PATHS
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
@@ -33,7 +32,7 @@ class WebDoors:
 
     async def answer(self, request: Request) -> Reply | None:
         """Answers a request that is no gRPC call."""
-        if request.target.startswith(("/v2", *ISSUER_PATHS)):
+        if request.target.startswith("/v2"):
             return await self._registry.answer(request)
         return await (self._rest or await self._open_rest()).answer(request)
 

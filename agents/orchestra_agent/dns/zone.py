@@ -10,12 +10,14 @@ from typing import Final, TypeVar
 
 from dnslib import CLASS, CNAME, NS, PTR, QTYPE, RCODE, RD, RR, SOA, SRV, TXT
 
+from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.dns.hosts import Host, Hosts, cluster_ips, is_headless, packed
 from orchestra_agent.dns.messages import FAILURE, Answer, Name, is_valid, name_of
 from orchestra_agent.dns.replies import Topic
+from orchestra_agent.network.frontends import MASTERS
 from orchestra_agent.services.catalog import Key, ServiceCatalog
 
 # The TTL of records and of negative answers. It is short, because the server is on the client's own node and
@@ -23,6 +25,8 @@ from orchestra_agent.services.catalog import Key, ServiceCatalog
 TTL_S: Final = 5
 _SCHEMA_VERSION: Final = b"1.1.0"
 _NAME_SERVER: Final = (b"ns", b"dns")
+# The issuer of tokens. Their verifiers fetch its keys from this name.
+_ISSUER: Final = name_of(CLUSTER_NAME)
 _TYPE_BY_LENGTH: Final = {4: QTYPE.A, 16: QTYPE.AAAA}
 _NO_NAME, _NO_DATA = Answer(RCODE.NXDOMAIN), Answer(RCODE.NOERROR)
 T = TypeVar("T")
@@ -56,7 +60,10 @@ class Zone:
         chosen and ordered at random in order to spread the clients.
         """
         topic: Topic
-        if name[-len(self._domain) :] == self._domain:
+        if name == _ISSUER:
+            apex, topic = name, MASTERS
+            found = self._of_service(MASTERS, (), name, type_, most)
+        elif name[-len(self._domain) :] == self._domain:
             apex = self._domain
             found, topic = self._in_domain(name, type_, most)
         elif (address := _reversed_address(name)) is not None:
@@ -74,8 +81,11 @@ class Zone:
         return Answer(found.code, found.records, authority, found.additional, authoritative=True), topic
 
     def is_cluster_name(self, name: Name) -> bool:
-        """Whether a name lies below svc.ZONE or pod.ZONE."""
-        return name[-len(self._domain) - 1 :] in ((b"svc", *self._domain), (b"pod", *self._domain))
+        """Whether a name lies below svc.ZONE or pod.ZONE, or is that of the tokens' issuer."""
+        return name == _ISSUER or name[-len(self._domain) - 1 :] in (
+            (b"svc", *self._domain),
+            (b"pod", *self._domain),
+        )
 
     def _in_domain(self, name: Name, type_: int, most: int) -> tuple[Answer, Topic]:
         # A name that has other names below it must exist, because NXDOMAIN would deny those too (RFC 8020).

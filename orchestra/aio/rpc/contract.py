@@ -254,7 +254,7 @@ class Tls:
     # Whether the server also takes connections without TLS, on the same port.
     allows_plain_text: bool = False
     # The name that the server's certificate has to be for, or "" for the dialled host. Clusters set it on
-    # both ends, and then speak only TLS 1.3.
+    # both ends, and then speak only TLS 1.3, except on a port that also serves HTTP/1.1.
     server_name: str = ""
     # Is called with the server's certificate and the authority that it leads to, as DER. It returns a reason
     # to hang up, or "".

@@ -21,6 +21,9 @@ AUTHORIZATION: Final = "authorization"
 # Sent with a call: the user to act as, and once for each of its groups. Percent-encoded.
 IMPERSONATE_USER: Final = "impersonate-user"
 IMPERSONATE_GROUP: Final = "impersonate-group"
+IMPERSONATE_UID: Final = "impersonate-uid"
+# Followed by the key of one of that user's further attributes, which is percent-encoded too.
+IMPERSONATE_EXTRA: Final = "impersonate-extra-"
 # Sent with the status of a response, once for each warning. UTF-8.
 WARNING: Final = "orchestra-warning-bin"
 

@@ -50,7 +50,7 @@ class AuthService:
         if self._gate is None or self._gate.keys.trust.stage < MOVING:
             raise EtcdError(AUTH_NOT_ENABLED)
         try:
-            user = await self._gate.review(request.password, "")
+            user = (await self._gate.review(request.password, ())).user
         except Unauthorized as error:
             self._gate.refused("Authenticate", SOURCE.get(), error)
             raise EtcdError(AUTH_FAILED) from None

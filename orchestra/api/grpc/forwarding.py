@@ -136,7 +136,8 @@ class Forwarding:
 
     def _metadata(self) -> Metadata:
         """The leader checks the caller's rights again, and audits the call under its name."""
-        return ((FORWARDED_BY, self._name), *acting_as(*CALLER.get().user))
+        user = CALLER.get().user
+        return ((FORWARDED_BY, self._name), *acting_as(user.name, user.groups))
 
     async def _acquire(self, context: Context) -> Channel:
         """The channel to the leader, for one call; end it with _release()."""

@@ -7,8 +7,10 @@ from orchestra.api.grpc.server import ApiServer
 from orchestra.api.rest.discovery import add_discovery
 from orchestra.api.rest.health import add_health
 from orchestra.api.rest.openapi import add_openapi
+from orchestra.api.rest.reviews import add_reviews
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.server import RestApi
+from orchestra.api.rest.tokens import add_tokens
 from orchestra.security.access.gate import Gate
 from orchestra.store.objects import ObjectStore
 
@@ -31,4 +33,7 @@ def rest_api(
     add_discovery(routes)
     add_openapi(routes)
     add_health(routes, problem, metrics)
+    if gate is not None:
+        add_reviews(routes, gate)
+        add_tokens(routes, objects, gate)
     return api

@@ -112,7 +112,10 @@ class RestApi:
             handler = _not_found if page is None else page.handler if target.verb == "get" else _not_allowed
             if page is not None and page.is_public:
                 return await handler(call)
-        if gate is not None and not context.has_credentials:
+        # An open cluster does not look at a token that comes without TLS, so any web page could make one up.
+        if gate is not None and not (
+            context.has_credentials and (gate.keys.is_secure or call.request.origin.has_tls)
+        ):
             _check_stranger(gate, call.request)
         if problem := self._problem() or (
             "the master is stopping" if is_stream and self._is_stopping else ""

@@ -16,6 +16,7 @@ from orchestra.objects.strategies import certificate_signing_request as requests
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta
 from orchestra.pb.certificates import CertificateSigningRequest
+from orchestra.security.auth.default_roles import EXTENSION_SETTINGS, SYSTEM_NAMESPACE
 
 # A request is deleted this long after its creation or its last condition, whichever is later.
 _KEPT_NS: Final = 86400 * NS_PER_SECOND
@@ -100,7 +101,10 @@ def _awaits_signature(request: CertificateSigningRequest) -> bool:
 
 
 class RootCaReconciler:
-    """Keeps the ConfigMap kube-root-ca.crt in each namespace. Its keys are namespaces."""
+    """Keeps the ConfigMap kube-root-ca.crt in each namespace. Its keys are namespaces.
+
+    In kube-system it also keeps the one that tells extension servers the authority of clients.
+    """
 
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
@@ -123,7 +127,7 @@ class RootCaReconciler:
 
     def _changed(self, old: ApiObject, new: ApiObject) -> None:
         metadata = (old if new is None else new).metadata
-        if not metadata.namespace or metadata.name == ROOT_CA:
+        if not metadata.namespace or metadata.name in (ROOT_CA, EXTENSION_SETTINGS):
             self.queue.add(metadata.namespace or metadata.name)
 
     async def reconcile(self, key: str) -> Outcome:
@@ -131,13 +135,21 @@ class RootCaReconciler:
         namespace, pem = self._namespaces.get("", key), self._authority.certificates()
         if not pem or namespace is None or namespace.metadata.HasField("deletionTimestamp"):
             return DONE
-        found, data = self._maps.get(key, ROOT_CA), {"ca.crt": pem.decode()}
+        await self._keep(key, ROOT_CA, {"ca.crt": pem.decode()})
+        if key == SYSTEM_NAMESPACE:
+            # An administrator may have added the settings of a proxy that authenticates.
+            found = self._maps.get(key, EXTENSION_SETTINGS)
+            before = {} if found is None else found.data
+            await self._keep(key, EXTENSION_SETTINGS, {**before, "client-ca-file": pem.decode()})
+        return DONE
+
+    async def _keep(self, namespace: str, name: str, data: dict[str, str]) -> None:
+        found = self._maps.get(namespace, name)
         if found is None:
-            metadata = meta.ObjectMeta(name=ROOT_CA, namespace=key)
+            metadata = meta.ObjectMeta(name=name, namespace=namespace)
             with contextlib.suppress(AlreadyExists, NotFound):
                 await self._objects.create(core.ConfigMap(metadata=metadata, data=data))
         elif dict(found.data) != data and found.immutable:
-            await self._objects.delete(CONFIG_MAP, key, ROOT_CA, delete_options(found))
+            await self._objects.delete(CONFIG_MAP, namespace, name, delete_options(found))
         elif dict(found.data) != data:
             await self._objects.update(core.ConfigMap(metadata=found.metadata, data=data))
-        return DONE

@@ -6,23 +6,28 @@ from functools import partial
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, Conflict, NotFound
 from orchestra.control.controllers.contract import ControllerContext, Outcome, cooldown_for
-from orchestra.control.controllers.plans.roles import plan
+from orchestra.control.controllers.plans.roles import plan, plan_in_namespace
 from orchestra.control.controllers.writes import all_of
-from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ApiObject
+from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, ApiObject
+from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 
 # The only key: any role may be part of any other.
 _ALL = "all"
 
 
 class RolesReconciler:
-    """Reconciles all ClusterRoles and ClusterRoleBindings together."""
+    """Reconciles all ClusterRoles and ClusterRoleBindings together, and the default Roles."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
-        self.informers = (context.informers.of(CLUSTER_ROLE), context.informers.of(CLUSTER_ROLE_BINDING))
+        self.informers = tuple(map(context.informers.of, (CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE)))
         for informer in self.informers:
-            informer.subscribe(lambda old, new: self.queue.add(_ALL))
+            informer.subscribe(self._changed)
+
+    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+        if (old if new is None else new).metadata.namespace in ("", SYSTEM_NAMESPACE):
+            self.queue.add(_ALL)
 
     def all_keys(self) -> list[str]:
         """The only key."""
@@ -30,8 +35,9 @@ class RolesReconciler:
 
     async def reconcile(self, key: str) -> Outcome:
         """Writes what differs from the plan."""
-        roles, bindings = self.informers
-        await all_of([partial(self._write, obj) for obj in plan(roles.list(), bindings.list())])
+        roles, bindings, local = self.informers
+        planned = *plan(roles.list(), bindings.list()), *plan_in_namespace(local.list(SYSTEM_NAMESPACE))
+        await all_of([partial(self._write, obj) for obj in planned])
         return Outcome(cooldown_ns=cooldown_for(len(roles)))
 
     async def _write(self, obj: ApiObject) -> None:

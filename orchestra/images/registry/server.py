@@ -21,13 +21,11 @@ from orchestra.base.log import get_logger
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.registry.bodies import API_VERSION
 from orchestra.images.registry.errors import Refusal
-from orchestra.images.registry.issuer import IssuerExchange
 from orchestra.images.registry.routes import Exchange
 from orchestra.images.registry.service import RegistryService
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.web import WebContext, is_from_browser
-from orchestra.security.auth.model import ISSUER_PATHS
 
 log = get_logger("registry")
 
@@ -58,11 +56,7 @@ class Server:
             self._refuse_browsers(request)
             if (problem := self._service.out_of_touch()) and request.header(HAS_OTHERS[0]):
                 raise Unavailable(problem)
-            exchange = (
-                IssuerExchange(self._service.gate, request)
-                if request.target.partition("?")[0] in ISSUER_PATHS
-                else Exchange(self._service, request)
-            )
+            exchange = Exchange(self._service, request)
             reply = await WebContext(request).guarded(
                 self._service.gate, lambda _: exchange.rights, self._answer, exchange
             )
@@ -76,7 +70,7 @@ class Server:
             return None
         return reply and reply._replace(headers=(*reply.headers, API_VERSION))
 
-    async def _answer(self, exchange: Exchange | IssuerExchange, context: Context) -> Reply | None:
+    async def _answer(self, exchange: Exchange, context: Context) -> Reply | None:
         if self._requests >= _REQUESTS_MAX:
             raise Unavailable("this master has too many requests for images: try again")
         release = CALLER.get().hold()

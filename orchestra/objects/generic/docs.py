@@ -17,6 +17,7 @@ from orchestra.objects.docs.pod import POD_DOCS
 from orchestra.objects.docs.pod_status import POD_STATUS_DOCS
 from orchestra.objects.docs.references import REFERENCE_DOCS
 from orchestra.objects.docs.requests import REQUEST_DOCS
+from orchestra.objects.docs.reviews import REVIEW_DOCS
 from orchestra.objects.docs.security import SECURITY_DOCS
 from orchestra.objects.docs.storage import STORAGE_DOCS
 from orchestra.objects.docs.volumes import VOLUME_DOCS
@@ -99,6 +100,7 @@ def _docs_of(kind: Kind | Resource | None) -> Iterator[Mapping[str, Mapping[str,
         yield strategy_of(kind).docs
     yield from SHARED
     yield REQUEST_DOCS
+    yield REVIEW_DOCS
     if kind is STATEFUL_SET:
         # Its claim templates are whole claims.
         yield strategy_of(PERSISTENT_VOLUME_CLAIM).docs

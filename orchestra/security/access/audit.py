@@ -136,9 +136,12 @@ class AuditLog:
 
 
 def _user(user: User) -> dict[str, Any]:
+    extras = {_cut(key): list(map(_cut, values)) for key, values in user.extras.items()}
     return {
         "username": _cut(user.name),
+        **({"uid": _cut(user.uid)} if user.uid else {}),
         "groups": [_cut(group) for group in user.groups[:64]],
+        **({"extra": extras} if extras else {}),
     }
 
 

@@ -4,8 +4,10 @@ A signature proves nothing by itself. Each call looks its caller up in the maste
 credential stops working at once, and no certificate needs to expire.
 """
 
+import hashlib
 import hmac
 import os
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -13,7 +15,7 @@ from typing import Final, NamedTuple
 from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import BadRequest, Unauthorized, Unavailable
 from orchestra.base.local_sockets import is_local
-from orchestra.objects.kinds import POD, SECRET, SERVICE_ACCOUNT
+from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.keys import MasterKeys, authority_id
 from orchestra.security.access.local_callers import LocalCallers
@@ -23,9 +25,10 @@ from orchestra.security.auth import machines, model
 from orchestra.security.auth.model import AUTHENTICATED, SUPERUSERS, UNSECURED, User
 from orchestra.security.auth.tokens import token_hash, token_id
 from orchestra.security.pki.certificates import subject_of
-from orchestra.security.pki.web_tokens import AUDIENCE, verify
+from orchestra.security.pki.web_tokens import API_AUDIENCES, Claims, verify
 
 _TOKENS_CACHED: Final = 2048
+_EXTRA: Final = "authentication.kubernetes.io/"
 _NEW_TOKEN: Final = "get a new join string with `orchestra token create`"
 _HOW: Final = (
     "on a master, run `orchestra token create` for a machine's --join, or `orchestra user create NAME` for a "
@@ -47,6 +50,8 @@ class Identity(NamedTuple):
     credential: str = ""
     # The Unix time at which the credential expires, or 0 if it never does.
     expires_seconds: int = 0
+    # Those of the wanted audiences that its token is for.
+    audiences: tuple[str, ...] = ()
 
 
 class UnknownCredential(Unauthorized):
@@ -119,16 +124,14 @@ class Authenticator:
             f'the credentials of "{name}" expired at {when}: get new ones with `orchestra {command}`'
         )
 
-    def of_token(self, token: str, audience: str = "") -> Identity:
+    def of_token(self, token: str, audiences: Sequence[str] = ()) -> Identity:
         """Returns the identity behind a stored token or a ServiceAccount's token. Raises: Unauthorized."""
         if not (id_ := token_id(token)):
-            return self._of_service_account(token, audience or AUDIENCE)
+            return self._of_service_account(token, audiences)
         found = self.caches[0].by_id.get(id_)
         if found is None or not hmac.compare_digest(found.token_hash, token_hash(token)):
             raise UnknownCredential(f"the token {id_} is wrong or was revoked: {_HOW}")
-        if audience not in ("", AUDIENCE):
-            raise Unauthorized(f'the token is not for the audience "{audience}"')
-        return _identity(found)
+        return _identity(found)._replace(audiences=_shared(API_AUDIENCES, audiences))
 
     def _of_certificate(self, certificate: bytes, signer: bytes) -> Identity:
         try:
@@ -155,17 +158,18 @@ class Authenticator:
             raise Unauthorized(
                 f'the certificate of "{subject.name}" is from a retired authority: revoke it, and {again}'
             )
-        return _identity(found)
+        identity = _identity(found)
+        extra = (f"{_EXTRA}credential-id", f"X509SHA256={hashlib.sha256(certificate).hexdigest()}")
+        return identity._replace(user=identity.user._replace(extra=(extra,)))
 
-    def _of_service_account(self, token: str, audience: str) -> Identity:
+    def _of_service_account(self, token: str, wanted: Sequence[str]) -> Identity:
         records, policy = self.caches
         try:
             claims = self._verify(token)
         except Unauthorized as error:
             # Its key may be a moment old.
             raise UnknownCredential(error.message) from None
-        if audience not in claims.audiences:
-            raise Unauthorized(f'the token is not for the audience "{audience}"')
+        audiences = _shared(claims.audiences, wanted)
         if claims.key not in self._keys.unretired:
             raise RetiredToken(
                 f"the token is from a retired authority: get a new one with "
@@ -176,15 +180,41 @@ class Authenticator:
             bound.append((policy.cache(POD), claims.pod, claims.pod_uid))
         if claims.secret:
             bound.append((policy.cache(SECRET), claims.secret, claims.secret_uid))
+        if claims.node and not claims.pod:
+            bound.append((policy.cache(NODE), claims.node, claims.node_uid))
         for cache, name, uid in bound:
             found = cache.get(claims.namespace, name)
             if found is None or found.metadata.uid != uid:
                 raise UnknownCredential(f'the token has ended with its {cache.kind.singular} "{name}"')
         if claims.holder and claims.holder not in records.by_id:
             raise UnknownCredential("the token was revoked together with its pod's node")
-        return Identity(
-            model.service_account_user(claims.namespace, claims.account), "", claims.expires_seconds
-        )
+        return Identity(_account_user(claims), "", claims.expires_seconds, audiences)
+
+
+def _shared(own: Sequence[str], wanted: Sequence[str]) -> tuple[str, ...]:
+    """Returns the wanted audiences that a token has; by default, those of the API. Raises: Unauthorized."""
+    is_for_api = any(each in API_AUDIENCES for each in own)
+    if wanted:
+        shared = tuple(each for each in wanted if each in own or (is_for_api and each in API_AUDIENCES))
+    else:
+        shared = tuple(each for each in own if each in API_AUDIENCES)
+    if not shared:
+        named = '" or "'.join((wanted or API_AUDIENCES[:1])[:8])
+        raise Unauthorized(f'the token is not for the audience "{named:.1000}"')
+    return shared
+
+
+def _account_user(claims: Claims) -> User:
+    extra = {
+        "credential-id": claims.id and f"JTI={claims.id}",
+        "node-name": claims.node,
+        "node-uid": claims.node_uid,
+        "pod-name": claims.pod,
+        "pod-uid": claims.pod_uid,
+    }
+    return model.service_account_user(claims.namespace, claims.account)._replace(
+        uid=claims.account_uid, extra=tuple((_EXTRA + key, value) for key, value in extra.items() if value)
+    )
 
 
 def _identity(credential: Credential) -> Identity:

@@ -7,7 +7,7 @@ writes the audit record. It checks open streams again whenever a credential or a
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
 from orchestra.aio.rpc.contract import Context, Metadata
@@ -22,12 +22,12 @@ from orchestra.security.access.keys import MasterKeys
 from orchestra.security.access.policy import Policy
 from orchestra.security.access.records import Records
 from orchestra.security.auth.limits import CallerLimits, Usage
-from orchestra.security.auth.model import Attributes, User
+from orchestra.security.auth.model import ANONYMOUS, Attributes, User
 from orchestra.store.kv.contract import StoreUnavailable
 
 log = get_logger("access")
 
-_ANONYMOUS: Final = User("system:anonymous")
+_ANONYMOUS: Final = User(ANONYMOUS)
 _NOTHING: Final = Attributes("")
 # etcd's clients send their token under this key.
 _ETCD_TOKEN: Final = "token"
@@ -117,15 +117,18 @@ class Gate:
         """The cache of roles that decides what users may do. Raises: Unavailable before `attach`."""
         return self._authenticator.caches[1]
 
-    async def review(self, token: str, audience: str) -> User:
-        """The user of a token that came in a request. Raises: Unauthorized."""
+    async def review(self, token: str, audiences: Sequence[str]) -> Identity:
+        """Whose a token is that came in a request. Without audiences it has to be for the API.
+
+        Raises: Unauthorized.
+        """
 
         async def find() -> Identity:
-            return self._authenticator.of_token(token, audience)
+            return self._authenticator.of_token(token, audiences)
 
         identity = await self._found(find)
         self._authenticator.check_expiry(identity)
-        return identity.user
+        return identity
 
     def known(self, context: Context) -> Known | None:
         """The caller, if the connection's last call had the same."""

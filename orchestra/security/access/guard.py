@@ -26,7 +26,7 @@ from orchestra.security.access.calls import (
 )
 from orchestra.security.access.gate import Gate, Known
 from orchestra.security.auth.machines import CONNECT_AGENT
-from orchestra.security.auth.model import AUTHENTICATED, Attributes, User, denial
+from orchestra.security.auth.model import AUTHENTICATED, UNAUTHENTICATED, Attributes, User, denial
 
 log = get_logger("access")
 
@@ -164,6 +164,8 @@ class _Visit(Caller):
         await self._check_impersonation()
         rights = describe(request)
         if not rights and AUTHENTICATED not in self.user.groups:
+            if UNAUTHENTICATED in self.user.groups:
+                raise Denied(f'forbidden: User "{self.user.name}" is not authenticated')
             raise Denied("a join token lets a machine join, and nothing else")
         for asked in rights:
             await self.require(asked)

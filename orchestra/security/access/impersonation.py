@@ -1,32 +1,54 @@
 """Calls that act as another user: `--as`, and a master that forwards a call to the leader."""
 
+from typing import Final
 from urllib.parse import unquote
 
 from orchestra.aio.rpc.contract import Metadata
-from orchestra.aio.rpc.metadata import IMPERSONATE_GROUP, IMPERSONATE_USER
+from orchestra.aio.rpc.metadata import IMPERSONATE_EXTRA, IMPERSONATE_GROUP, IMPERSONATE_UID, IMPERSONATE_USER
 from orchestra.base.errors import BadRequest
 from orchestra.security.auth.model import (
+    ANONYMOUS,
     AUTHENTICATED,
     SERVICE_ACCOUNT_PREFIX,
+    UNAUTHENTICATED,
     Attributes,
     User,
     service_account_user,
 )
 
+_GROUP: Final = "authentication.k8s.io"
+_EXTRAS_MAX: Final = 64
+
 
 def impersonated(metadata: Metadata) -> tuple[User | None, tuple[Attributes, ...]]:
     """The user that a call asks to act as, and the rights that this takes. Raises: BadRequest."""
-    name = unquote(dict(metadata).get(IMPERSONATE_USER, ""))
-    groups = [unquote(value) for key, value in metadata if key == IMPERSONATE_GROUP]
-    if not name:
-        if groups:
-            raise BadRequest("a call that acts as a group has to name a user too: add --as")
+    asked = [(key, unquote(value)) for key, value in metadata if key.startswith("impersonate-")]
+    if not asked:
         return None, ()
-    rights = [Attributes("impersonate", "", "groups", name=group) for group in groups]
+    name, uid = (dict(asked).get(key, "") for key in (IMPERSONATE_USER, IMPERSONATE_UID))
+    groups = [value for key, value in asked if key == IMPERSONATE_GROUP]
+    extra = tuple(
+        (unquote(key.removeprefix(IMPERSONATE_EXTRA)), value)
+        for key, value in asked
+        if key.startswith(IMPERSONATE_EXTRA)
+    )
+    if not name:
+        if groups or uid or extra:
+            what = "a group" if groups else "a uid or with extras"
+            raise BadRequest(f"a call that acts as {what} has to name a user too: add --as")
+        return None, ()
+    if len(extra) > _EXTRAS_MAX or not all(key for key, _ in extra):
+        raise BadRequest(f"a call acts with at most {_EXTRAS_MAX} extras, and each has a key")
+    rights = [
+        *(Attributes("impersonate", "", "groups", name=group) for group in groups),
+        *(Attributes("impersonate", _GROUP, "userextras", "", value, key) for key, value in extra),
+        *[Attributes("impersonate", _GROUP, "uids", name=uid)] * bool(uid),
+    ]
     namespace, _, account = name.removeprefix(SERVICE_ACCOUNT_PREFIX).partition(":")
     if name.startswith(SERVICE_ACCOUNT_PREFIX) and namespace and account:
         right = Attributes("impersonate", "", "serviceaccounts", namespace, account)
         groups = groups or list(service_account_user(namespace, account).groups)
     else:
         right = Attributes("impersonate", "", "users", name=name)
-    return User(name, tuple(dict.fromkeys((*groups, AUTHENTICATED)))), (right, *rights)
+    groups.append(UNAUTHENTICATED if name == ANONYMOUS or UNAUTHENTICATED in groups else AUTHENTICATED)
+    return User(name, tuple(dict.fromkeys(groups)), uid, extra), (right, *rights)

@@ -76,6 +76,29 @@ class Policy:
             or allows(self.rules_of(user, "" if asked.path else asked.namespace), asked)
         )
 
+    def reason(self, user: User, asked: Attributes) -> str:
+        """Names the first binding that allows a request, in Kubernetes' words; "" if it takes none."""
+        if user.is_superuser or user.node:
+            return ""
+        for binding in self._bindings(user, "" if asked.path else asked.namespace):
+            if (role := self.role_of(binding)) is not None and allows(role.rules, asked):
+                own, reference = binding.metadata, binding.roleRef
+                keys = subject_keys(user, own.namespace)
+                subject = next(
+                    s for s, key in zip(binding.subjects, subjects_of(binding), strict=True) if key in keys
+                )
+                named = (
+                    f'RoleBinding "{own.name}/{own.namespace}"'
+                    if own.namespace
+                    else f'ClusterRoleBinding "{own.name}"'
+                )
+                whom = subject.name
+                if subject.kind == "ServiceAccount":
+                    whom += f"/{subject.namespace or own.namespace}"
+                granted = f'{reference.kind} "{reference.name}" to {subject.kind} "{whom}"'
+                return f"RBAC: allowed by {named} of {granted}"
+        return ""
+
     def rules_of(self, user: User, namespace: str) -> Iterator[rbac.PolicyRule]:
         """The rules of the user's roles in a namespace; with "", in the whole cluster.
 

@@ -14,14 +14,14 @@ from orchestra.objects.strategies.certificate_signing_request import (
     has_condition,
 )
 from orchestra.pb import core
-from orchestra.pb.certificates import CertificateSigningRequest
+from orchestra.pb.certificates import CertificateSigningRequest, CertificateSigningRequestSpec
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.credentials import TTL_SECONDS_MAX, Credentials
 from orchestra.security.access.records import Records
-from orchestra.security.auth.model import Attributes
+from orchestra.security.auth.model import Attributes, User
 from orchestra.security.pki.certificates import issue_requested, lookup_key
-from orchestra.security.pki.web_tokens import AUDIENCE, Claims, sign
+from orchestra.security.pki.web_tokens import DEFAULT_AUDIENCES, Claims, sign
 
 _SECONDS_MAX: Final = 365 * 86400
 
@@ -34,7 +34,7 @@ async def review_request(new: CertificateSigningRequest, old: CertificateSigning
     caller, spec = CALLER.get(), new.spec
     is_ours = spec.signerName == CLIENT_SIGNER
     if old is None:
-        spec.username, spec.groups[:] = caller.user
+        _name_requester(spec, caller.user)
         return client_refusal(applicant_of(spec.request), spec.usages) if is_ours else ""
     if decisions_of(new) != decisions_of(old):
         await require_for_signer("approve", spec.signerName)
@@ -48,6 +48,16 @@ async def review_request(new: CertificateSigningRequest, old: CertificateSigning
             for name in names:
                 await caller.require(Attributes("impersonate", "", resource, name=name))
     return ""
+
+
+def _name_requester(spec: CertificateSigningRequestSpec, user: User) -> None:
+    spec.username, spec.groups[:] = user.name, user.groups
+    spec.ClearField("uid")
+    spec.ClearField("extra")
+    if user.uid:
+        spec.uid = user.uid
+    for key, value in user.extra:
+        spec.extra[key].items.append(value)
 
 
 async def require_for_signer(verb: str, signer: str) -> None:
@@ -86,7 +96,7 @@ class MasterAuthority:
     def token(self, key: str, account: core.ServiceAccount, secret: core.Secret) -> str:
         """Signs a token of the account that ends with the Secret."""
         its, now = account.metadata, self._records.now_seconds()
-        claims = Claims(key, its.namespace, its.name, its.uid, (AUDIENCE,), now, now + TTL_SECONDS_MAX)
+        claims = Claims(key, its.namespace, its.name, its.uid, DEFAULT_AUDIENCES, now, now + TTL_SECONDS_MAX)
         bound = claims._replace(secret=secret.metadata.name, secret_uid=secret.metadata.uid)
         return sign(bound, self._records.keys.keyring.token_keys[key])
 

@@ -1,4 +1,4 @@
-"""The ClusterRoles and ClusterRoleBindings that every cluster has.
+"""The roles and bindings that every cluster has.
 
 They also name Kubernetes' kinds that Orchestra lacks, so that an `admin` can grant the roles of ordinary
 manifests. Source: Kubernetes, "Using RBAC Authorization", "Default roles and role bindings".
@@ -13,10 +13,14 @@ from orchestra.security.auth.model import (
     ORCHESTRA_GROUP,
     SERVICE_ACCOUNTS,
     SUPERUSERS,
+    UNAUTHENTICATED,
 )
 
 # "false" on a default role or binding: the master leaves it as it is.
 AUTO_UPDATE: Final = "rbac.authorization.kubernetes.io/autoupdate"
+SYSTEM_NAMESPACE: Final = "kube-system"
+# The ConfigMap there from which extension servers, such as metrics-server, learn whom to trust.
+EXTENSION_SETTINGS: Final = "extension-apiserver-authentication"
 _GROUP: Final = "rbac.authorization.k8s.io"
 _DISCOVERY: Final = (
     *("/api", "/api/*", "/apis", "/apis/*", "/healthz", "/livez", "/openapi", "/openapi/*", "/readyz"),
@@ -42,10 +46,23 @@ _WITHOUT_STATUS: Final = {
     "networking.k8s.io": "networkpolicies",
     "resource.k8s.io": "resourceclaimtemplates",
 }
+# Old manifests grant these beside their successors, and an `admin` can grant only what it holds.
+_EXTENSIONS: Final = (
+    "daemonsets deployments deployments/scale ingresses networkpolicies replicasets replicasets/scale "
+    "replicationcontrollers/scale"
+)
+_CERTIFICATES: Final = "certificates.k8s.io"
+_HEALTH: Final = ("/healthz", "/livez", "/readyz")
 
 
-def _rule(verbs: str, group: str, resources: str) -> rbac.PolicyRule:
-    return rbac.PolicyRule(verbs=verbs.split(), apiGroups=[group], resources=resources.split())
+def _rule(verbs: str, group: str, resources: str, *names: str) -> rbac.PolicyRule:
+    return rbac.PolicyRule(
+        verbs=verbs.split(), apiGroups=[group], resources=resources.split(), resourceNames=names
+    )
+
+
+def _paths(*paths: str) -> rbac.PolicyRule:
+    return rbac.PolicyRule(verbs=["get"], nonResourceURLs=paths)
 
 
 def _metadata(name: str) -> meta.ObjectMeta:
@@ -68,13 +85,15 @@ def default_roles() -> list[rbac.ClusterRole]:
     edited = (*_WORKLOADS.items(), *_WITHOUT_STATUS.items())
     return [
         _role("cluster-admin", _rule("*", "*", "*"), rbac.PolicyRule(verbs=["*"], nonResourceURLs=["*"])),
-        _role("system:discovery", rbac.PolicyRule(verbs=["get"], nonResourceURLs=_DISCOVERY)),
+        _role("system:discovery", _paths(*_DISCOVERY)),
+        _role("system:public-info-viewer", _paths(*_HEALTH, "/version", "/version/")),
         _role(
-            "system:auth-delegator",
-            _rule("create", "authentication.k8s.io", "tokenreviews"),
-            _rule("create", "authorization.k8s.io", "subjectaccessreviews"),
+            "system:basic-user",
+            _rule("create", "authorization.k8s.io", "selfsubjectaccessreviews selfsubjectrulesreviews"),
+            _rule("create", "authentication.k8s.io", "selfsubjectreviews"),
         ),
-        _role(_ISSUER_DISCOVERY, rbac.PolicyRule(verbs=["get"], nonResourceURLs=ISSUER_PATHS)),
+        *_roles_of_programs(),
+        _role(_ISSUER_DISCOVERY, _paths(*ISSUER_PATHS), _paths(*(f"{path}/" for path in ISSUER_PATHS))),
         _role(
             "system:aggregate-to-view",
             *(_rule(_READ, group, resources) for group, resources in edited),
@@ -86,6 +105,13 @@ def default_roles() -> list[rbac.ClusterRole]:
             _rule(_READ, "apps", "controllerrevisions"),
             _rule(_READ, "discovery.k8s.io", "endpointslices"),
             _rule(_READ, "metrics.k8s.io", "nodes pods"),
+            _rule(_READ, "", "bindings resourcequotas/status"),
+            _rule(_READ, "extensions", _EXTENSIONS),
+            _rule(
+                _READ,
+                "extensions",
+                "daemonsets/status deployments/status ingresses/status replicasets/status",
+            ),
             part_of="view",
         ),
         _role(
@@ -95,6 +121,8 @@ def default_roles() -> list[rbac.ClusterRole]:
             _rule(f"{_READ} {_WRITE}", "coordination.k8s.io", "leases"),
             _rule("create", "", "pods/eviction serviceaccounts/token"),
             _rule("impersonate", "", "serviceaccounts"),
+            _rule(_WRITE, "apps", "deployments/rollback"),
+            _rule(_WRITE, "extensions", f"{_EXTENSIONS} deployments/rollback"),
             part_of="edit",
         ),
         _role(
@@ -111,17 +139,122 @@ def default_roles() -> list[rbac.ClusterRole]:
     ]
 
 
+def _roles_of_programs() -> list[rbac.ClusterRole]:
+    """The roles to which charts bind monitors, proxies, provisioners and further schedulers."""
+    reviews = (
+        _rule("create", "authentication.k8s.io", "tokenreviews"),
+        _rule("create", "authorization.k8s.io", "subjectaccessreviews"),
+    )
+    events = [_rule("create patch update", group, "events") for group in ("", "events.k8s.io")]
+    classes = _rule(_READ, "storage.k8s.io", "storageclasses")
+    signers = ("kube-apiserver-client", "kube-apiserver-client-kubelet", "kubelet-serving", "legacy-unknown")
+    return [
+        _role("system:auth-delegator", *reviews),
+        _role(
+            "system:monitoring",
+            _paths(*_HEALTH, *(f"{path}/*" for path in _HEALTH), "/metrics", "/metrics/slis"),
+            _rule("get", "", "nodes/metrics"),
+        ),
+        _role(
+            "system:heapster",
+            _rule(_READ, "", "events namespaces nodes pods"),
+            _rule(_READ, "extensions", "deployments"),
+        ),
+        _role(
+            "system:kubelet-api-admin",
+            _rule(f"{_READ} proxy", "", "nodes"),
+            _rule(
+                "*",
+                "",
+                "nodes/configz nodes/healthz nodes/log nodes/metrics nodes/pods nodes/proxy nodes/stats",
+            ),
+        ),
+        _role("system:kube-aggregator", _rule(_READ, "", "endpoints services")),
+        _role("system:kube-dns", _rule("list watch", "", "endpoints services")),
+        _role(
+            "system:node-bootstrapper", _rule(f"create {_READ}", _CERTIFICATES, "certificatesigningrequests")
+        ),
+        _role(
+            "system:node-problem-detector",
+            _rule("get", "", "nodes"),
+            _rule("patch", "", "nodes/status"),
+            *events,
+        ),
+        _role(
+            "system:node-proxier",
+            _rule("list watch", "", "endpoints services"),
+            _rule(_READ, "", "nodes"),
+            _rule("list watch", "networking.k8s.io", "servicecidrs"),
+            _rule("list watch", "discovery.k8s.io", "endpointslices"),
+            *events,
+        ),
+        _role(
+            "system:persistent-volume-provisioner",
+            _rule(f"create delete {_READ}", "", "persistentvolumes"),
+            _rule(f"{_READ} update", "", "persistentvolumeclaims"),
+            _rule("watch", "", "events"),
+            classes,
+            *events,
+        ),
+        _role(
+            "system:kube-scheduler",
+            _rule("create", "coordination.k8s.io", "leases"),
+            _rule(f"{_READ} update", "coordination.k8s.io", "leases", "kube-scheduler"),
+            _rule(f"{_READ} {_WRITE}", "coordination.k8s.io", "leasecandidates"),
+            _rule(
+                _READ,
+                "",
+                "namespaces nodes persistentvolumeclaims persistentvolumes replicationcontrollers services",
+            ),
+            _rule(f"delete {_READ}", "", "pods"),
+            _rule("create", "", "bindings pods/binding"),
+            _rule("patch update", "", "pods/status"),
+            _rule("update", "", "pods/finalizers"),
+            _rule(_READ, "apps", "replicasets statefulsets"),
+            _rule(_READ, "extensions", "replicasets"),
+            _rule(_READ, "policy", "poddisruptionbudgets"),
+            _rule(_READ, "storage.k8s.io", "csidrivers csinodes csistoragecapacities volumeattachments"),
+            _rule(_READ, "resource.k8s.io", "deviceclasses resourceslices"),
+            _rule(f"{_READ} patch update", "resource.k8s.io", "resourceclaims resourceclaims/status"),
+            *events,
+            *reviews,
+        ),
+        _role(
+            "system:volume-scheduler",
+            _rule(f"{_READ} patch update", "", "persistentvolumeclaims persistentvolumes"),
+            classes,
+        ),
+        *(
+            _role(
+                f"system:{_CERTIFICATES}:{name}-approver",
+                _rule("approve", _CERTIFICATES, "signers", f"kubernetes.io/{name}"),
+            )
+            for name in signers
+        ),
+    ]
+
+
+def system_roles() -> list[rbac.Role]:
+    """The Roles of the namespace kube-system."""
+    metadata = _metadata(f"{EXTENSION_SETTINGS}-reader")
+    metadata.namespace = SYSTEM_NAMESPACE
+    return [rbac.Role(metadata=metadata, rules=[_rule(_READ, "", "configmaps", EXTENSION_SETTINGS)])]
+
+
 def default_bindings() -> list[rbac.ClusterRoleBinding]:
     """Each has the name of its role."""
     return [
         rbac.ClusterRoleBinding(
             metadata=_metadata(role),
-            subjects=[rbac.Subject(kind="Group", apiGroup=_GROUP, name=group)],
+            subjects=[rbac.Subject(kind="Group", apiGroup=_GROUP, name=group) for group in groups],
             roleRef=rbac.RoleRef(apiGroup=_GROUP, kind="ClusterRole", name=role),
         )
-        for role, group in (
+        for role, *groups in (
             ("cluster-admin", SUPERUSERS),
             ("system:discovery", AUTHENTICATED),
+            ("system:basic-user", AUTHENTICATED),
+            ("system:public-info-viewer", AUTHENTICATED, UNAUTHENTICATED),
+            ("system:monitoring", "system:monitoring"),
             (_ISSUER_DISCOVERY, SERVICE_ACCOUNTS),
         )
     ]

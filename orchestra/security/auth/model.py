@@ -7,6 +7,8 @@ from orchestra.base import errors
 # Members of this group may do everything, whatever the roles say.
 SUPERUSERS: Final = "system:masters"
 AUTHENTICATED: Final = "system:authenticated"
+UNAUTHENTICATED: Final = "system:unauthenticated"
+ANONYMOUS: Final = "system:anonymous"
 NODES: Final = "system:nodes"
 SERVICE_ACCOUNTS: Final = "system:serviceaccounts"
 
@@ -23,10 +25,21 @@ ISSUER_PATHS: Final = ("/.well-known/openid-configuration", KEY_SET_PATH)
 
 
 class User(NamedTuple):
-    """An authenticated caller."""
+    """An authenticated caller. No right depends on its uid or its extras."""
 
     name: str
     groups: tuple[str, ...] = ()
+    uid: str = ""
+    # Kubernetes' further attributes, such as the name of its pod. A key stands once for each of its values.
+    extra: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def extras(self) -> dict[str, list[str]]:
+        """The values of each further attribute."""
+        found: dict[str, list[str]] = {}
+        for key, value in self.extra:
+            found.setdefault(key, []).append(value)
+        return found
 
     @property
     def is_superuser(self) -> bool:
@@ -82,7 +95,7 @@ def denial(user: User, asked: Attributes) -> str:
     """Kubernetes' sentence for a request that the user's roles do not allow."""
     if asked.path:
         return f'forbidden: User "{user.name}" cannot {asked.verb} path "{asked.path}"'
-    if AUTHENTICATED not in user.groups:
+    if not {AUTHENTICATED, UNAUTHENTICATED}.intersection(user.groups):
         role = "master" if asked.resource == "members" else "agent"
         return (
             f"this join token is not for that: `orchestra token create --role {role}` makes one for {role}s"

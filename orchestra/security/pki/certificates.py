@@ -1,6 +1,6 @@
 """Makes and reads the cluster's certificates, as PEM.
 
-They are valid from 1969 to 9999: no wrong clock and no time switched off locks a machine out. The masters'
+They are valid from 1970 to 9999: no wrong clock and no time switched off locks a machine out. The masters'
 records say who is still let in. Only the certificate for a CertificateSigningRequest has an earlier end.
 """
 
@@ -22,7 +22,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from orchestra.base.errors import BadRequest, UsageError
 from orchestra.security.pki.keys import key_id, load_private, load_public, new_key, point_of
 
-_BEGIN: Final = datetime(1969, 1, 1, tzinfo=UTC)
+# Rust's TLS library refuses a certificate with an earlier date.
+_BEGIN: Final = datetime(1970, 1, 1, tzinfo=UTC)
 # "No expiration". Source: RFC 5280 §4.1.2.5.
 _END: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
 _COMMON_NAME_BYTES_MAX: Final = 64

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import uuid
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
@@ -18,8 +19,12 @@ from orchestra.base.errors import Unauthorized
 from orchestra.security.auth.model import service_account_user
 from orchestra.security.pki.keys import load_private
 
-# The issuer, and the audience of tokens for the cluster's own API.
+# The issuer. It is also an audience of the cluster's own API, and the only one that release 0.4.0 knows.
 AUDIENCE: Final = f"https://{CLUSTER_NAME}"
+# The audiences of a token for which none are named. Programs expect the first, which is kubeadm's.
+DEFAULT_AUDIENCES: Final = ("https://kubernetes.default.svc.cluster.local", AUDIENCE)
+# A token for any of these is for the cluster's own API.
+API_AUDIENCES: Final = (*DEFAULT_AUDIENCES, "https://kubernetes.default.svc")
 _ALGORITHM: Final = "ES256"
 _ECDSA: Final = ec.ECDSA(hashes.SHA256())
 _REGISTRY: Final = jws.JWSRegistry(algorithms=[_ALGORITHM])
@@ -28,7 +33,8 @@ _REGISTRY: Final = jws.JWSRegistry(algorithms=[_ALGORITHM])
 class Claims(NamedTuple):
     """What a token says.
 
-    key: the id of the signing key. holder: the credential of the node that asked for it.
+    key: the id of the signing key. holder: the credential of the node that asked for it. node: that of its
+    pod, or else the one with which it ends. id: `sign` makes one up if it is empty.
     """
 
     key: str
@@ -43,6 +49,9 @@ class Claims(NamedTuple):
     holder: str = ""
     secret: str = ""
     secret_uid: str = ""
+    node: str = ""
+    node_uid: str = ""
+    id: str = ""
 
 
 def sign(claims: Claims, private_key: bytes) -> str:
@@ -55,11 +64,15 @@ def sign(claims: Claims, private_key: bytes) -> str:
         bound["pod"] = {"name": claims.pod, "uid": claims.pod_uid}
     if claims.secret:
         bound["secret"] = {"name": claims.secret, "uid": claims.secret_uid}
+    if claims.node:
+        bound["node"] = {"name": claims.node, **({"uid": claims.node_uid} if claims.node_uid else {})}
     content = {
         "iss": AUDIENCE,
         "sub": service_account_user(claims.namespace, claims.account).name,
         "aud": list(claims.audiences),
         "iat": claims.issued_seconds,
+        "nbf": claims.issued_seconds,
+        "jti": claims.id or str(uuid.uuid4()),
         "exp": claims.expires_seconds,
         "kubernetes.io": bound,
         "orchestra.dev/holder": claims.holder,
@@ -90,11 +103,13 @@ def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
     try:
         found = jwt.decode(token, key_of, registry=_REGISTRY)
         content, bound = found.claims, found.claims["kubernetes.io"]
-        account, pod, secret = bound["serviceaccount"], bound.get("pod", {}), bound.get("secret", {})
+        account = bound["serviceaccount"]
+        pod, secret, node = (bound.get(each, {}) for each in ("pod", "secret", "node"))
         return Claims(
             found.header["kid"], bound["namespace"], account["name"], account["uid"], tuple(content["aud"]),
             content["iat"], content["exp"], pod.get("name", ""), pod.get("uid", ""),
             content["orchestra.dev/holder"], secret.get("name", ""), secret.get("uid", ""),
+            node.get("name", ""), node.get("uid", ""), content.get("jti", ""),
         )  # fmt: skip
     except (JoseError, ValueError, KeyError, TypeError, AttributeError):
         raise Unauthorized(

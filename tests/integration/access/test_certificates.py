@@ -203,11 +203,13 @@ async def test_what_is_published_follows_the_authority(master):
 
     assert await key_ids(master, await master.user("nobody")) == 403
     assert await key_ids(master, await master.bearer("wrong")) == 401
+    assert await key_ids(master, Credentials()) == 401
+    admin = await master.user("root", groups=["system:masters"])
     await until(is_published)
     for finish in (False, True):
         status = await master.owner.rotate_authority(finish=finish)
         await until(is_published)
-        assert await key_ids(master, Credentials()) == {a.id for a in status.authorities if not a.retired}
+        assert await key_ids(master, admin) == {a.id for a in status.authorities if not a.retired}
 
 
 async def test_a_namespaces_admin_reviews_only_within_it(master):

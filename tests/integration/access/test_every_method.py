@@ -97,7 +97,7 @@ async def test_a_join_token_only_joins(master):
     assert passed == {*HEALTH, LOGIN, "/orchestra.identity.v1.Identity/Join"}
 
 
-async def test_every_port_speaks_tls_1_3_and_nothing_older(master):
+async def test_every_port_speaks_tls_1_3_and_only_the_apis_an_older_one(master):
     context = ssl.create_default_context(cadata=(await master.owner.authorities()).decode())
     context.verify_flags |= ssl.VERIFY_X509_STRICT
     context.set_alpn_protocols(["h2"])
@@ -109,6 +109,9 @@ async def test_every_port_speaks_tls_1_3_and_nothing_older(master):
         assert writer.get_extra_info("ssl_object").version() == "TLSv1.3"
         writer.transport.abort()
         context.maximum_version = ssl.TLSVersion.TLSv1_2
+        if address == master.address:
+            (await asyncio.open_connection(*address.split(":"), ssl=context))[1].transport.abort()
+            continue
         with pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION"):
             await asyncio.open_connection(*address.split(":"), ssl=context)
 

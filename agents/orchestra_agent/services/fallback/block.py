@@ -14,13 +14,12 @@ from collections.abc import Awaitable, Callable
 from ipaddress import ip_address
 from typing import Final
 
+from orchestra.base.addresses import LOOPBACK_BLOCKS
 from orchestra.base.log import get_logger
 from orchestra_agent.services.routes import Place
 
 log = get_logger("agent.proxy")
 
-# The numbers stay clear of 127.0 and 127.1, which other programs use, and of the nodes of `orchestra up`.
-NUMBERS: Final = range(128, 255)
 _ANSWER_S: Final = 2.0
 _REQUEST_BYTES: Final = 128
 
@@ -30,7 +29,7 @@ class Block:
 
     def __init__(self, wanted: int) -> None:
         self._socket = _unix_socket()
-        for number in sorted(NUMBERS, key=lambda number: number < wanted):
+        for number in sorted(LOOPBACK_BLOCKS, key=lambda number: number < wanted):
             try:
                 self._socket.bind(_name(number))
             except OSError:
@@ -39,7 +38,9 @@ class Block:
             self.number = number
             return
         self.close()
-        raise OSError(errno.EADDRINUSE, f"{len(NUMBERS)} other agents on this machine have all blocks")
+        raise OSError(
+            errno.EADDRINUSE, f"{len(LOOPBACK_BLOCKS)} other agents on this machine have all blocks"
+        )
 
     async def serve(self, leave: Callable[[Place], Awaitable[None]]) -> None:
         """Calls `leave` with each place where a pod is about to listen. It runs until it is cancelled."""
@@ -72,7 +73,7 @@ async def make_way(place: Place) -> None:
     """Asks all agents of the machine to stop listening on a port, and waits until they have. Bound: 2 s."""
     loop = asyncio.get_running_loop()
     until = loop.time() + _ANSWER_S
-    for number in NUMBERS:
+    for number in LOOPBACK_BLOCKS:
         with _unix_socket() as peer:
             if peer.connect_ex(_name(number)):
                 continue

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.waiting import first_of
+from orchestra.base.addresses import LOOPBACK_BLOCKS
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.life.instructions import RecordEvent
@@ -19,7 +20,7 @@ from orchestra_agent.services.fallback.addresses import (
     Plan,
     decode_assignments,
 )
-from orchestra_agent.services.fallback.block import NUMBERS, Block
+from orchestra_agent.services.fallback.block import Block
 from orchestra_agent.services.fallback.detours import Detours
 from orchestra_agent.services.fallback.hosts import Name, headless_names
 from orchestra_agent.services.proxy import NodePortProxy
@@ -60,7 +61,9 @@ class LoopbackServices:
         self._record = record
         self._save = save
         number, kept = (
-            decode_assignments(stored) if stored else (NUMBERS[zlib.crc32(seed) % len(NUMBERS)], {})
+            decode_assignments(stored)
+            if stored
+            else (LOOPBACK_BLOCKS[zlib.crc32(seed) % len(LOOPBACK_BLOCKS)], {})
         )
         if idle:
             kept = {key: Assignment(each.low, each.size) for key, each in kept.items()}

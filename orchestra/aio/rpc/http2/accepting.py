@@ -68,11 +68,11 @@ class Acceptor:
     def renew(self, tls: Tls) -> None:
         """Takes other settings for new connections. Raises: UsageError, and keeps the present ones."""
         # Imported here, so that servers without TLS do not load it.
-        from orchestra.aio.rpc.http2.certificates import ALPN, server_context
+        from orchestra.aio.rpc.http2.certificates import serve_web_clients, server_context
 
         self.context = server_context(tls)
         if self.http1 is not None:
-            self.context.set_alpn_protocols([ALPN, "http/1.1"])
+            serve_web_clients(self.context)
         self.allows_plain_text = tls.allows_plain_text
 
     @property

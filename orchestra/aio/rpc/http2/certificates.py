@@ -1,11 +1,13 @@
 """TLS settings as the standard library takes them, and its errors in an operator's words."""
 
+import hashlib
 import os
 import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import lru_cache
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
@@ -35,6 +37,11 @@ _CERTIFICATE_ALERTS: Final[Mapping[str, str]] = {
     "ALERT_UNSUPPORTED_CERTIFICATE": "unsupported certificate",
 }
 
+_VERIFIED_MAX: Final = 4096
+# A client of TLS 1.2 may resume a session, which keeps its certificate but not the chain. So each context
+# remembers the authorities of the certificates that it has verified last, by their hashes.
+_verified: WeakKeyDictionary[ssl.SSLContext, dict[bytes, bytes]] = WeakKeyDictionary()
+
 
 def server_context(tls: Tls) -> ssl.SSLContext:
     """For a server's connections. Raises: UsageError for a certificate that cannot be used."""
@@ -46,6 +53,12 @@ def server_context(tls: Tls) -> ssl.SSLContext:
     # Tickets to resume sessions take time in each handshake, and no client of ours uses one.
     context.num_tickets = 0
     return context
+
+
+def serve_web_clients(context: ssl.SSLContext) -> None:
+    """Lets a server's context take HTTP/1.1 too, and TLS 1.2, as kube-apiserver does."""
+    context.set_alpn_protocols([ALPN, "http/1.1"])
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
 
 
 # Agents and masters open a new channel for each attempt, and a context takes milliseconds to make.
@@ -132,6 +145,18 @@ def _load_authorities(context: ssl.SSLContext, authorities: bytes) -> None:
 
 def authority_of(connection: Any) -> bytes | None:
     """The trusted certificate that the other end's leads to, as DER. connection: an ssl.SSLObject."""
+    if connection.version() != "TLSv1.2" or not (certificate := connection.getpeercert(binary_form=True)):
+        return _end_of_chain(connection)
+    known, key = _verified.setdefault(connection.context, {}), hashlib.sha256(certificate).digest()
+    before = known.pop(key, None)
+    if authority := _end_of_chain(connection) or before:
+        known[key] = authority
+        if len(known) > _VERIFIED_MAX:
+            del known[next(iter(known))]
+    return authority
+
+
+def _end_of_chain(connection: Any) -> bytes | None:
     if hasattr(connection, "get_verified_chain"):
         return next(reversed(connection.get_verified_chain()), None)
     # Before Python 3.13 the method is not public.

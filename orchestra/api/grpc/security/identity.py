@@ -5,6 +5,7 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from typing import Final
 
 from orchestra.aio.rpc.contract import Context
+from orchestra.api.requests.tokens import check_terms, signed_token
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
@@ -14,7 +15,6 @@ from orchestra.objects.names import dns_subdomain
 from orchestra.objects.pods.service_accounts import (
     DEFAULT,
     TOKEN_SECONDS,
-    TOKEN_SECONDS_MIN,
     account_of,
     projected_tokens,
 )
@@ -22,16 +22,14 @@ from orchestra.objects.pods.static_pods import mirrored
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import MOVING
 from orchestra.security.access.calls import CALLER
-from orchestra.security.access.credentials import TTL_SECONDS_MAX, Credentials
+from orchestra.security.access.credentials import Credentials
 from orchestra.security.access.gate import Gate
 from orchestra.security.access.trust import authorities_version
 from orchestra.security.auth.model import AUTHENTICATED, Attributes, node_user
-from orchestra.security.pki.web_tokens import AUDIENCE, Claims, sign
 from orchestra.store.objects import ObjectStore
 
 log = get_logger("access")
 
-_AUDIENCES_CHARS_MAX: Final = 4096
 # As in Kubernetes, a mounted token is renewed often and lasts long: programs may read it only once, and a
 # master's clock may jump. It ends with its pod in any case.
 _MOUNTED_SECONDS: Final = 365 * 86400
@@ -92,12 +90,9 @@ class IdentityService:
         if not node or not request.pod:
             await caller.require(Attributes("create", "", SERVICE_ACCOUNT.plural, namespace, name, "token"))
         seconds = request.expiration_seconds or (_MOUNTED_SECONDS if node else TOKEN_SECONDS)
-        if not TOKEN_SECONDS_MIN <= seconds <= TTL_SECONDS_MAX:
-            raise BadRequest("a token lasts for at least 10 minutes, and at most 100 years")
-        if len(",".join(request.audiences)) > _AUDIENCES_CHARS_MAX:
-            raise BadRequest(f"the audiences have more than {_AUDIENCES_CHARS_MAX} characters")
+        check_terms(request.audiences, seconds)
         await self._keys.ready()
-        pod_uid = await self._pod_uid(request, node) if request.pod else ""
+        pod = await self._pod(request, node) if request.pod else None
         account = self._cached(node, SERVICE_ACCOUNT, namespace, name) or await self._account(namespace, name)
         if (
             request.automatic
@@ -105,37 +100,39 @@ class IdentityService:
             and not account.automountServiceAccountToken
         ):
             return pb.TokenResponse()
-        key, now = self._keys.trust.authorities[-1].id, self._gate.records.now_seconds()
-        claims = Claims(
-            key, namespace, name, account.metadata.uid, tuple(request.audiences) or (AUDIENCE,), now,
-            now + seconds, request.pod, pod_uid, caller.credential if node else "",
+        token, _ = signed_token(
+            self._gate, account, request.audiences, seconds, bound=pod, node=await self._node_of(pod, node),
+            holder=caller.credential if node else "",
         )  # fmt: skip
-        return pb.TokenResponse(
-            token=sign(claims, self._keys.keyring.token_keys[key]), expiration_seconds=seconds
-        )
+        return pb.TokenResponse(token=token, expiration_seconds=seconds)
+
+    async def _node_of(self, pod: ApiObject | None, caller: str) -> ApiObject | None:
+        if pod is not None and (name := pod.spec.nodeName):
+            with contextlib.suppress(NotFound):
+                return self._cached(caller, NODE, "", name) or await self._objects.get(NODE, "", name)
+        return None
 
     def _cached(self, node: str, kind: Kind, namespace: str, name: str) -> ApiObject | None:
         """For a node, the leader's caches are new enough: its pod has come from them."""
         hub = self._hub() if node else None
         return None if hub is None else hub.informers.of(kind).get(namespace, name)
 
-    async def _pod_uid(self, request: pb.TokenRequest, node: str) -> str:
+    async def _pod(self, request: pb.TokenRequest, node: str) -> ApiObject:
         """A node gets only the tokens that a pod of its own asks for. It makes mirror pods up itself."""
         with contextlib.suppress(NotFound):
             pod = self._cached(node, POD, request.namespace, request.pod) or await self._objects.get(
                 POD, request.namespace, request.pod
             )
-            uid: str = pod.metadata.uid
             audiences = {each.audience for each in projected_tokens(pod)}
             is_own = (
                 pod.spec.nodeName == node and not mirrored(pod) and audiences.issuperset(request.audiences)
             )
             if (
                 account_of(pod) == request.service_account
-                and request.pod_uid in ("", uid)
+                and request.pod_uid in ("", pod.metadata.uid)
                 and (is_own or not node)
             ):
-                return uid
+                return pod
         where = f' on node "{node}"' if node else ""
         raise Forbidden(
             f'no pod "{request.pod}"{where} asks for such a token of ServiceAccount '

@@ -1,15 +1,14 @@
 """The Reviews service: tells callers who they are and what they may do."""
 
-from typing import Any, Final
+from typing import Any
 
 from orchestra.aio.rpc.contract import Context
+from orchestra.api.requests.reviews import own_rules, reviewed_user
 from orchestra.base.errors import BadRequest
 from orchestra.pb import access_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.gate import Gate
 from orchestra.security.auth.model import Attributes, User
-
-_GROUPS_MAX: Final = 256
 
 
 class ReviewsService:
@@ -26,14 +25,12 @@ class ReviewsService:
         return await self._decision(CALLER.get().user, request)
 
     async def ReviewAccess(self, request: pb.ReviewAccessRequest, context: Context) -> pb.CanIResponse:
-        user, action = request.user, request.action
-        if not (user.name or user.groups) or len(user.groups) > _GROUPS_MAX:
-            raise BadRequest(f"a review names a user or a group, and at most {_GROUPS_MAX} groups")
+        user, action = reviewed_user(request.user.name, request.user.groups), request.action
         if not action.verb or bool(action.resource) == bool(action.path):
             raise BadRequest("a review names a verb, and either a resource or a path")
         if request.local and (action.path or not action.namespace):
             raise BadRequest("a local review is about a resource in a namespace")
-        return await self._decision(User(user.name, tuple(user.groups)), action)
+        return await self._decision(user, action)
 
     async def _decision(self, user: User, request: pb.CanIRequest) -> pb.CanIResponse:
         asked = Attributes(
@@ -48,10 +45,8 @@ class ReviewsService:
         return pb.CanIResponse(allowed=await self._gate.allows(user, asked))
 
     async def Rules(self, request: pb.RulesRequest, context: Context) -> pb.RulesResponse:
-        policy, response = self._gate.policy, pb.RulesResponse()
-        policy.cache_roles()
-        await policy.catch_up()
-        for rule in policy.rules_of(CALLER.get().user, request.namespace):
+        response = pb.RulesResponse()
+        for rule in await own_rules(self._gate, request.namespace):
             response.rules.add(
                 verbs=rule.verbs,
                 groups=rule.apiGroups,
@@ -62,7 +57,7 @@ class ReviewsService:
         return response
 
     async def ReviewToken(self, request: pb.ReviewTokenRequest, context: Context) -> pb.UserInfo:
-        user = await self._gate.review(request.token, request.audience)
+        user = (await self._gate.review(request.token, [request.audience] if request.audience else [])).user
         return pb.UserInfo(name=user.name, groups=user.groups)
 
     async def Authorities(self, request: pb.AuthoritiesRequest, context: Context) -> Any:

@@ -6,7 +6,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.selectors import selector_from
 from orchestra.pb import rbac
-from orchestra.security.auth.default_roles import AUTO_UPDATE, default_bindings, default_roles
+from orchestra.security.auth.default_roles import AUTO_UPDATE, default_bindings, default_roles, system_roles
 
 
 def plan(
@@ -28,6 +28,13 @@ def plan(
             yield binding
 
 
+def plan_in_namespace(roles: Sequence[rbac.Role]) -> list[ApiObject]:
+    """The Roles to write in kube-system, given those that it has."""
+    stored = {role.metadata.name: role for role in roles}
+    wanted = _with_defaults(stored, system_roles(), "rules")
+    return [role for name, role in wanted.items() if role != stored.get(name)]
+
+
 def _with_defaults(
     stored: Mapping[str, ApiObject], defaults: Sequence[ApiObject], field: str
 ) -> dict[str, ApiObject]:
@@ -35,6 +42,8 @@ def _with_defaults(
     wanted = dict(stored)
     for default in defaults:
         obj = wanted[default.metadata.name] = copy_of(stored.get(default.metadata.name, default))
+        if default.metadata.name not in stored:
+            continue
         # A binding of the same name to another role is a user's own: the default subjects must not get it.
         is_same = field == "rules" or obj.roleRef == default.roleRef
         if is_same and obj.metadata.annotations.get(AUTO_UPDATE) != "false":

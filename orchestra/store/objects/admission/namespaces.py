@@ -10,6 +10,8 @@ from orchestra.store.objects.admission.facts import InformedPlugin
 
 # Created with the cluster; cannot be deleted.
 PERMANENT = ("default", "kube-system")
+# A controller creates this one. It cannot be deleted either.
+PUBLIC = "kube-public"
 
 
 class NamespaceLifecycle(InformedPlugin):
@@ -20,7 +22,7 @@ class NamespaceLifecycle(InformedPlugin):
 
     async def mutate(self, request: Request) -> None:
         if request.operation is DELETE:
-            if request.name in PERMANENT:
+            if request.name in (*PERMANENT, PUBLIC):
                 raise request.forbidden("this namespace may not be deleted")
             return
         name = request.namespace

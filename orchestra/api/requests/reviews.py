@@ -1,0 +1,26 @@
+"""Questions about what users may do."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from orchestra.base.errors import BadRequest
+from orchestra.pb import rbac
+from orchestra.security.access.calls import CALLER
+from orchestra.security.access.gate import Gate
+from orchestra.security.auth.model import User
+
+_GROUPS_MAX: Final = 256
+
+
+def reviewed_user(name: str, groups: Sequence[str]) -> User:
+    """Returns the user that a review asks about. It gets no group that is not named. Raises: BadRequest."""
+    if not (name or groups) or len(groups) > _GROUPS_MAX:
+        raise BadRequest(f"a review names a user or a group, and at most {_GROUPS_MAX} groups")
+    return User(name, tuple(groups))
+
+
+async def own_rules(gate: Gate, namespace: str) -> list[rbac.PolicyRule]:
+    """Returns the rules of the caller's roles in a namespace, as of now. Raises: ApiError."""
+    gate.policy.cache_roles()
+    await gate.policy.catch_up()
+    return list(gate.policy.rules_of(CALLER.get().user, namespace))

@@ -1,0 +1,56 @@
+"""Makes the tokens of ServiceAccounts, for users and for the pods of nodes."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from orchestra.base.errors import BadRequest
+from orchestra.objects.kinds import NODE, POD, SECRET, ApiObject, kind_of
+from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN
+from orchestra.security.access.gate import Gate
+from orchestra.security.pki.web_tokens import DEFAULT_AUDIENCES, Claims, sign
+
+TOKEN_SECONDS_MAX: Final = 1 << 32
+# A token can end with an object of these kinds.
+BOUND_KINDS: Final = (POD, SECRET, NODE)
+_AUDIENCES_CHARS_MAX: Final = 4096
+
+
+def check_terms(audiences: Sequence[str], seconds: int) -> None:
+    """Raises BadRequest unless a token can have these audiences and last this long."""
+    if not TOKEN_SECONDS_MIN <= seconds <= TOKEN_SECONDS_MAX:
+        raise BadRequest("a token lasts for at least 10 minutes, and at most 136 years")
+    if len(",".join(audiences)) > _AUDIENCES_CHARS_MAX:
+        raise BadRequest(f"the audiences have more than {_AUDIENCES_CHARS_MAX} characters")
+
+
+def signed_token(
+    gate: Gate,
+    account: ApiObject,
+    audiences: Sequence[str],
+    seconds: int,
+    *,
+    bound: ApiObject | None = None,
+    node: ApiObject | None = None,
+    holder: str = "",
+) -> tuple[str, Claims]:
+    """Returns a new token of an account, and what it says. The master's keys have to be ready.
+
+    The token ends with the object `bound`, and with the credential `holder` of the node that asks for it.
+    `node` is the Node of a bound pod, if that exists.
+    """
+    keys, now, own = gate.keys, gate.records.now_seconds(), account.metadata
+    key = keys.trust.authorities[-1].id
+    claims = Claims(
+        key, own.namespace, own.name, own.uid, tuple(audiences) or DEFAULT_AUDIENCES, now, now + seconds,
+        holder=holder,
+    )  # fmt: skip
+    if bound is not None:
+        kind, name, uid = kind_of(bound), bound.metadata.name, bound.metadata.uid
+        if kind is POD:
+            node_uid = "" if node is None else node.metadata.uid
+            claims = claims._replace(pod=name, pod_uid=uid, node=bound.spec.nodeName, node_uid=node_uid)
+        elif kind is SECRET:
+            claims = claims._replace(secret=name, secret_uid=uid)
+        else:
+            claims = claims._replace(node=name, node_uid=uid)
+    return sign(claims, keys.keyring.token_keys[key]), claims

@@ -1,0 +1,134 @@
+"""The subresource `token` of ServiceAccounts, and the documents by which others verify such tokens.
+
+Source: OpenID Connect Discovery 1.0 §3, RFC 7517 §5.
+"""
+
+import contextlib
+from typing import Final
+
+from orchestra.aio.rpc.web import Reply, json_reply
+from orchestra.api.requests.tokens import BOUND_KINDS, TOKEN_SECONDS_MAX, check_terms, signed_token
+from orchestra.api.rest.calls import Call, Route
+from orchestra.api.rest.options import is_dry_run
+from orchestra.api.rest.routes import Routes
+from orchestra.base.errors import BadRequest, Conflict, NotFound, NotSupported, Violation, invalid
+from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, ApiObject
+from orchestra.objects.pods.service_accounts import TOKEN_SECONDS, TOKEN_SECONDS_MIN, account_of
+from orchestra.pb import authentication
+from orchestra.security.access.gate import Gate
+from orchestra.security.auth.model import ISSUER_PATHS, KEY_SET_PATH
+from orchestra.security.pki.web_tokens import issuer_configuration, key_set
+from orchestra.store.objects import ObjectStore
+
+_CACHING: Final = ("cache-control", "public, max-age=3600")
+
+
+def add_tokens(routes: Routes, objects: ObjectStore, gate: Gate) -> None:
+    """Adds `serviceaccounts/token` and the issuer's paths."""
+    tokens = _Tokens(objects, gate)
+    routes.add(
+        Route(
+            "v1",
+            "serviceaccounts/token",
+            "TokenRequest",
+            lambda: authentication.TokenRequest,
+            True,
+            {"create": tokens.create},
+            "authentication.k8s.io/v1",
+        )
+    )
+    for path in ISSUER_PATHS:
+        routes.add_page(path, tokens.issuer)
+
+
+class _Tokens:
+    def __init__(self, objects: ObjectStore, gate: Gate) -> None:
+        self._objects = objects
+        self._gate = gate
+
+    async def create(self, call: Call) -> Reply:
+        """Answers a TokenRequest. A dry run gets no token."""
+        target, dry_run = call.target, is_dry_run(call.query.all("dryRun"), "CreateOptions")
+        request = await call.read_object()
+        metadata, spec = request.metadata, request.spec
+        if not spec.HasField("expirationSeconds"):
+            spec.expirationSeconds = TOKEN_SECONDS
+        _check(request, target.name)
+        metadata.name = target.name
+        call.place(request)
+        check_terms(spec.audiences, spec.expirationSeconds)
+        account = await self._objects.get(SERVICE_ACCOUNT, target.namespace, target.name)
+        if metadata.uid not in ("", account.metadata.uid):
+            raise _replaced("TokenRequest", target.name, "token request", metadata.uid)
+        bound = await self._bound(spec.boundObjectRef, account) if spec.HasField("boundObjectRef") else None
+        node = None
+        if bound is not None and spec.boundObjectRef.kind == POD.kind and bound.spec.nodeName:
+            with contextlib.suppress(NotFound):
+                node = await self._objects.get(NODE, "", bound.spec.nodeName)
+        await self._gate.keys.ready()
+        token, claims = signed_token(
+            self._gate, account, spec.audiences, spec.expirationSeconds, bound=bound, node=node
+        )
+        metadata.uid, metadata.creationTimestamp.seconds = account.metadata.uid, claims.issued_seconds
+        spec.audiences[:] = claims.audiences
+        request.ClearField("status")
+        if not dry_run:
+            request.status.token, request.status.expirationTimestamp.seconds = token, claims.expires_seconds
+        return call.reply(request, 201)
+
+    async def _bound(self, reference: authentication.BoundObjectReference, account: ApiObject) -> ApiObject:
+        """Finds the object with which a token is to end. Raises: BadRequest, NotFound, Conflict."""
+        group, _, version = reference.apiVersion.rpartition("/")
+        kind = next((each for each in BOUND_KINDS if each.kind == reference.kind and not group), None)
+        if kind is None:
+            named = f"{group:.100}/{version:.100}, Kind={reference.kind:.100}"
+            raise BadRequest(f"cannot bind token to object of type {named}")
+        own = account.metadata
+        bound = await self._objects.get(kind, own.namespace * kind.namespaced, reference.name)
+        if kind is POD and account_of(bound) != own.name:
+            raise BadRequest(
+                f'cannot bind token for serviceaccount "{own.name}" to pod running with different '
+                "serviceaccount name."
+            )
+        if reference.uid not in ("", bound.metadata.uid):
+            raise _replaced(kind.kind, reference.name, "bound object reference", reference.uid)
+        return bound
+
+    async def issuer(self, call: Call) -> Reply:
+        """Answers with the discovery document or with the key set. An open cluster has neither."""
+        keys = self._gate.keys
+        try:
+            await self._gate.records.ready()
+        except NotSupported as error:
+            raise NotFound(error.message) from None
+        if call.target.path.startswith(KEY_SET_PATH):
+            valid = {id_: key for id_, key in keys.keyring.token_keys.items() if id_ in keys.unretired}
+            return json_reply(key_set(valid), _CACHING, media_type="application/jwk-set+json")
+        # Only pods resolve the issuer's name, so the keys are named by the host that the caller has used.
+        url = f"https://{call.request.header('host')}{KEY_SET_PATH}"
+        return json_reply(issuer_configuration(url), _CACHING)
+
+
+def _check(request: authentication.TokenRequest, account: str) -> None:
+    """Raises Invalid, in Kubernetes' words, for a request with another name or an impossible duration."""
+    name, seconds = request.metadata.name, request.spec.expirationSeconds
+    if name not in ("", account):
+        path, why = "metadata.name", f'"{name:.253}": must match the service account name if specified'
+    elif not TOKEN_SECONDS_MIN <= seconds <= TOKEN_SECONDS_MAX:
+        limit = "less than 10 minutes" if seconds < TOKEN_SECONDS_MIN else "larger than 2^32 seconds"
+        path, why = "spec.expirationSeconds", f"{seconds}: may not specify a duration {limit}"
+    else:
+        return
+    violation = Violation(path, f"Invalid value: {why}", "FieldValueInvalid")
+    raise invalid(
+        "TokenRequest.authentication.k8s.io", account if name not in ("", account) else "", [violation]
+    )
+
+
+def _replaced(kind: str, name: str, where: str, uid: str) -> Conflict:
+    return Conflict(
+        f'Operation cannot be fulfilled on {kind} "{name}": the UID in the {where} ({uid:.64}) does not '
+        "match the UID in record. The object might have been deleted and then recreated",
+        kind=kind,
+        name=name,
+    )

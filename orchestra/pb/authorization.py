@@ -1,0 +1,3 @@
+"""authorization.k8s.io/v1 messages."""
+
+from orchestra.pb.authorization_v1_pb2 import *
