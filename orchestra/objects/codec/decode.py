@@ -72,10 +72,7 @@ def from_json(
 
 
 # A StatefulSet's claim templates are whole objects, which may state their type.
-_TYPE_OF_CLAIM = (
-    ("PersistentVolumeClaim", "apiVersion", "v1"),
-    ("PersistentVolumeClaim", "kind", "PersistentVolumeClaim"),
-)
+_TYPE_OF_CLAIM = (("PersistentVolumeClaim", "apiVersion"), ("PersistentVolumeClaim", "kind"))
 
 
 class _Wrong(Exception):
@@ -109,7 +106,7 @@ class _Decoder:
                     pass  # Out of range, or no Unicode: the long way says which.
             field = fields.get(key)
             if field is None:
-                if (schema.name, key, value) not in _TYPE_OF_CLAIM:
+                if (schema.name, key) not in _TYPE_OF_CLAIM or not isinstance(value, str):
                     self.unknown(schema, key, path)
             elif (
                 field.schema is not None

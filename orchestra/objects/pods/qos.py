@@ -24,8 +24,10 @@ def qos_class(spec: core.PodSpec) -> str:
     all_guaranteed = True
     for container in (*spec.containers, *spec.initContainers):
         limits = _counted(container.resources.limits)
-        requests = limits | _counted(container.resources.requests)
-        has_any = has_any or bool(requests)
+        # A missing request defaults to the limit, but one of 0 does not.
+        asked = container.resources.requests
+        requests = {name: each for name, each in limits.items() if name not in asked} | _counted(asked)
+        has_any = has_any or bool(requests or limits)
         all_guaranteed = all_guaranteed and len(limits) == len(_COUNTED) and requests == limits
     if not has_any:
         return "BestEffort"

@@ -125,6 +125,17 @@ class PodStrategy(Strategy[core.Pod]):
         )
         return 1 if grace < 0 else min(int(grace), GRACE_SECONDS_MAX)
 
+    def validate_written(self, found: "Findings", obj: core.Pod, old: core.Pod | None) -> None:
+        for index, volume in enumerate(obj.spec.volumes):
+            if volume.volumeSource.HasField("ephemeral"):
+                path = f"spec.volumes[{index}].ephemeral.volumeClaimTemplate.spec"
+                found.not_blank(path, volume.volumeSource.ephemeral.volumeClaimTemplate.spec, "volumeMode")
+        stored = old.spec.containers if old is not None else ()
+        for index, (container, known) in enumerate(zip(obj.spec.containers, stored, strict=False)):
+            if len(container.resizePolicy) < len(known.resizePolicy):
+                why = "pod updates may not change fields such as this one: repeat the stored policies"
+                found.forbidden(f"spec.containers[{index}].resizePolicy", why)
+
     def validate(self, found: "Findings", obj: core.Pod) -> None:
         from orchestra.objects.validation.pods import validate_pod
 

@@ -1,8 +1,9 @@
 """Secret: passwords, keys and certificates for pods."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
+from orchestra.base.errors import Violation
 from orchestra.objects.defaults import default_text
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
@@ -22,6 +23,7 @@ DOCS = {
     },
 }
 
+_TLS = "kubernetes.io/tls"
 _SSH_KEY = "ssh-privatekey"
 _BASIC_AUTH = "kubernetes.io/basic-auth"
 _ACCOUNT_TOKEN = "kubernetes.io/service-account-token"
@@ -29,7 +31,7 @@ _ACCOUNT = "kubernetes.io/service-account.name"
 _JSON_KEYS = (".dockercfg", ".dockerconfigjson")
 # The keys that a type requires; basic-auth requires one of the two.
 _KEYS_OF_TYPE: Mapping[str, tuple[str, ...]] = {
-    "kubernetes.io/tls": ("tls.crt", "tls.key"),
+    _TLS: ("tls.crt", "tls.key"),
     "kubernetes.io/dockercfg": (".dockercfg",),
     "kubernetes.io/dockerconfigjson": (".dockerconfigjson",),
     "kubernetes.io/ssh-auth": (_SSH_KEY,),
@@ -62,6 +64,13 @@ class SecretStrategy(Strategy[core.Secret]):
         if new.type != old.type:
             found.immutable("type", new.type)
         check_frozen(found, new, old, {"data": new.data != old.data})
+
+    def warnings(self, obj: core.Secret) -> Iterator[Violation]:
+        for key in _KEYS_OF_TYPE[_TLS] if obj.type == _TLS else ():
+            # The command line asks before stringData is moved.
+            value = obj.stringData[key].encode() if key in obj.stringData else obj.data.get(key, b"")
+            if b"-----BEGIN " not in value:
+                yield Violation(f"data[{key}]", "tls: failed to find any PEM data")
 
     def row(self, obj: core.Secret, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.type, str(len(obj.data)), age(obj.metadata, now_ns)]

@@ -134,14 +134,14 @@ def _images(found: Findings, reverted: core.PodSpec, old: core.PodSpec) -> None:
 def _tolerations(found: Findings, new: core.PodSpec, old: core.PodSpec) -> None:
     """Checks that no toleration is removed. tolerationSeconds may change."""
 
-    def identity(toleration: core.Toleration) -> tuple[str, str, str, str]:
-        return (toleration.key, toleration.operator or "Equal", toleration.value, toleration.effect)
-
-    kept = {identity(toleration) for toleration in new.tolerations}
-    if any(identity(toleration) not in kept for toleration in old.tolerations):
-        found.forbidden(
-            "spec.tolerations", "existing toleration can not be modified except its tolerationSeconds"
-        )
+    kept = {(each.key, each.operator, each.value, each.effect) for each in new.tolerations}
+    alike = {(key, operator or "Equal", value, effect) for key, operator, value, effect in kept}
+    for each in old.tolerations:
+        if (each.key, each.operator, each.value, each.effect) not in kept:
+            is_alike = (each.key, each.operator or "Equal", each.value, each.effect) in alike
+            why = "existing toleration can not be modified except its tolerationSeconds"
+            (found.lenient if is_alike else found).forbidden("spec.tolerations", why)
+            return
 
 
 def changed_paths(new: Any, old: Any, path: str) -> list[str]:

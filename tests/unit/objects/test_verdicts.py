@@ -156,6 +156,7 @@ def test_a_stored_mistake_does_not_stop_updates(kind: str, change: str) -> None:
         ("StatefulSet", "spec: {revisionHistoryLimit: -1}", "spec.revisionHistoryLimit"),
         ("StatefulSet", f"metadata: {{name: {'a' * 53}}}", "metadata.name"),
         ("Service", "spec: {externalName: a.b}", "spec.externalName"),
+        ("Secret", "type: kubernetes.io/tls, stringData: {tls.crt: '-----BEGIN CERTIFICATE-----', tls.key: ''}", "data[tls.key]"),
         ("PodDisruptionBudget", "metadata: {name: 'Any:Name'}", ""),
         ("LimitRange", "metadata: {name: ''}", ""),
         ("Event", "metadata: {name: 'system:node.1'}, type: Any", ""),
@@ -176,6 +177,7 @@ def test_what_kubernetes_accepts_is_accepted(kind: str, change: str, warned: str
         (*container("image: '<your image>'"), "spec/containers/0/imagePullPolicy", "IfNotPresent"),
         (*container("image: 'a.b:5000/c:latest@sha256:00'"), "spec/containers/0/imagePullPolicy", "Always"),
         (*container("resources: {requests: {cpu: 1}}", "resources: {limits: {cpu: 2, memory: 1Gi}}"), "spec/resources/requests", {"cpu": "1", "memory": "1Gi"}),
+        (*container("resources: {requests: {cpu: 0}, limits: {cpu: 1, memory: 1Gi}}"), "status/qosClass", "Burstable"),
         (*pod("terminationGracePeriodSeconds: -5"), "spec/terminationGracePeriodSeconds", 1),
         (*pod("volumes: [{name: v, rbd: {}}]"), "spec/volumes/0/rbd/pool", "rbd"),
         (*pod(EPHEMERAL), "spec/volumes/0/ephemeral/volumeClaimTemplate/spec/volumeMode", "Filesystem"),
@@ -215,6 +217,7 @@ TERM = "{matchExpressions: [{key: a, operator: Exists}%s]}"
         (f"{GATED}, {TERMS % (TERM % '')}", f"{GATED}, {TERMS % (TERM % ', {key: b, operator: Exists}')}", ""),
         (f"{GATED}, {TERMS % (TERM % '')}", GATED, "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms"),
         ("", "nodeSelector: {a: b}", "spec"),
+        ("tolerations: [{key: a, operator: Equal}]", "tolerations: [{key: a}]", "spec.tolerations"),
         ("", "nodeName: n1", "spec"),
     ],
 )  # fmt: skip
