@@ -45,6 +45,7 @@ class DefinitionStrategy(Strategy[Definition]):
 
     def prepare_create(self, obj: Definition, now_ns: int) -> None:
         _note_storage_version(obj)
+        obj.status.acceptedNames.SetInParent()
 
     def prepare_update(self, new: Definition, old: Definition, now_ns: int) -> None:
         _note_storage_version(new)
