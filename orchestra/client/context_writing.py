@@ -46,21 +46,22 @@ def save_config(config: Config) -> None:
     path = file_to_replace(Path(config.path))
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        if (
-            any(each.token or each.key for each in config.contexts.values())
-            and path.exists()
-            and path.stat().st_mode & 0o077
-        ):
-            path.chmod(0o600)
-        try:
-            _replace(path, data)
-        except OSError as error:
-            # The folder may be read-only, or the file a mount: then only its content can be replaced.
-            if error.errno not in (EACCES, EPERM, EROFS, EBUSY) or not path.exists():
-                raise
-            path.write_bytes(data)
+        write_file(path, data, is_secret=any(each.token or each.key for each in config.contexts.values()))
     except OSError as error:
         raise OrchestraError(f"cannot write the configuration {config.path}: {error.strerror}") from error
+
+
+def write_file(path: "Path", data: bytes, *, is_secret: bool) -> None:
+    """Replaces a user's file, atomically where possible. A new or secret one is private. Raises: OSError."""
+    if is_secret and path.exists() and path.stat().st_mode & 0o077:
+        path.chmod(0o600)
+    try:
+        _replace(path, data)
+    except OSError as error:
+        # The folder may be read-only, or the file a mount: then only its content can be replaced.
+        if error.errno not in (EACCES, EPERM, EROFS, EBUSY) or not path.exists():
+            raise
+        path.write_bytes(data)
 
 
 def _replace(path: "Path", data: bytes) -> None:
@@ -70,6 +71,8 @@ def _replace(path: "Path", data: bytes) -> None:
     try:
         with os.fdopen(handle, "wb") as file:
             file.write(data)
+            file.flush()
+            os.fsync(handle)
         if path.exists():
             before = path.stat()
             os.chmod(name, stat.S_IMODE(before.st_mode))

@@ -153,6 +153,12 @@ async def _delete_context(session: Session) -> int:
     return 0
 
 
+async def _kubeconfig(session: Session) -> int:
+    from orchestra.cli.verbs.kubeconfig import write_kubeconfig
+
+    return await write_kubeconfig(session)
+
+
 async def _view(session: Session) -> int:
     session.take_no_words()
     config = load_config(os.environ)
@@ -163,6 +169,14 @@ async def _view(session: Session) -> int:
     session.write(STRUCTURED[form](data))
     return 0
 
+
+_KUBECONFIG_FLAGS = (
+    Flag("kubeconfig", "The file, or - for standard output (default: $KUBECONFIG or ~/.kube/config)."),
+    Flag("name", "The name of the cluster, the user and the context there."),
+    Flag("overwrite", "Replace entries of that name which another program has written.", shape="bool"),
+    Flag("master", "The masters' addresses as kubectl reaches them (HOST:PORT,...).", shape="list"),
+    Flag("direct", "Name only the first master, for a computer without Orchestra.", shape="bool"),
+)
 
 COMMANDS = (
     Command(
@@ -184,6 +198,8 @@ COMMANDS = (
                     (Flag("name", "The name for the context (default: the file's)."),
                      Flag("overwrite", "Replace a context of the same name.", shape="bool")),
                     "orchestra config import ada.yaml --name home", _import),
+            Command("config kubeconfig", "Let kubectl, helm and k9s use this cluster.", "[options]",
+                    _KUBECONFIG_FLAGS, "orchestra config kubeconfig", _kubeconfig),
             Command("config refresh", "Trust only the cluster's current authority.", "", (),
                     "orchestra config refresh", _refresh),
             Command("config rename-context", "Rename a context.", "NAME NEW_NAME", (),

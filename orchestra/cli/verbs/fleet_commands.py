@@ -81,6 +81,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         session.warn("warning: the hosts run different releases: run `orchestra fleet upgrade`")
     session.say(f"If this computer is lost, run on another: orchestra user revoke {user}")
     session.say(f'The context "{saved.name}" is in use. Next: orchestra get nodes')
+    session.say("For kubectl, helm and k9s: orchestra config kubeconfig")
     return _ended(fleet.remotes)
 
 

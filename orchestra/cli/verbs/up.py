@@ -30,6 +30,7 @@ from orchestra.cli.images.building_flags import BASE, INCLUDE, PYTHON, registrie
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.service_addresses import address_lines
 from orchestra.client.contexts import load_config
+from orchestra.client.credentials import DEFAULT_SERVER
 from orchestra.client.waiting.readiness import pod_network_obstacle
 from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
 from orchestra.hosts.local.readiness import serving_nodes, wait_for_nodes
@@ -264,7 +265,11 @@ async def _print_state(client: "Client", cluster: LocalCluster) -> None:
         nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
         for line in address_lines(service, nodes, has_cluster_ips=has_cluster_ips):
             print(line)
-    print("\n".join(how_to_reach(cluster.server, cluster.data_dir, os.environ)), flush=True)
+    print("\n".join(how_to_reach(cluster.server, cluster.data_dir, os.environ)))
+    # It names the server unless no context or variable can lead elsewhere.
+    first = cluster.server.partition(",")[0]
+    flag = f" --server={first}" * (settle().server_named or first != DEFAULT_SERVER)
+    print(f"for kubectl, helm and k9s: orchestra config kubeconfig{flag}", flush=True)
 
 
 def how_to_reach(server: str, data_dir: Path, environment: Mapping[str, str]) -> list[str]:

@@ -25,7 +25,7 @@ class Kubectl:
         require("kubectl")
         folder.mkdir(parents=True, exist_ok=True)
         self.folder, self.url, self.token = folder, f"https://{address}", token
-        self.tls = ssl.create_default_context(cadata=authorities.decode())
+        self.tls = ssl.create_default_context(cadata=authorities.decode() or None)
         (folder / "ca.crt").write_bytes(authorities)
         self.kubeconfig = folder / "kubeconfig"
         cluster = {"server": self.url, "certificate-authority": str(folder / "ca.crt")}

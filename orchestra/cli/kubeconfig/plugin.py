@@ -1,0 +1,96 @@
+"""The credential plugin that a kubeconfig names: `python -m orchestra.cli.kubeconfig.plugin PROFILE`.
+
+Each run of kubectl waits for it, so it imports almost nothing. Source: Kubernetes, "client-go credential
+plugins".
+"""
+
+import json
+import os
+import socket
+import sys
+import time
+from typing import Any, Final
+
+from orchestra.base.errors import OrchestraError
+from orchestra.base.systems import IS_WINDOWS
+from orchestra.cli.kubeconfig.profiles import HOST, RENEWAL_SECONDS, greeting, load_profile
+
+API_VERSION: Final = "client.authentication.k8s.io/v1"
+_WAIT_SECONDS: Final = 20.0
+_ANSWER_BYTES_MAX: Final = 4096
+# Windows' DETACHED_PROCESS and CREATE_NEW_PROCESS_GROUP.
+_DETACHED: Final = 0x208
+
+
+class PortTaken(OrchestraError):
+    """Another program listens on the forwarder's port."""
+
+
+def ask_forwarder(path: str, port: int, seconds: float = _WAIT_SECONDS) -> str | None:
+    """Returns "" if the profile's forwarder reaches a master, else why not, and None if none runs.
+
+    Raises: PortTaken.
+    """
+    hello = greeting(path)
+    with socket.socket() as peer:
+        # Windows tries a closed port for seconds.
+        peer.settimeout(0.5)
+        if peer.connect_ex((HOST, port)):
+            return None
+        peer.settimeout(seconds)
+        try:
+            peer.sendall(hello)
+            with peer.makefile("rb") as answer:
+                if answer.readline(len(hello)) == hello:
+                    return answer.read(_ANSWER_BYTES_MAX).decode(errors="replace")
+            why = "it is no forwarder of this cluster"
+        except OSError:
+            why = "it does not answer"
+    raise PortTaken(f"a program listens on {HOST}:{port}, and {why}: run `orchestra config kubeconfig` again")
+
+
+def _start_forwarder(path: str) -> None:
+    """Starts it apart from the client, whose terminal, pipes and folder it must not hold."""
+    import subprocess
+
+    apart: dict[str, Any] = {"creationflags": _DETACHED} if IS_WINDOWS else {"start_new_session": True}
+    with open(f"{path}.log", "wb") as log:
+        subprocess.Popen(
+            [sys.executable, "-P", "-m", "orchestra.cli.kubeconfig.forwarder", path],
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            cwd=os.path.dirname(path),
+            **apart,
+        )
+
+
+def credential(path: str) -> dict[str, Any]:
+    """Returns the ExecCredential of a profile, once its forwarder works. Raises: OrchestraError, OSError."""
+    profile, deadline = load_profile(path), time.monotonic() + _WAIT_SECONDS
+    if (problem := ask_forwarder(path, profile.port)) is None:
+        _start_forwarder(path)
+    while problem is None:
+        if time.monotonic() > deadline:
+            raise OrchestraError(f"the forwarder to the masters does not start: see {path}.log")
+        time.sleep(0.02)
+        problem = ask_forwarder(path, profile.port)
+    if problem:
+        raise OrchestraError(problem)
+    status = {
+        "token": profile.token,
+        "clientCertificateData": profile.certificate,
+        "clientKeyData": profile.key,
+        "expirationTimestamp": time.strftime(
+            "%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + RENEWAL_SECONDS)
+        ),
+    }
+    given = {key: value for key, value in status.items() if value}
+    return {"apiVersion": API_VERSION, "kind": "ExecCredential", "status": given}
+
+
+if __name__ == "__main__":
+    try:
+        json.dump(credential(sys.argv[1]), sys.stdout)
+    except (OrchestraError, OSError) as failure:
+        sys.exit(f"orchestra: {failure}")
