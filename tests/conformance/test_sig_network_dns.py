@@ -88,7 +88,7 @@ async def test_dns_for_the_cluster(place: Place) -> None:
     """DNS for the cluster"""
     await start(place)
     address = (await place.client.get(SERVICE, "default", "kubernetes")).spec.clusterIP
-    for name in ("kubernetes.default", "kubernetes.default.svc.cluster.local"):
+    for name in ("kubernetes.default", "kubernetes.default.svc.cluster.local", "orchestra.cluster"):
         await resolves(place, name, address)
 
 

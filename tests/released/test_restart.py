@@ -56,7 +56,10 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
             await site.printed("wait", "--for=jsonpath={.status.containerStatuses[0].restartCount}=1", *apps)
             await site.printed("wait", "--for=condition=Ready", *apps)
             now = objects(await site.printed("get", kinds(before), "-A", "-o", "yaml", "-s", SERVER))
-            assert now.keys() == {
+            # These come with the upgrade, and so does what controllers put into each namespace.
+            new = {"kube-public", "kube-node-lease", "extension-apiserver-authentication"}
+            assert ("Namespace", "", "kube-public") in now
+            assert {key for key in now if not new.intersection(key)} == {
                 *before,
                 ("Service", "default", "kubernetes"),
                 ("Service", "kube-system", "kube-dns"),
@@ -85,6 +88,10 @@ async def use_user_and_volume(site: Site, release: Path) -> None:
     ada = "--context", "ada"
     site.config = release / "user.yaml"
     assert "ada" in await site.printed("auth", "whoami", *ada)
+    # The release's default roles have been brought up to date.
+    rights = await site.printed("auth", "can-i", "--list", *ada)
+    assert "/openapi/*" in rights
+    assert "selfsubjectreviews" in rights
     read = "exec", "-n", "shop", "db-0", *ada, "--", "cat", "/data/first"
     assert await site.printed(*read) == (release / "volume.txt").read_text()
 

@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.files import file_to_replace
+from orchestra.base.systems import BINARY
 from orchestra.client.context_writing import write_file
 from orchestra.objects.syntax.documents import BYTES_MAX, read_value
 from orchestra.objects.syntax.encodings import decode_text
@@ -114,7 +115,7 @@ def _locked(path: Path) -> Iterator[None]:
     lock, deadline = f"{path}.lock", time.monotonic() + _LOCK_SECONDS
     while True:
         try:
-            os.close(os.open(lock, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
+            os.close(os.open(lock, os.O_CREAT | os.O_EXCL | os.O_WRONLY | BINARY, 0o600))
             break
         except FileExistsError:
             if time.monotonic() > deadline:

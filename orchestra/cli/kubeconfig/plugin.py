@@ -18,8 +18,8 @@ from orchestra.cli.kubeconfig.profiles import HOST, RENEWAL_SECONDS, greeting, l
 API_VERSION: Final = "client.authentication.k8s.io/v1"
 _WAIT_SECONDS: Final = 20.0
 _ANSWER_BYTES_MAX: Final = 4096
-# Windows' DETACHED_PROCESS and CREATE_NEW_PROCESS_GROUP.
-_DETACHED: Final = 0x208
+# Windows' CREATE_NO_WINDOW and CREATE_NEW_PROCESS_GROUP.
+_DETACHED: Final = 0x0800_0200
 
 
 class PortTaken(OrchestraError):

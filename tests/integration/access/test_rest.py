@@ -8,6 +8,7 @@ import ssl
 import aiohttp
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from orchestra.api.rest import assembly
 from orchestra.client import Credentials
@@ -15,7 +16,9 @@ from orchestra.objects.codec import to_manifest
 from orchestra.objects.kinds import KINDS
 from orchestra.security.auth.tokens import parse_join_string
 from tests.integration.access.secure_master import secure_master
+from tests.integration.access.test_certificates import APPROVED, answer, grant
 from tests.integration.access.test_rights import ALL, ANY_NODE, TABLE, caller_of
+from tests.signing_requests import KEY, signing_request
 from tests.unit.store import samples
 from tests.waiting import DEADLINE_SECONDS, until
 
@@ -291,6 +294,41 @@ async def test_acting_with_a_uid_or_extras_takes_the_right_to(master):
     assert "userInfo" in await ada.post(WHO, account)
     assert [await ada.post(WHO, account | more) for more in (uid, extra)] == [403, 403]
     assert await root.post(WHO, uid) == 400
+
+
+async def test_a_request_is_approved_and_its_certificate_lets_its_user_in(master, tmp_path):
+    root, path = await administrator(master), "/apis/certificates.k8s.io/v1/certificatesigningrequests"
+    request, acting = to_manifest(signing_request("r")), {"impersonate-user": "bob", "impersonate-uid": "7"}
+    await grant(master, "bob", "*", "certificatesigningrequests")
+    await grant(master, "bob", "update", "certificatesigningrequests/approval")
+    assert await root.status("POST", path, request, **acting) == 201
+    stored = to_manifest(await master.owner.get("csr", "", "r"))
+    assert (stored["spec"]["username"], stored["spec"]["uid"]) == ("bob", "7")
+    assert await root.status("PUT", f"{path}/r/approval", stored | APPROVED, **acting) == 403
+    assert await root.status("PUT", f"{path}/r/approval", stored | APPROVED) == 200
+    key = KEY.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    holder = Credentials(await master.owner.authorities(), (await answer(master, "r")).certificate, key)
+    user = (await Rest(master, holder, tmp_path).post(WHO))["userInfo"]
+    assert user["username"] == "ada"
+    assert user["extra"][f"{EXTRA}credential-id"][0].startswith("X509SHA256=")
+
+
+async def test_a_cluster_gets_back_what_charts_count_on(master):
+    root, system = await administrator(master), "namespaces/kube-system"
+    for path in (
+        "/api/v1/namespaces/kube-node-lease",
+        f"/api/v1/{system}/configmaps/extension-apiserver-authentication",
+        f"/apis/rbac.authorization.k8s.io/v1/{system}/roles/extension-apiserver-authentication-reader",
+    ):
+
+        async def uid(path=path):
+            async with root.web.get(path) as got:
+                return (await got.json())["metadata"].get("uid")
+
+        first = await until(uid)
+        assert await root.status("DELETE", path) == 200
+        await until(uid, lambda found, first=first: found not in (None, first))
+    assert await root.status("DELETE", "/api/v1/namespaces/kube-public") == 403
 
 
 async def test_a_certificate_counts_in_a_resumed_session_of_tls_1_2(master, tmp_path):

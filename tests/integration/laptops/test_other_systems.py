@@ -1,6 +1,7 @@
 """What a laptop does, with all that only Linux has hidden from it. The fleets' tests do the same for `fleet`."""
 
 import asyncio
+import json
 import os
 import re
 import signal
@@ -9,6 +10,7 @@ import sys
 import pytest
 import pytest_asyncio
 
+from orchestra.objects.syntax.documents import read_value
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of
 from tests.integration.fleet.wheels import write_wheel
 from tests.integration.laptops.systems import MACOS, SYSTEMS, WINDOWS, playing
@@ -177,6 +179,23 @@ async def test_credentials_are_made_imported_and_used(laptop, system):
     # Without a time limit on the line, `get` takes the blocking client.
     said = await laptop.python(LINES + CLIENT, "auth whoami", "get pod echo -o name")
     assert re.search(rf"{system}.*<0>\npod/echo\n<0>\nRunning\n", said, re.DOTALL)
+
+
+async def test_a_kubeconfig_is_written_and_its_plugin_reaches_a_master(laptop, system, server):
+    (context,) = await laptop.type(f"user create kube-{system}")
+    await laptop.type(
+        "config import -", f"config kubeconfig --master 127.0.0.1:1,{server}", stdin=context.encode()
+    )
+    (user,) = read_value((laptop.home / ".kube/config").read_bytes())["users"]
+    *_, module, profile = user["user"]["exec"]["args"]
+    try:
+        said = await laptop.python(
+            f"import runpy; runpy.run_module({module!r}, run_name='__main__')", profile
+        )
+    finally:
+        # The forwarder ends with it.
+        os.unlink(profile)
+    assert json.loads(said)["status"]["token"] in context
 
 
 async def test_images_and_backups_are_made(laptop, system):

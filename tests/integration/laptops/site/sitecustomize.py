@@ -16,6 +16,7 @@ import select
 import signal
 import socket
 import stat
+import subprocess
 import sys
 import time
 import types
@@ -134,7 +135,13 @@ def locking(descriptor, mode, size):
         raise PermissionError(errno.EACCES, "Permission denied") from None
 
 
+def start_process(self, *arguments, creationflags=0, real=subprocess.Popen.__init__, **named):
+    """Only Windows knows these flags, which set a process apart from its parent's console."""
+    real(self, *arguments, **named | ({"start_new_session": True} if creationflags else {}))
+
+
 def play_windows():
+    subprocess.Popen.__init__ = start_process
     os.O_BINARY, os.rename = O_BINARY, rename
     loop = asyncio.SelectorEventLoop
     for name in ("add_signal_handler", "remove_signal_handler", "add_reader", "add_writer"):
