@@ -5,6 +5,7 @@ import time
 import pytest
 
 from orchestra.client import Credentials
+from orchestra.objects.pods.token_volume import for_agent
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import parse_join_string
 from orchestra_agent.identity.node import NodeIdentity
@@ -71,7 +72,7 @@ async def test_a_pods_token_is_renewed_after_half_an_hour(master, tmp_path, monk
     pod.spec.nodeName = "n1"
     pod.spec.tolerations.add(operator="Exists")
     tokens = PodTokens(
-        await master.owner.create(pod),
+        for_agent(await master.owner.create(pod)),
         NodeTokens(identity),
         PodDirectory(tmp_path / "p"),
         "",
