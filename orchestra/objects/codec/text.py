@@ -26,6 +26,8 @@ MEMORY_BYTES_MAX = 1 << 20
 VALUE_BYTES_MAX = 8 << 10
 # What an entry costs beside its key and text: their headers, and a place in a dict.
 _ENTRY_BYTES = 150
+# This annotation may hold the values of a Secret, also where only the Secret's metadata is sent.
+_LAST_APPLIED = b"kubectl.kubernetes.io/last-applied-configuration"
 
 _dumps = JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 
@@ -79,11 +81,12 @@ _memory = _Memory()
 class _Texts(dict[bytes, str]):
     """The text `,"name":value` of one field, by all its bytes in a message, with tags and lengths."""
 
-    __slots__ = ("_field", "_head", "_holder", "_omits_zero", "_tag", "_write")
+    __slots__ = ("_field", "_head", "_holder", "_is_annotations", "_omits_zero", "_tag", "_write")
 
     def __init__(self, holder: Schema, field: Field) -> None:
         self._holder, self._field = holder, field
         self._tag, self._head = varint(field.number << 3 | 2), f',"{field.name}":'
+        self._is_annotations = field.name == "annotations"
         self._omits_zero = field.plain and not field.written
         self._write: Callable[[bytes], str] = self._any
         if field.schema is not None and not field.mapping and field.name != TYPED_FIELD:
@@ -93,7 +96,7 @@ class _Texts(dict[bytes, str]):
 
     def __missing__(self, data: bytes) -> str:
         text = self._write(data)
-        if len(data) <= VALUE_BYTES_MAX:
+        if len(data) <= VALUE_BYTES_MAX and not (self._is_annotations and _LAST_APPLIED in data):
             _memory.keep(self, data, text, len(data) + len(text))
         return text
 

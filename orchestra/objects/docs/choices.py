@@ -123,11 +123,5 @@ CHOICES: Mapping[str, tuple[str, ...]] = {
     "ValidatingWebhook.failurePolicy": ("Fail", "Ignore"),
     "ValidatingWebhook.matchPolicy": ("Equivalent", "Exact"),
     "ValidatingWebhook.sideEffects": ("None", "NoneOnDryRun", "Some", "Unknown"),
-    "ValidationRule.reason": (
-        "FieldValueDuplicate",
-        "FieldValueForbidden",
-        "FieldValueInvalid",
-        "FieldValueRequired",
-    ),
     "VolumeMount.mountPropagation": ("Bidirectional", "HostToContainer", "None"),
 }

@@ -79,4 +79,21 @@ REQUEST_DOCS: Mapping[str, Mapping[str, str]] = {
         "": "Whether a part of the control plane is Healthy.",
         "error": "What is wrong.",
     },
+    "NodeMetrics": {
+        "": "What the node of this name uses, as its agent last measured it.",
+        "timestamp": "When the measurement ended.",
+        "usage": "The cpu and the memory in use.",
+        "window": "How long the measurement took.",
+    },
+    "PodMetrics": {
+        "": "What the pod of this name uses, as its node's agent last measured it.",
+        "containers": "The measurements of each container.",
+        "timestamp": "When the measurement ended.",
+        "window": "How long the measurement took.",
+    },
+    "ContainerMetrics": {
+        "": "What a container uses.",
+        "name": "The container's name.",
+        "usage": "The cpu and the memory in use.",
+    },
 }

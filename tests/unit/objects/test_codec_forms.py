@@ -20,7 +20,8 @@ from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
 from orchestra.objects.kinds import KINDS, Kind
 from orchestra.objects.times import format_duration, parse_duration_ns
 from orchestra.objects.workloads.templates import same_template
-from orchestra.pb import apps, core, meta
+from orchestra.pb import apps, authentication, core, meta
+from orchestra.store.objects.patching import LAST_APPLIED
 from tests.unit.objects.test_any_object import fill
 from tests.unit.store import samples
 
@@ -220,6 +221,8 @@ def test_the_memory_is_bounded_and_holds_nothing_of_secrets() -> None:
     assert kept_bytes([core.ConfigMap(metadata=each) for each in texts]) < 1.2 * text.MEMORY_BYTES_MAX
     assert kept_bytes([core.ConfigMap(metadata=texts[0])]) > 4000
     assert kept_bytes([core.Secret(metadata=each) for each in texts[:5]]) < 4000
+    assert kept_bytes([authentication.TokenRequest(status={"token": "t" * 4000})]) < 4000
+    assert kept_bytes([meta.ObjectMeta(annotations={LAST_APPLIED: "s" * 4000})]) < 4000
 
 
 def test_a_text_cut_in_the_middle_of_a_character_is_accepted() -> None:

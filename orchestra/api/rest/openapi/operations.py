@@ -130,7 +130,7 @@ def _operation(route: Route, name: str, subject: str, definitions: Definitions) 
         "x-kubernetes-action": "connect" if is_connection else verb.action,
         TYPE_KEY: type_key(route.kind_version or route.api_version, route.kind),
     }
-    if route.message is None:
+    if route.message is None or route.is_stream:
         return {**operation, **_responses(("200",), {"type": "string"}, ("*/*",), major)}
     parameters = [_parameter(each, False, major) for each in verb.parameters]
     if verb.method != "get":

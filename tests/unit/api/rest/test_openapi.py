@@ -7,64 +7,32 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-import pytest
-
-from orchestra.aio.rpc.contract import Origin
-from orchestra.aio.rpc.web import Headers, Reply, Request
-from orchestra.api.requests.objects import Watches
-from orchestra.api.rest.openapi import add_openapi
 from orchestra.api.rest.openapi.serving import V2_PROTOBUF
-from orchestra.api.rest.routes import Routes
-from orchestra.api.rest.server import RestApi
-from orchestra.base.clock import ManualClock
 from orchestra.base.varint import read_varint
+from orchestra.objects.docs.choices import CHOICES
 from orchestra.objects.kinds.resources import built_in
-from orchestra.store.kv.memory import MemoryStore
-from orchestra.store.objects import ObjectStore
+from tests.unit.api.rest.asking import Exchange, Rest
 
 TYPE = "x-kubernetes-group-version-kind"
 
 
-class Get(Request):
-    """A request without a socket, which keeps a response that comes in pieces."""
-
-    def __init__(self, target: str, headers: Headers) -> None:
-        super().__init__("GET", target, headers, Origin())
-        self.reply = Reply(0)
-
-    async def begin(self, status: int, headers: Headers) -> None:
-        self.has_begun, self.reply = True, Reply(status, headers)
-
-    async def write(self, data: bytes, seconds: float | None = None) -> None:
-        self.reply = self.reply._replace(body=self.reply.body + data)
+async def get(rest: Rest, target: str, **headers: str) -> Exchange:
+    return await rest.ask("GET", target, **headers)
 
 
-@pytest.fixture
-async def api() -> RestApi:
-    objects = ObjectStore(MemoryStore(clock=ManualClock()), clock=ManualClock())
-    routes = Routes(objects, Watches(objects))
-    add_openapi(routes)
-    return RestApi(routes, None)
-
-
-async def get(api: RestApi, target: str, **headers: str) -> Reply:
-    request = Get(target, [(name.replace("_", "-"), value) for name, value in headers.items()])
-    return await api.answer(request) or request.reply
-
-
-async def document(api: RestApi, target: str) -> Any:
-    reply = await get(api, target)
+async def document(rest: Rest, target: str) -> Any:
+    reply = await get(rest, target)
     assert reply.status == 200
-    return json.loads(reply.body)
+    return reply.json
 
 
 def references(value: Any) -> set[str]:
     return set(re.findall(r'"\$ref": "[^"]*/([^"/]*)"', json.dumps(value)))
 
 
-async def test_each_resource_is_where_kubectl_looks_for_it(api: RestApi) -> None:
-    index = (await document(api, "/openapi/v3"))["paths"]
-    documents = {root: await document(api, each["serverRelativeURL"]) for root, each in index.items()}
+async def test_each_resource_is_where_kubectl_looks_for_it(rest: Rest) -> None:
+    index = (await document(rest, "/openapi/v3"))["paths"]
+    documents = {root: await document(rest, each["serverRelativeURL"]) for root, each in index.items()}
     for each in documents.values():
         assert references(each) == set(each["components"]["schemas"])
     for resource in built_in():
@@ -80,8 +48,8 @@ async def test_each_resource_is_where_kubectl_looks_for_it(api: RestApi) -> None
         ) == 1
 
 
-async def test_the_schemas_say_how_the_server_merges(api: RestApi) -> None:
-    schemas = (await document(api, "/openapi/v3/apis/apps/v1"))["components"]["schemas"]
+async def test_the_schemas_say_how_the_server_merges(rest: Rest) -> None:
+    schemas = (await document(rest, "/openapi/v3/apis/apps/v1"))["components"]["schemas"]
     container = schemas["io.k8s.api.core.v1.Container"]
     assert container["required"] == ["name"]
     assert {
@@ -102,8 +70,8 @@ async def test_the_schemas_say_how_the_server_merges(api: RestApi) -> None:
     assert "httpGet" in schemas["io.k8s.api.core.v1.Probe"]["properties"]
 
 
-async def test_everything_is_described(api: RestApi) -> None:
-    whole = await document(api, "/openapi/v2")
+async def test_everything_is_described(rest: Rest) -> None:
+    whole = await document(rest, "/openapi/v2")
     assert references(whole) == set(whole["definitions"])
     described = {}
     for name, schema in whole["definitions"].items():
@@ -112,6 +80,7 @@ async def test_everything_is_described(api: RestApi) -> None:
         for field, each in schema.get("properties", {}).items():
             described[f"{name}.{field}"] = described[f"{short}.{field}"] = "description" in each
     assert [name for name, is_so in described.items() if not is_so] == []
+    assert set(CHOICES) - set(described) == set()
     names = re.findall(r'"operationId": "(\w+)"', json.dumps(whole))
     assert len(names) == len(set(names))
 
@@ -128,34 +97,34 @@ def fields(data: bytes, number: int) -> Iterator[bytes]:
     assert at == len(data)
 
 
-async def test_the_protobuf_form_has_the_same_paths_and_definitions(api: RestApi) -> None:
-    whole = await document(api, "/openapi/v2")
-    reply = await get(api, "/openapi/v2", accept=V2_PROTOBUF.replace("v2.v1", "v2@v1"))
-    assert dict(reply.headers)["content-type"] == V2_PROTOBUF
+async def test_the_protobuf_form_has_the_same_paths_and_definitions(rest: Rest) -> None:
+    whole = await document(rest, "/openapi/v2")
+    reply = await get(rest, "/openapi/v2", accept=V2_PROTOBUF.replace("v2.v1", "v2@v1"))
+    assert reply.response_header("content-type") == V2_PROTOBUF
     for part, number, items in (("paths", 8, 2), ("definitions", 9, 1)):
         [encoded] = fields(reply.body, number)
         assert [next(fields(each, 1)).decode() for each in fields(encoded, items)] == list(whole[part])
 
 
-async def test_clients_can_keep_a_document(api: RestApi) -> None:
-    url = (await document(api, "/openapi/v3"))["paths"]["api/v1"]["serverRelativeURL"]
-    plain, packed = await get(api, url), await get(api, url, accept_encoding="br, gzip")
+async def test_clients_can_keep_a_document(rest: Rest) -> None:
+    url = (await document(rest, "/openapi/v3"))["paths"]["api/v1"]["serverRelativeURL"]
+    plain, packed = await get(rest, url), await get(rest, url, accept_encoding="br, gzip")
     assert gzip.decompress(packed.body) == plain.body
-    assert "immutable" in dict(plain.headers)["cache-control"]
-    again = await get(api, "/openapi/v3/api/v1", if_none_match=dict(plain.headers)["etag"])
+    assert "immutable" in plain.response_header("cache-control")
+    again = await get(rest, "/openapi/v3/api/v1", if_none_match=plain.response_header("etag"))
     assert (again.status, again.body) == (304, b"")
-    assert "immutable" not in dict(again.headers)["cache-control"]
-    stale = await get(api, "/openapi/v3/api/v1?hash=0")
-    assert (stale.status, dict(stale.headers)["location"]) == (307, "/openapi/v3/api/v1")
-    assert (await get(api, "/openapi/v3/apis/none/v1")).status == 404
-    assert (await get(api, url, accept="text/html")).status == 406
+    assert "immutable" not in again.response_header("cache-control")
+    stale = await get(rest, "/openapi/v3/api/v1?hash=0")
+    assert (stale.status, stale.response_header("location")) == (307, "/openapi/v3/api/v1")
+    assert (await get(rest, "/openapi/v3/apis/none/v1")).status == 404
+    assert (await get(rest, url, accept="text/html")).status == 406
 
 
-async def test_other_tasks_run_while_a_document_is_made_and_its_client_may_leave(api: RestApi) -> None:
-    await get(api, "/openapi/v3/apis/none/v1")
-    left = asyncio.create_task(get(api, "/openapi/v2", accept_encoding="gzip"))
+async def test_other_tasks_run_while_a_document_is_made_and_its_client_may_leave(rest: Rest) -> None:
+    await get(rest, "/openapi/v3/apis/none/v1")
+    left = asyncio.create_task(get(rest, "/openapi/v2", accept_encoding="gzip"))
     for _ in range(30):
         await asyncio.sleep(0)
     assert not left.done()
     left.cancel()
-    assert "io.k8s.api.core.v1.Pod" in (await document(api, "/openapi/v2"))["definitions"]
+    assert "io.k8s.api.core.v1.Pod" in (await document(rest, "/openapi/v2"))["definitions"]
