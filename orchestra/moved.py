@@ -20,6 +20,8 @@ MOVED = {
     "apiserver": "api.grpc",
     "apiserver.agents": "control.agents",
     "apiserver.agents.service": "api.grpc.agent_service",
+    "apiserver.forwarding": "api.requests.forwarding",
+    "apiserver.pod_streams": "api.requests.pod_streams",
     "auth": "security.auth",
     "backups": "master.backups",
     "building": "images.building",

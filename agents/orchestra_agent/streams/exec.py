@@ -89,6 +89,6 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     finally:
         for end in ends:
             end.close()
-        if not ended:
+        if not ended and not asked.outlasts_call:
             with contextlib.suppress(RuntimeFailure):
                 await runtime.hang_up(command.name)

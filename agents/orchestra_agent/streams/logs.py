@@ -15,6 +15,8 @@ from orchestra_agent.streams.log_files import LogFailure, runs_of
 from orchestra_agent.streams.log_reader import LogQuery, Position, read_positioned
 
 _DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
+# The kubelet's words for why a container waits, where they are not the reason itself.
+_WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
 
 
 def _stamp(wall_ns: int) -> str:
@@ -93,7 +95,9 @@ async def push_log(call: Any, order: wire.OpenLog, worker: PodWorker) -> None:
         )
     if wanted not in runs:
         why = waiting_reason(worker.state, state)
-        raise LogFailure(f'container "{name}" in pod "{order.pod}" is waiting to start: {why}')
+        raise LogFailure(
+            f'container "{name}" in pod "{order.pod}" is waiting to start: {_WAITING.get(why, why)}'
+        )
 
     def ended() -> bool:
         return state.run != wanted or not state.live

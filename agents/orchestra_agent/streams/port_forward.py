@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import os
 import socket
+from functools import partial
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import OrchestraError
@@ -12,7 +13,6 @@ from orchestra_agent.streams.call import StreamCall
 from orchestra_agent.streams.descriptors import PIECE_BYTES
 
 if TYPE_CHECKING:
-    from orchestra_agent.pods.attachment import Attachment
     from orchestra_agent.pods.worker import PodWorker
 
 _CONNECT_SECONDS = 5.0
@@ -20,8 +20,21 @@ _CONNECT_SECONDS = 5.0
 
 async def connect_port(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
     """Returns when both sides have closed. Raises: OrchestraError if the pod does not accept."""
+    await _carry(call, await _connected(worker, request.port))
+
+
+async def connect_node_port(call: StreamCall, address: str, port: int) -> None:
+    """The same for a port at the node's own address."""
+    try:
+        link = await _dial(_socket_for(address), (address, port))
+    except OSError as error:
+        raise OrchestraError(f"cannot connect to port {port} of the node: {_why(error)}") from None
+    await _carry(call, link)
+
+
+async def _carry(call: StreamCall, link: socket.socket) -> None:
     loop = asyncio.get_running_loop()
-    with await _connected(worker, request.port.port) as link:
+    with link:
         client_ended = asyncio.Event()
 
         async def write(message: streams.StreamInput) -> None:
@@ -44,30 +57,36 @@ async def connect_port(call: StreamCall, request: streams.StreamRequest, worker:
         await client_ended.wait()
 
 
-async def _connected(worker: "PodWorker", port: int) -> socket.socket:
+async def _connected(worker: "PodWorker", asked: streams.PortRequest) -> socket.socket:
     """Connects to where a declared container port listens, or to a port that is not declared."""
-    network = worker.network
+    network, port = worker.network, asked.port
     address = network.addresses[0]
     declared = [p for ports in network.ports.values() for p in ports if p.container_port == port]
     addresses = [(declared[0].host or address, declared[0].host_port)] if declared else [(address, port)]
-    addresses.append(("127.0.0.1", addresses[0][1]))
+    if not asked.HasField("proxy"):
+        # The right to use a proxy does not reach what listens on the loopback alone.
+        addresses.append(("127.0.0.1", addresses[0][1]))
     why = ""
     for target in addresses:
         try:
-            return await _dial(network, target)
-        except (OSError, TimeoutError) as error:
-            number = error.errno if isinstance(error, OSError) else None
-            why = why or (os.strerror(number) if number else "it does not answer")
+            return await _dial(await network.inside(partial(_socket_for, target[0])), target)
+        except OSError as error:
+            why = why or _why(error)
     port_text = f"port {port}" + (
         f" ({addresses[0][1]} on the node)" if declared and not network.is_own else ""
     )
-    raise OrchestraError(f"cannot connect to {port_text} of pod {worker.title}: {why.lower()}")
+    raise OrchestraError(f"cannot connect to {port_text} of pod {worker.title}: {why}")
 
 
-async def _dial(network: "Attachment", target: tuple[str, int]) -> socket.socket:
-    link = await network.inside(
-        lambda: socket.socket(socket.AF_INET6 if ":" in target[0] else socket.AF_INET)
-    )
+def _why(error: OSError) -> str:
+    return os.strerror(error.errno).lower() if error.errno else "it does not answer"
+
+
+def _socket_for(address: str) -> socket.socket:
+    return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
+
+
+async def _dial(link: socket.socket, target: tuple[str, int]) -> socket.socket:
     link.setblocking(False)
     try:
         async with asyncio.timeout(_CONNECT_SECONDS):

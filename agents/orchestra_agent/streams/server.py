@@ -22,7 +22,7 @@ from orchestra_agent.streams.attach import attach
 from orchestra_agent.streams.call import StreamCall
 from orchestra_agent.streams.exec import run_command
 from orchestra_agent.streams.logs import push_log
-from orchestra_agent.streams.port_forward import connect_port
+from orchestra_agent.streams.port_forward import connect_node_port, connect_port
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
@@ -125,7 +125,11 @@ class StreamServer:
 
             await copies.run_command(call, order.open_stream.copy, self._context())
             return
-        request, worker = order.open_stream.request, self._pod(order.open_stream.uid)
+        request = order.open_stream.request
+        if request.port.node:
+            await connect_node_port(call, self._context().node.address, request.port.port)
+            return
+        worker = self._pod(order.open_stream.uid)
         if request.HasField("port"):
             await connect_port(call, request, worker)
         elif request.HasField("attach"):

@@ -10,6 +10,8 @@ from orchestra.aio.rpc.contract import Origin
 Headers = Sequence[tuple[str, str]]
 # In a reply, this header asks the client to use another connection from now on, in HTTP/2 too.
 CLOSE: Final = ("connection", "close")
+# How long a connection that has sent everything waits for a slow client to read it and to close.
+LINGER_SECONDS: Final = 300.0
 
 
 class Reply(NamedTuple):
@@ -36,6 +38,10 @@ class WebSocket(Protocol):
 
     async def send(self, message: bytes | str) -> None:
         """Sends a binary or a text message, and waits while the client is slow. Raises: ConnectionError."""
+        ...
+
+    async def keep_alive(self) -> None:
+        """Sends a pong without a ping, while nobody waits in `receive`. Raises: ConnectionError."""
         ...
 
     async def close(self) -> None:
@@ -104,8 +110,12 @@ class Request:
         """Breaks the response off, so that the client cannot take it for a whole one."""
         raise NotImplementedError
 
-    async def websocket(self, protocol: str = "") -> WebSocket:
-        """Accepts the request as a WebSocket, with a protocol that it offers. Raises: CannotUpgrade."""
+    async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
+        """Accepts the request as a WebSocket, with a protocol that it offers. Raises: CannotUpgrade.
+
+        One that `is_bulk` carries files. It takes large messages, leaves it to `close` to answer the client's
+        close, and there waits for a slow client, which would otherwise lose the end of what was sent.
+        """
         raise CannotUpgrade("a WebSocket needs HTTP/1.1")
 
     async def switch(self, headers: Headers) -> None:

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Final
 
 from orchestra.aio.rpc.contract import Call, CallError, Context
-from orchestra.api.grpc.forwarding import Forwarding
+from orchestra.api.requests.forwarding import Forwarding
 from orchestra.pb import agent_v1_pb2 as agent
 
 # How long the leader has to take the end of a session.

@@ -15,7 +15,7 @@ from orchestra.aio.rpc.metadata import FORWARDED_BY, LOST_MASTER, RELAY, WANTS_R
 from orchestra.aio.rpc.server import TrackedCall, end_call
 from orchestra.aio.rpc.services import encoded
 from orchestra.api.grpc.agent_relay import AgentRelay
-from orchestra.api.grpc.forwarding import Forwarding
+from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.sessions import SESSIONS_MAX

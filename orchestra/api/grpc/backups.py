@@ -9,7 +9,7 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.services import encoded
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.copy_streams import converse, run_commands
-from orchestra.api.grpc.forwarding import Forwarding
+from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import ApiError, BadRequest, NotFound, OrchestraError, Unavailable
 from orchestra.control.agents.hub import AgentHub
 from orchestra.images.registry.service import RegistryService

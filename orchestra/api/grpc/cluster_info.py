@@ -10,8 +10,8 @@ from orchestra import __version__
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.supervisor import ActorStatus
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.forwarding import Forwarding
 from orchestra.api.grpc.members import Members
+from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import NotSupported
 from orchestra.objects import kinds
 from orchestra.pb import api_v1_pb2 as api

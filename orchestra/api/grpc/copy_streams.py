@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
 from typing import Final
 
-from orchestra.api.grpc.pod_streams import open_stream
+from orchestra.api.requests.pod_streams import open_stream
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.control.agents.hub import AgentHub
 from orchestra.pb import agent_v1_pb2 as agent

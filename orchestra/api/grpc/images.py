@@ -6,8 +6,8 @@ from typing import Any
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.forwarding import Forwarding
-from orchestra.api.grpc.pod_streams import open_stream
+from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.pod_streams import open_stream
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.control.agents.hub import AgentHub
 from orchestra.objects.kinds import NODE

@@ -5,7 +5,7 @@ from typing import Any, Final, cast
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.forwarding import Forwarding
+from orchestra.api.requests.forwarding import Forwarding
 from orchestra.control.agents.hub import AgentHub
 from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import NODE, POD, ApiObject, Kind

@@ -11,13 +11,14 @@ from orchestra.aio.rpc.web import Web
 from orchestra.api.grpc.agent_service import AgentsService, Changed
 from orchestra.api.grpc.backups import BACKUPS, BackupsService
 from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
-from orchestra.api.grpc.forwarding import Forwarding
 from orchestra.api.grpc.images import IMAGES, ImagesService
 from orchestra.api.grpc.logs import LogsService
 from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.metrics import MetricsService
 from orchestra.api.grpc.objects import ObjectsService
 from orchestra.api.grpc.streams import StreamsService
+from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.control.agents.hub import AgentHub
 from orchestra.images.registry.service import RegistryService
 from orchestra.pb import agent_v1_pb2 as agent
@@ -78,11 +79,9 @@ class ApiServer:
         # Adds a service, before start().
         self.add = add = self._server.add
         add(services["Objects"], self.objects)
-        add(services["Logs"], LogsService(objects, self._agents, self._forwarding))
-        add(
-            streams.DESCRIPTOR.services_by_name["Streams"],
-            StreamsService(objects, self._agents, self._forwarding),
-        )
+        self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
+        add(services["Logs"], LogsService(self.pod_streams))
+        add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(self.pod_streams))
         add(
             metrics.DESCRIPTOR.services_by_name["Metrics"],
             MetricsService(objects, self._agents, self._forwarding),

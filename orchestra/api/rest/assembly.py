@@ -7,6 +7,7 @@ from orchestra.api.grpc.server import ApiServer
 from orchestra.api.rest.discovery import add_discovery
 from orchestra.api.rest.health import add_health
 from orchestra.api.rest.openapi import add_openapi
+from orchestra.api.rest.pods.assembly import add_pod_streams
 from orchestra.api.rest.reviews import add_reviews
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.server import RestApi
@@ -36,4 +37,5 @@ def rest_api(
     if gate is not None:
         add_reviews(routes, gate)
         add_tokens(routes, objects, gate)
+    add_pod_streams(routes, objects, server.pod_streams)
     return api

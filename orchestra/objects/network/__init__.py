@@ -1,1 +1,1 @@
-"""The rules of the cluster's addresses: its ranges, and how Services and nodes get their share."""
+"""The rules of the cluster's addresses: its ranges, the shares of Services and nodes, a proxy's targets."""

@@ -50,6 +50,11 @@ class Caller:
         return UNSECURED
 
     @property
+    def actor(self) -> User:
+        """The user that has shown its credentials. For a forwarded call that is a master."""
+        return UNSECURED
+
+    @property
     def credential(self) -> str:
         """The id of the stored credential that it has shown; "" for none."""
         return ""

@@ -152,6 +152,10 @@ class _Visit(Caller):
         return self._known.user
 
     @property
+    def actor(self) -> User:
+        return self._known.identity.user
+
+    @property
     def credential(self) -> str:
         return "" if self._known.rights else self._known.identity.credential
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from orchestra.aio.rpc.contract import EOF, Call, Context
 from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.forwarding import REACH_SECONDS, Forwarding
+from orchestra.api.requests.forwarding import REACH_SECONDS, Forwarding
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.store.kv.election import Leader

@@ -11,7 +11,7 @@ from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc.contract import Origin
 from orchestra.aio.rpc.http2.link import peer_of
 from orchestra.aio.rpc.http2.server_state import ServerState
-from orchestra.aio.rpc.web import CLOSE, CannotUpgrade, Headers, Request, Web, WebSocket
+from orchestra.aio.rpc.web import CLOSE, LINGER_SECONDS, CannotUpgrade, Headers, Request, Web, WebSocket
 from orchestra.base.log import get_logger
 
 log = get_logger("rpc")
@@ -22,6 +22,9 @@ _LINE_BYTES_MAX: Final = 256 << 10
 _FIELD_BYTES_MAX: Final = 32 << 10
 _PIECE_BYTES: Final = 1 << 18
 _CLOSE_SECONDS: Final = 2.0
+_MESSAGE_BYTES_MAX: Final = 4 << 20
+# Kubernetes' limit. Its Python client sends a whole file as one message.
+_BULK_BYTES_MAX: Final = 32 << 20
 _NO_LINE_ENDS: Final = dict.fromkeys((*range(9), *range(10, 32), 127), " ")
 
 
@@ -147,9 +150,13 @@ class _Request(Request):
         if self._inner.transport is not None:
             self._inner.transport.abort()
 
-    async def websocket(self, protocol: str = "") -> WebSocket:
+    async def websocket(self, protocol: str = "", *, is_bulk: bool = False) -> WebSocket:
         socket = web.WebSocketResponse(
-            protocols=[protocol] if protocol else [], compress=False, timeout=_CLOSE_SECONDS
+            protocols=[protocol] if protocol else [],
+            compress=False,
+            timeout=LINGER_SECONDS if is_bulk else _CLOSE_SECONDS,
+            autoclose=not is_bulk,
+            max_msg_size=_BULK_BYTES_MAX if is_bulk else _MESSAGE_BYTES_MAX,
         )
         if not protocol and "Sec-WebSocket-Protocol" in self._inner.headers:
             # aiohttp would log the offers, and one of them may be a token.
@@ -193,6 +200,9 @@ class _WebSocket:
         await (
             self._socket.send_str(message) if isinstance(message, str) else self._socket.send_bytes(message)
         )
+
+    async def keep_alive(self) -> None:
+        await self._socket.pong()
 
     async def close(self) -> None:
         await self._socket.close()

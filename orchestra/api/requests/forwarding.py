@@ -24,7 +24,8 @@ REACH_SECONDS: Final = 1.0
 class Forwarding:
     """Errors, deadlines and cancellation pass through unchanged.
 
-    name: this master's. leader: the current leader.
+    name: this master's. leader: the current leader. A request that is no gRPC call passes None for its
+    context, and gets the leader's errors as ApiErrors.
     """
 
     def __init__(self, name: str, leader: Callable[[], Leader | None], tls: TlsFor = no_tls) -> None:
@@ -38,13 +39,13 @@ class Forwarding:
         self._calls: dict[Channel, int] = {}
         self._closed = False
 
-    async def unary(self, method: str, request: bytes, context: Context) -> bytes:
+    async def unary(self, method: str, request: bytes, context: Context | None) -> bytes:
         """Forwards a unary call; returns the encoded response.
 
         Raises: Unavailable when there is no leader, it cannot be reached, or this master has just become it.
         """
         channel = await self._acquire(context)
-        left = context.time_remaining()
+        left = _time_left(context)
         try:
             response: bytes = await channel.unary_unary(method)(
                 request,
@@ -57,12 +58,14 @@ class Forwarding:
         finally:
             await self._release(channel)
 
-    async def stream(self, method: str, request: bytes, context: Context) -> AsyncGenerator[bytes, None]:
+    async def stream(
+        self, method: str, request: bytes, context: Context | None
+    ) -> AsyncGenerator[bytes, None]:
         """Forwards a server-streaming call; yields the encoded responses. Raises: as unary()."""
 
         def begin(channel: Channel) -> Call:
             return channel.unary_stream(method)(
-                request, timeout=context.time_remaining(), metadata=self._metadata()
+                request, timeout=_time_left(context), metadata=self._metadata()
             )
 
         async with aclosing(self._responses(begin, context)) as responses:
@@ -70,13 +73,13 @@ class Forwarding:
                 yield response
 
     async def both(
-        self, method: str, requests: AsyncIterator[bytes], context: Context, metadata: Metadata = ()
+        self, method: str, requests: AsyncIterator[bytes], context: Context | None, metadata: Metadata = ()
     ) -> AsyncGenerator[bytes, None]:
         """Forwards a bidirectional call, with more metadata if given. Raises: as unary()."""
 
         def begin(channel: Channel) -> Call:
             return channel.stream_stream(method)(
-                requests, timeout=context.time_remaining(), metadata=(*self._metadata(), *metadata)
+                requests, timeout=_time_left(context), metadata=(*self._metadata(), *metadata)
             )
 
         async with aclosing(self._responses(begin, context)) as responses:
@@ -112,7 +115,7 @@ class Forwarding:
             await self._release(channel)
 
     async def _responses(
-        self, begin: Callable[[Channel], Call], context: Context
+        self, begin: Callable[[Channel], Call], context: Context | None
     ) -> AsyncGenerator[bytes, None]:
         channel = await self._acquire(context)
         call = begin(channel)
@@ -139,9 +142,9 @@ class Forwarding:
         user = CALLER.get().user
         return ((FORWARDED_BY, self._name), *acting_as(user.name, user.groups))
 
-    async def _acquire(self, context: Context) -> Channel:
+    async def _acquire(self, context: Context | None) -> Channel:
         """The channel to the leader, for one call; end it with _release()."""
-        forwarded_by = dict(context.invocation_metadata()).get(FORWARDED_BY)
+        forwarded_by = dict(context.invocation_metadata() if context else ()).get(FORWARDED_BY)
         leader = self._leader()
         if forwarded_by is not None:
             # Never twice: two masters that each take the other for the leader would loop.
@@ -170,9 +173,11 @@ class Forwarding:
         if self._calls.pop(channel, None) is not None and channel is not self._channel:
             await channel.close()
 
-    async def _raise(self, error: CallError, context: Context) -> NoReturn:
+    async def _raise(self, error: CallError, context: Context | None) -> NoReturn:
         """Ends the caller's call with the leader's error. Raises: Aborted, ApiError."""
         if is_from_orchestra(error):
+            if context is None:
+                raise from_call_error(error) from None
             await context.abort(error.code, error.details, error.trailing_metadata)
         translated = from_call_error(error, self._address)
         if isinstance(translated, Unavailable):
@@ -180,6 +185,10 @@ class Forwarding:
                 f"the leading master cannot be reached: {translated.message}", not_done=not error.sent
             ) from None
         raise translated from None
+
+
+def _time_left(context: Context | None) -> float | None:
+    return None if context is None else context.time_remaining()
 
 
 def _unavailable(why: str, *, not_done: bool = True) -> Unavailable:

@@ -1,0 +1,236 @@
+"""Logs, commands and ports of pods, for both doors: finds the pod, and opens a stream to its agent."""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import aclosing
+from typing import Final
+
+from orchestra.aio.rpc.contract import Context
+from orchestra.api.requests.forwarding import Forwarding
+from orchestra.base.errors import BadRequest, Unavailable
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.agents.session import AgentSession
+from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.model import Attributes
+from orchestra.store.objects import ObjectStore
+
+PORT_MAX: Final = 65535
+_READ: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
+_OPEN: Final = f"/{streams.DESCRIPTOR.services_by_name['Streams'].full_name}/Open"
+_SUBRESOURCES: Final = {"exec": "exec", "attach": "attach", "port": "portforward"}
+
+
+class PodStreams:
+    """Opens streams to agents. The leading master has their sessions, and the others forward to it.
+
+    `hub` returns the sessions while this master leads. The doors check the caller's rights.
+    """
+
+    def __init__(
+        self, objects: ObjectStore, hub: Callable[[], AgentHub | None], forwarding: Forwarding
+    ) -> None:
+        self._objects = objects
+        self._hub = hub
+        self._forwarding = forwarding
+
+    def log(self, request: api.LogRequest, context: Context | None = None) -> AsyncGenerator[bytes, None]:
+        """Yields a container's log as encoded LogChunks. Raises: ApiError."""
+        if (hub := self._hub()) is None:
+            return self._forwarding.stream(_READ, request.SerializeToString(), context)
+        return self._log(hub, request)
+
+    def open(
+        self, request: streams.StreamRequest, inputs: AsyncIterator[bytes], context: Context | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        """Passes encoded StreamInputs on, and yields encoded StreamOutputs. Raises: ApiError."""
+        if (hub := self._hub()) is None:
+            return self._forwarding.both(_OPEN, _opening(request, inputs), context)
+        return self._open(hub, request, inputs)
+
+    async def _log(self, hub: AgentHub, request: api.LogRequest) -> AsyncGenerator[bytes, None]:
+        pod = await find_pod(self._objects, request.namespace, request.pod)
+        options = api.LogOptions()
+        options.CopyFrom(request.options)
+        options.container = choose_container(pod, options.container)
+        _check(options)
+        if (session := hub.session(pod.spec.nodeName)) is not None:
+            # The node's clock stamps the log's lines.
+            session.clock.translate_to_send(options)
+
+        def order(id_: str) -> agent.MasterMessage:
+            return agent.MasterMessage(
+                open_log=agent.OpenLog(
+                    id=id_,
+                    namespace=request.namespace,
+                    pod=request.pod,
+                    uid=pod.metadata.uid,
+                    options=options,
+                )
+            )
+
+        async with aclosing(open_pod_stream(hub, pod, f'log of pod "{request.pod}"', order)) as chunks:
+            async for chunk in chunks:
+                yield chunk
+
+    async def _open(
+        self, hub: AgentHub, request: streams.StreamRequest, inputs: AsyncIterator[bytes]
+    ) -> AsyncGenerator[bytes, None]:
+        def order(id_: str) -> agent.MasterMessage:
+            return agent.MasterMessage(open_stream=agent.OpenStream(id=id_, uid=uid, request=request))
+
+        if node := request.port.node:
+            uid, what = "", f'port {_port(request)} of node "{node}"'
+            outputs = open_stream(hub, session_of(hub, node), what, order, inputs)
+        else:
+            pod = await find_pod(self._objects, request.namespace, request.pod)
+            uid, outputs = pod.metadata.uid, open_pod_stream(hub, pod, complete(request, pod), order, inputs)
+        async with aclosing(outputs):
+            async for message in outputs:
+                yield message
+
+
+def right_to_open(request: streams.StreamRequest) -> Attributes:
+    """Returns the right that the caller needs for a stream.
+
+    Only a master may say that a connection carries one request of a proxy. Others could send anything on it.
+    """
+    port = request.port
+    if port.HasField("proxy") and CALLER.get().actor.is_superuser:
+        return Attributes(
+            port.proxy.verb, "", port.proxy.resource, request.namespace, port.proxy.name, "proxy"
+        )
+    if port.node:
+        return Attributes("create", "", "nodes", "", port.node, "proxy")
+    subresource = _SUBRESOURCES[str(request.WhichOneof("what"))]
+    return Attributes("create", "", "pods", request.namespace, request.pod, subresource)
+
+
+def session_of(hub: AgentHub, node: str) -> AgentSession:
+    """Returns the session of a node's agent. Raises: Unavailable."""
+    session = hub.session(node)
+    if session is None:
+        why = f'the agent of node "{node}" is not connected'
+        raise Unavailable(why, kind="nodes", name=node, not_done=hub.is_on_its_way(node))
+    return session
+
+
+async def _opening(request: streams.StreamRequest, others: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    yield streams.StreamInput(open=request).SerializeToString()
+    async for message in others:
+        yield message
+
+
+async def open_pod_stream(
+    hub: AgentHub,
+    pod: ApiObject,
+    what: str,
+    order: Callable[[str], agent.MasterMessage],
+    inputs: AsyncIterator[bytes] | None = None,
+) -> AsyncGenerator[bytes, None]:
+    """Orders the pod's agent to dial back, and yields the messages that it sends, encoded.
+
+    what: names the stream in errors, as in `log of pod "web"`. order: makes the order, given the relay's id.
+    Raises: BadRequest, Unavailable, TooManyRequests.
+    """
+    node = pod.spec.nodeName
+    if not node:
+        raise BadRequest(f'pod "{pod.metadata.name}" is not on a node yet', kind="pods")
+    session = hub.session(node)
+    if session is None:
+        raise Unavailable(
+            f'pod "{pod.metadata.name}" is on node "{node}", whose agent is not connected',
+            kind="nodes",
+            name=node,
+            not_done=hub.is_on_its_way(node),
+        )
+    async with aclosing(open_stream(hub, session, what, order, inputs)) as messages:
+        async for message in messages:
+            yield message
+
+
+async def open_stream(
+    hub: AgentHub,
+    session: AgentSession,
+    what: str,
+    order: Callable[[str], agent.MasterMessage],
+    inputs: AsyncIterator[bytes] | None = None,
+) -> AsyncGenerator[bytes, None]:
+    """The same for an agent that is connected."""
+    relay = hub.relays.open(session.node, f"the {what}", inputs)
+    try:
+        session.outbox.send(order(relay.id))
+        async for message in relay.outputs():
+            yield message
+    finally:
+        hub.relays.close(relay)
+        session.outbox.send(agent.MasterMessage(close_stream=agent.CloseStream(id=relay.id)))
+
+
+async def find_pod(objects: ObjectStore, namespace: str, name: str) -> ApiObject:
+    """Reads the pod that a request names. Raises: NotFound; BadRequest if it names none."""
+    if not name:
+        raise BadRequest("the request names no pod", kind="pods")
+    return await objects.get(POD, namespace, name)
+
+
+def choose_container(pod: ApiObject, asked: str) -> str:
+    """The container asked for; without a name, the pod's only one.
+
+    Raises: BadRequest, which lists the pod's containers.
+    """
+    spec = pod.spec
+    names: list[str] = [container.name for container in spec.containers]
+    others: list[str] = [container.name for container in spec.initContainers]
+    others += [container.ephemeralContainerCommon.name for container in spec.ephemeralContainers]
+    if not asked and len(names) == 1:
+        return names[0]
+    if asked in names or asked in others:
+        return asked
+    init = " ".join(container.name for container in spec.initContainers)
+    choices = f"one of: [{' '.join(names)}]" + (f" or one of the init containers: [{init}]" if init else "")
+    name = pod.metadata.name
+    if not asked:
+        raise BadRequest(
+            f"a container name must be specified for pod {name}, choose {choices}", kind="pods", name=name
+        )
+    raise BadRequest(
+        f"container {asked} is not valid for pod {name}: choose {choices}", kind="pods", name=name
+    )
+
+
+def complete(request: streams.StreamRequest, pod: ApiObject) -> str:
+    """Checks the request and fills in the container. Returns what to call the stream in errors.
+
+    Raises: BadRequest.
+    """
+    name = pod.metadata.name
+    if request.HasField("port"):
+        return f'port {_port(request)} of pod "{name}"'
+    if pod.status.phase in FINISHED and not request.attach.from_start:
+        raise BadRequest(
+            f"cannot exec into a container in a completed pod; current phase is {pod.status.phase}",
+            kind="pods",
+            name=name,
+        )
+    request.container = choose_container(pod, request.container)
+    if request.HasField("exec") and not request.exec.command:
+        raise BadRequest("the request has no command to run")
+    return f'output of pod "{name}"'
+
+
+def _port(request: streams.StreamRequest) -> int:
+    if not 0 < request.port.port <= PORT_MAX:
+        raise BadRequest(f"{request.port.port} is no port: 1 to {PORT_MAX}")
+    return request.port.port
+
+
+def _check(options: api.LogOptions) -> None:
+    for field in ("tail_lines", "since_seconds", "limit_bytes"):
+        if options.HasField(field) and getattr(options, field) < 0:
+            raise BadRequest(f"{field} must not be negative: {getattr(options, field)}")
+    if options.HasField("since_seconds") and options.HasField("since_time"):
+        raise BadRequest("at most one of since_seconds and since_time may be given")

@@ -1,0 +1,1 @@
+"""The subresources that reach into a pod through its agent: log, exec, attach, portforward and proxy."""

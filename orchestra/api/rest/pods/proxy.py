@@ -1,0 +1,87 @@
+"""pods/proxy and services/proxy: finds the port that a path names, and passes the request on to it.
+
+The request travels through the pod's agent, so a master needs no route to pods.
+"""
+
+import random
+from typing import cast
+from urllib.parse import quote
+
+from orchestra.aio.loading import load
+from orchestra.aio.rpc.web import Reply
+from orchestra.api.requests.pod_streams import PodStreams
+from orchestra.api.rest.calls import Call
+from orchestra.base.errors import BadRequest, NotFound, Unavailable
+from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE
+from orchestra.objects.network.proxy_targets import (
+    SERVICE_NAME,
+    Target,
+    declared_port,
+    parse_target,
+    port_of_pod,
+    ready_places,
+)
+from orchestra.objects.selectors import parse_label_selector
+from orchestra.pb import core, discovery
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.store.objects import ObjectStore
+
+
+class Proxy:
+    """Passes requests of any method on."""
+
+    def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
+        self._objects = objects
+        self._pod_streams = pod_streams
+
+    async def to_pod(self, call: Call) -> Reply | None:
+        """Passes a request on to a pod."""
+        target = parse_target(call.target.name)
+        pod = cast(core.Pod, await self._objects.get(POD, call.target.namespace, target.name))
+        if not pod.status.podIP:
+            raise BadRequest(f"address not allowed: pod {target.name} has none yet")
+        return await self._to(call, target, pod, port_of_pod(pod, target))
+
+    async def to_service(self, call: Call) -> Reply | None:
+        """Passes a request on to one of a Service's ready pods."""
+        target, namespace, objects = parse_target(call.target.name), call.target.namespace, self._objects
+        service = cast(core.Service, await objects.get(SERVICE, namespace, target.name))
+        labels = parse_label_selector(f"{SERVICE_NAME}={target.name}")
+        slices = await objects.list(ENDPOINT_SLICE, namespace, labels=labels)
+        none = f'no endpoints available for service "{call.target.name}"'
+        try:
+            places = ready_places(service, cast(list[discovery.EndpointSlice], slices.items), target)
+        except BadRequest as error:
+            no_port = f'no service port {target.number} found for service "{target.name}"'
+            raise Unavailable(no_port if target.number else f"{none}: {error}") from None
+        random.shuffle(places)
+        for name, number in places:
+            try:
+                pod = cast(core.Pod, await objects.get(POD, namespace, name))
+            except NotFound:
+                continue
+            return await self._to(call, target, pod, declared_port(pod, number))
+        raise Unavailable(none)
+
+    async def _to(self, call: Call, target: Target, pod: core.Pod, port: int) -> Reply | None:
+        asked = streams.StreamRequest(
+            namespace=pod.metadata.namespace, pod=pod.metadata.name, port=streams.PortRequest(port=port)
+        )
+        return await self.pass_on(call, target.scheme, asked, pod.status.podIP)
+
+    async def pass_on(
+        self, call: Call, scheme: str, asked: streams.StreamRequest, address: str
+    ) -> Reply | None:
+        """Passes a request on to the port of `asked`, which knows itself by `address`."""
+        target, request = call.target, call.request
+        prefix = quote(target.path.removesuffix(target.rest), safe="/:%")
+        if not target.rest and target.verb == "get" and not request.header("upgrade"):
+            # The relative links of the page that follows need the slash.
+            query = f"?{target.query.raw}" if target.query.raw else ""
+            return Reply(301, (("location", f"{prefix}/{query}"),))
+        asked.port.proxy.CopyFrom(
+            streams.ProxyRight(verb=target.verb, resource=target.plural, name=target.name)
+        )
+        exchange = await load("orchestra.api.rest.pods.exchange")
+        await exchange.exchange(call, self._pod_streams, asked, scheme, prefix, address)
+        return None

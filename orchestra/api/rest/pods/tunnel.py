@@ -1,0 +1,119 @@
+"""A TCP connection that a node's agent makes for this master, with or without TLS inside."""
+
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+from functools import cache
+from typing import Protocol
+
+from orchestra.api.requests.pod_streams import PodStreams
+from orchestra.api.rest.pods.channels import PIECE_BYTES, Pipe
+from orchestra.pb import streams_v1_pb2 as streams
+
+
+class Connection(Protocol):
+    """Bytes in both directions. One task may read while another writes."""
+
+    async def read(self) -> bytes:
+        """Returns the next bytes, and b"" at their end. Raises: ApiError, OSError."""
+        ...
+
+    async def write(self, data: bytes) -> None:
+        """Sends bytes, and waits while the other end is slow."""
+        ...
+
+
+class Tunnel:
+    """A Connection to a port. What is put into `outbox` is sent, and its end closes the sending side."""
+
+    def __init__(self, outputs: AsyncIterator[bytes], outbox: Pipe) -> None:
+        self._outputs = outputs
+        self.outbox = outbox
+        self._has_ended = False
+
+    async def read(self) -> bytes:
+        """Returns the next bytes, and b"" once the port has closed its sending side. Raises: ApiError."""
+        while not self._has_ended:
+            message = await anext(self._outputs, None)
+            output = streams.StreamOutput.FromString(message or b"")
+            self._has_ended = message is None or output.data_end
+            if output.data:
+                return output.data
+        return b""
+
+    async def write(self, data: bytes) -> None:
+        """Sends bytes, and waits while the port is slow."""
+        self.outbox.put(data)
+        await self.outbox.room()
+
+    async def finished(self) -> None:
+        """Waits until both sides have closed. Raises: ApiError."""
+        async for _ in self._outputs:
+            continue
+
+
+@asynccontextmanager
+async def tunnel_to(
+    pod_streams: PodStreams, asked: streams.StreamRequest, outbox: Pipe
+) -> AsyncIterator[Tunnel]:
+    """Connects to a port for as long as the block runs. Raises: ApiError."""
+
+    async def inputs() -> AsyncIterator[bytes]:
+        while data := await outbox.read():
+            yield streams.StreamInput(data=data).SerializeToString()
+        yield streams.StreamInput(end=True).SerializeToString()
+
+    try:
+        async with aclosing(pod_streams.open(asked, inputs())) as outputs:
+            # The agent's first message says that it has connected.
+            await anext(outputs, None)
+            yield Tunnel(outputs, outbox)
+    finally:
+        outbox.discard()
+
+
+class TlsTunnel:
+    """A Connection that speaks TLS inside a tunnel. Call `handshake` first."""
+
+    def __init__(self, tunnel: Tunnel) -> None:
+        self._tunnel = tunnel
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = _any_certificate().wrap_bio(self._incoming, self._outgoing)
+
+    async def handshake(self) -> None:
+        """Begins the session. Raises: ApiError, OSError."""
+        while True:
+            try:
+                return self._tls.do_handshake()
+            except ssl.SSLWantReadError:
+                if not await self._fetch():
+                    raise ConnectionResetError("it closed the connection during TLS's handshake") from None
+
+    async def read(self) -> bytes:
+        """Returns the next bytes, and b"" at their end. Raises: ApiError, OSError."""
+        while True:
+            try:
+                return self._tls.read(PIECE_BYTES)
+            except ssl.SSLZeroReturnError:
+                return b""
+            except ssl.SSLWantReadError:
+                if not await self._fetch():
+                    return b""
+
+    async def write(self, data: bytes) -> None:
+        """Sends bytes, and waits while the port is slow. Raises: OSError."""
+        self._tls.write(data)
+        await self._tunnel.write(self._outgoing.read())
+
+    async def _fetch(self) -> bool:
+        if self._outgoing.pending:
+            await self._tunnel.write(self._outgoing.read())
+        return bool(self._incoming.write(await self._tunnel.read()))
+
+
+@cache
+def _any_certificate() -> ssl.SSLContext:
+    # As in Kubernetes: no authority vouches for pods. The tunnel itself is authenticated up to the node.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context

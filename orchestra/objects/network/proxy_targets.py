@@ -1,0 +1,81 @@
+"""Finds the pod and the port for `[SCHEME:]NAME[:PORT]`, as Kubernetes' proxy subresource does."""
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from orchestra.base.errors import BadRequest
+from orchestra.pb import core, discovery
+
+# The label by which an EndpointSlice names its Service.
+SERVICE_NAME: Final = "kubernetes.io/service-name"
+
+
+class Target(NamedTuple):
+    """The parsed form of `[SCHEME:]NAME[:PORT]`."""
+
+    scheme: str
+    name: str
+    # The port's name or number, or "" if none was given.
+    port: str
+
+    @property
+    def number(self) -> int:
+        """The port's number, or 0 if it is given by name or not at all."""
+        is_number = self.port.isdecimal() and len(self.port) <= 5 and int(self.port) < 65536
+        return int(self.port) if is_number else 0
+
+
+def parse_target(text: str) -> Target:
+    """Parses `[SCHEME:]NAME[:PORT]`. The scheme defaults to http. Raises: BadRequest."""
+    match text.split(":"):
+        case [name] if name:
+            return Target("http", name, "")
+        case [name, port] if name:
+            return Target("http", name, port)
+        case ["" | "http" | "https" as scheme, name, port] if name:
+            return Target(scheme or "http", name, port)
+    raise BadRequest(f'expected NAME, NAME:PORT, http:NAME:[PORT] or https:NAME:[PORT], got "{text[:99]}"')
+
+
+def port_of_pod(pod: core.Pod, target: Target) -> int:
+    """Returns the number of the pod's port that the target names. Raises: BadRequest.
+
+    If the target names none, this is the first TCP port that the pod declares, or else the scheme's default.
+    """
+    if target.number:
+        return target.number
+    for container in (*pod.spec.containers, *pod.spec.initContainers):
+        for port in container.ports:
+            if port.protocol == "TCP" and target.port in ("", port.name):
+                return port.containerPort
+    if target.port:
+        raise BadRequest(f'pod {target.name} has no TCP port "{target.port[:99]}"')
+    return 443 if target.scheme == "https" else 80
+
+
+def ready_places(
+    service: core.Service, slices: Iterable[discovery.EndpointSlice], target: Target
+) -> list[tuple[str, int]]:
+    """Returns the Service's ready pods, each with the port on which it listens. Raises: BadRequest."""
+    ports = [port for port in service.spec.ports if port.protocol == "TCP"]
+    chosen = [port for port in ports if target.port in ("", port.name, str(port.port))]
+    if len(chosen) != 1:
+        known = ", ".join(port.name or str(port.port) for port in ports) or "none"
+        raise BadRequest(f"name a TCP port of the service, as {target.name}:PORT (it has: {known})")
+    namespaces = ("", service.metadata.namespace)
+    return [
+        (endpoint.targetRef.name, port.port)
+        for slice_ in slices
+        for port in slice_.ports
+        if port.name == chosen[0].name
+        for endpoint in slice_.endpoints
+        if endpoint.targetRef.kind == "Pod" and endpoint.targetRef.namespace in namespaces
+        if endpoint.conditions.ready or not endpoint.conditions.HasField("ready")
+    ]
+
+
+def declared_port(pod: core.Pod, listening: int) -> int:
+    """Returns the port that a stream takes, which is the one that the pod declares, for that of a slice."""
+    statuses = (*pod.status.containerStatuses, *pod.status.initContainerStatuses)
+    declared = {port.hostPort: port.containerPort for status in statuses for port in status.ports}
+    return declared.get(listening, listening)
