@@ -168,7 +168,8 @@ async def test_no_path_leads_around_a_right(master):
         "create role one --verb get,list,watch,delete,deletecollection --resource secrets --resource-name mine"
     )
     await master.good("create role change --verb update,patch --resource pods,services,leases,events")
-    for role in ("one", "change"):
+    await master.good("create role read --verb get --resource pods,pods/exec,pods/portforward,services/proxy")
+    for role in ("one", "change", "read"):
         await master.good(f"create rolebinding {role} --role {role} --user ada")
     mine = "fieldSelector=metadata.name%3Dmine"
     assert await ada.status("GET", f"{DEFAULT}/secrets?watch=1&{mine}") == 200
@@ -182,6 +183,12 @@ async def test_no_path_leads_around_a_right(master):
         ("PUT", f"{DEFAULT}/pods/p/status"),
         ("POST", f"{DEFAULT}/pods/p/binding"),
         ("POST", f"{DEFAULT}/bindings"),
+        ("GET", f"{DEFAULT}/pods/p/exec?command=sh&stdout=1"),
+        ("GET", f"{DEFAULT}/pods/p/portforward?ports=80"),
+        ("GET", f"{DEFAULT}/pods/p/log"),
+        ("GET", f"{DEFAULT}/pods/p/proxy/"),
+        ("POST", f"{DEFAULT}/services/s/proxy/"),
+        ("OPTIONS", f"{DEFAULT}/services/s/proxy/"),
     ):
         assert await ada.status(method, path) == 403, path
     async with ada.web.get(f"{DEFAULT}/secrets?{mine}&fieldSelector=metadata.name%3Dother") as got:
