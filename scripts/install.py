@@ -81,6 +81,8 @@ GO_PROGRAMS = {
     "oci-conformance": (_JUDGES, "github.com/opencontainers/distribution-spec/conformance"),
     "s3": (_JUDGES, "./s3"),
     "etcd-benchmark": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/v3/tools/benchmark"),
+    "etcd-3.6": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/server/v3"),
+    "rest-load": (ROOT / "scripts/benchmarks/rest_load", "."),
 }
 # Programs of Kubernetes and its clients, each with its package on conda-forge. Their versions matter, so those
 # that the machine has are not used.
@@ -89,7 +91,8 @@ PINNED = {
     "kube-apiserver": "kubernetes-server ==1.34.3",
 }
 NAMES = [*DEBIAN, *GO_PROGRAMS, *PINNED, "grpc-js", "conformance-suite"]
-_NOT_FOR_TESTS = ("http", "vm", "vm-arm64", "etcd-benchmark", "conformance-images", "conformance-suite")
+_FOR_BENCHMARKS = ("http", "etcd-benchmark", "etcd-3.6", "rest-load")
+_NOT_FOR_TESTS = (*_FOR_BENCHMARKS, "vm", "vm-arm64", "conformance-images", "conformance-suite")
 # The name `tests` stands for these.
 FOR_TESTS = [name for name in NAMES if name not in _NOT_FOR_TESTS]
 # For each program that conda-forge can bring: its package, the argument that prints its version, and the oldest
@@ -277,7 +280,7 @@ def _go_program(name: str) -> None:
         )
         (TOOLS / f"{name}.new").replace(TOOLS / name)
 
-    _make(name, [*module.glob("go.*"), *module.glob("*/*.go")], build)
+    _make(name, [*module.glob("go.*"), *module.glob("*.go"), *module.glob("*/*.go")], build)
 
 
 def _conformance_suite() -> None:

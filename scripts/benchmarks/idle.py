@@ -12,11 +12,25 @@ from scripts.benchmarks import anchors
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.pods import cluster_of, simulated_agents, sleepers
 from scripts.benchmarks.processes import cpu_seconds, disk_bytes, resident_mb
+from scripts.benchmarks.rest_servers import PROTOBUF, Load, server_of
 from scripts.services import output_in, service
 
 SETTLE_SECONDS = 10.0
 SETTLE_SECONDS_MAX = 120.0
 WATCHED_SECONDS = 60.0
+# What kubectl, helm and an informer ask for.
+_REST_USES = (
+    Load("/apis", accept="application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"),
+    Load("/openapi/v3"),
+    Load("/openapi/v3/api/v1"),
+    Load("/openapi/v3/apis/apps/v1"),
+    Load("/openapi/v2", accept="application/com.github.proto-openapi.spec.v2@v1.0+protobuf"),
+    Load("/api/v1/namespaces/default/configmaps", "POST", b'{"metadata": {"name": "rest"}}'),
+    Load("/api/v1/pods", accept="application/json;as=Table;v=v1;g=meta.k8s.io"),
+    Load("/api/v1/pods", accept=PROTOBUF),
+    Load("/api/v1/pods", names=1000, watches=1, watch_path="/api/v1/pods?watch=true", count=0),
+    Load("/api/v1/pods"),
+)
 
 
 def own_processes(cluster: LocalCluster, agent: str) -> list[int]:
@@ -81,7 +95,7 @@ async def agent_idle() -> list[Figure]:
 
 
 async def master_idle_mb() -> list[Figure]:
-    """Memory of a master with 1,000 pods on ten simulated agents."""
+    """Memory of a master with 1,000 pods on ten simulated agents, after its REST API has been used."""
     async with cluster_of(0) as (cluster, client), simulated_agents(cluster, 10):
         await client.create(sleepers("many", 1000))
         await follow(
@@ -91,9 +105,12 @@ async def master_idle_mb() -> list[Figure]:
             lambda s: any(r.status.readyReplicas >= 1000 for r in s.values()),
             120,
         )
+        server = await server_of(cluster, client)
+        before = server.resident_mb()
+        for load in _REST_USES:
+            await server.run(load)
         await asyncio.sleep(SETTLE_SECONDS)
-        assert cluster.master is not None
-        memory = resident_mb(cluster.master.pid)
+        memory = server.resident_mb()
     return [
         Figure(
             "master_idle_mb",
@@ -101,7 +118,7 @@ async def master_idle_mb() -> list[Figure]:
             "MB",
             anchor="bare_grpc_aio_mb",
             anchor_value=anchors.bare_grpc_mb(),
-            notes={"pods": 1000},
+            notes={"pods": 1000, "before_rest_mb": round(before, 1)},
         )
     ]
 

@@ -125,8 +125,8 @@ async def orchestra(members: int) -> AsyncIterator[Running]:
 
 
 @contextlib.asynccontextmanager
-async def etcd(members: int) -> AsyncIterator[Running]:
-    """Runs etcd, with the version on PATH."""
+async def etcd(members: int, program: str = "etcd") -> AsyncIterator[Running]:
+    """Runs etcd, by default the version on PATH."""
     ports = free_ports(2 * members)
     names = [f"e{number}" for number in range(members)]
     peers = [f"http://127.0.0.1:{port}" for port in ports[:members]]
@@ -135,7 +135,7 @@ async def etcd(members: int) -> AsyncIterator[Running]:
         commands, addresses = [], []
         for at, name in enumerate(names):
             address = f"127.0.0.1:{ports[members + at]}"
-            command = ["etcd", "--name", name, "--data-dir", f"{folder}/{name}", "--log-level", "error"]
+            command = [program, "--name", name, "--data-dir", f"{folder}/{name}", "--log-level", "error"]
             command += ["--listen-client-urls", f"http://{address}"]
             command += ["--advertise-client-urls", f"http://{address}"]
             command += ["--listen-peer-urls", peers[at], "--initial-advertise-peer-urls", peers[at]]

@@ -1,0 +1,3 @@
+module orchestra/rest_load
+
+go 1.26
