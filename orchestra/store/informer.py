@@ -41,12 +41,12 @@ def _log_unreadable(error: UnreadableObject) -> None:
 
 def owners(obj: ApiObject) -> Iterable[str]:
     """The uids of an object's owners."""
-    return [owner.uid for owner in obj.metadata.ownerReferences]
+    return [owner.uid for owner in obj.metadata.ownerReferences[:]]
 
 
 def controller(obj: ApiObject) -> Iterable[str]:
     """The uid of the owner that controls an object."""
-    return [owner.uid for owner in obj.metadata.ownerReferences if owner.controller]
+    return [owner.uid for owner in obj.metadata.ownerReferences[:] if owner.controller]
 
 
 def node_name(obj: ApiObject) -> Iterable[str]:
@@ -57,13 +57,15 @@ def node_name(obj: ApiObject) -> Iterable[str]:
 class _Index:
     """Objects by the values that `by` returns for each; an object for which it raises is left out."""
 
-    __slots__ = ("by", "errors", "name", "objects")
+    __slots__ = ("_held", "by", "errors", "name", "objects")
 
     def __init__(self, name: str, by: IndexBy) -> None:
         self.name = name
         self.by = by
         self.errors = 0
         self.objects: dict[str, dict[Key, ApiObject]] = {}
+        # The values of each object that has any, so that `by` runs once for each state of an object.
+        self._held: dict[Key, tuple[str, ...]] = {}
 
     def _values(self, obj: ApiObject | None) -> tuple[str, ...]:
         if obj is None:
@@ -76,8 +78,12 @@ class _Index:
             return ()
 
     def change(self, key: Key, old: ApiObject | None, new: ApiObject | None) -> None:
-        before, after = self._values(old), self._values(new)
+        before, after = self._held.get(key, ()), self._values(new)
         if before != after:
+            if after:
+                self._held[key] = after
+            else:
+                del self._held[key]
             for value in set(before).difference(after):
                 held = self.objects.get(value, {})
                 held.pop(key, None)
@@ -90,21 +96,11 @@ class _Index:
 class _SparseIndex(_Index):
     """An index by something in the spec that few objects have. The others are asked once for each spec."""
 
-    __slots__ = ("_keys",)
-
-    def __init__(self, name: str, by: IndexBy) -> None:
-        super().__init__(name, by)
-        self._keys: set[Key] = set()
+    __slots__ = ()
 
     def change(self, key: Key, old: ApiObject | None, new: ApiObject | None) -> None:
-        if key in self._keys:
+        if key in self._held or (new is not None and (old is None or old.spec != new.spec)):
             super().change(key, old, new)
-            if not self._values(new):
-                self._keys.discard(key)
-        elif new is not None and (old is None or old.spec != new.spec):
-            for value in self._values(new):
-                self._keys.add(key)
-                self.objects.setdefault(value, {})[key] = new
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from orchestra.aio.deadlines import Deadlines
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
 from orchestra.aio.rpc.web import CLOSE, CannotUpgrade, Reply, Request
@@ -54,6 +55,7 @@ class RestApi:
         self._gate = gate
         self._problem = problem
         self._bodies = Bodies()
+        self._deadlines = Deadlines(UNARY_SECONDS_MAX)
         self._streams: dict[asyncio.Task[Any], Call] = {}
         self._is_stopping = False
         # Requests by verb, group, version, resource, subresource and code. Bound: routes times codes.
@@ -125,10 +127,11 @@ class RestApi:
         async def run(call: Call, _: object = None) -> Reply | None:
             if is_stream:
                 return await self._stream(call, handler)
-            async with asyncio.timeout(
-                min(call.query.seconds("timeout") or UNARY_SECONDS_MAX, UNARY_SECONDS_MAX)
-            ):
-                return await handler(call)
+            with self._deadlines.one():
+                if not (seconds := call.query.seconds("timeout")):
+                    return await handler(call)
+                async with asyncio.timeout(min(seconds, UNARY_SECONDS_MAX)):
+                    return await handler(call)
 
         if gate is None:
             return await run(call)

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from copy import copy
 from dataclasses import dataclass, field
+from functools import lru_cache
 from heapq import heappop, heappush
 from typing import TypeVar
 
@@ -110,6 +111,10 @@ def _requests(pod: core.Pod) -> dict[str, int]:
     return pod_amounts(spec)
 
 
+# Every pod has the two default ones.
+_toleration = lru_cache(64)(Toleration)
+
+
 def shape_of(pod: core.Pod) -> PodShape:
     """The shape of a pod."""
     requests = _requests(pod)
@@ -121,7 +126,7 @@ def shape_of(pod: core.Pod) -> PodShape:
         scored_memory_bytes=requests.get("memory") or DEFAULT_MEMORY_BYTES,
         node_selector=tuple(sorted(pod.spec.nodeSelector.items())),
         tolerations=(
-            *(Toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in pod.spec.tolerations),
+            *[_toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in pod.spec.tolerations[:]],
             *(() if pod.status.qosClass in ("", "BestEffort") else (_MEMORY_PRESSURE,)),
         ),
         host_ports=tuple(

@@ -62,6 +62,8 @@ class _Memory:
 
     def __init__(self) -> None:
         self.size = 0
+        # How many values were not remembered when they were needed.
+        self.misses = 0
         self._tables: list[dict[Any, Any]] = []
 
     def keep(self, table: dict[Any, Any], key: Any, value: Any, size: int) -> None:
@@ -95,8 +97,11 @@ class _Texts(dict[bytes, str]):
             self._write = self._string
 
     def __missing__(self, data: bytes) -> str:
+        misses = _memory.misses = _memory.misses + 1
         text = self._write(data)
-        if len(data) <= VALUE_BYTES_MAX and not (self._is_annotations and _LAST_APPLIED in data):
+        # A value with a new part, such as a name, is seldom seen again, and would push out those that are.
+        is_worth = _memory.misses == misses and len(data) <= VALUE_BYTES_MAX
+        if is_worth and not (self._is_annotations and _LAST_APPLIED in data):
             _memory.keep(self, data, text, len(data) + len(text))
         return text
 
@@ -109,7 +114,9 @@ class _Texts(dict[bytes, str]):
         return data[at:]
 
     def _string(self, data: bytes) -> str:
-        value = self._value(data)
+        # Most strings have a tag and a length of one byte each.
+        is_short = data[1] == len(data) - 2 < 0x80 and data[:1] == self._tag
+        value = data[2:] if is_short else self._value(data)
         return self._head + encode_basestring(value.decode()) if value or not self._omits_zero else ""
 
     def _message(self, data: bytes) -> str:

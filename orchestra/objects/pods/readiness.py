@@ -15,7 +15,10 @@ AGENT_CONDITIONS: Final = (
 
 def is_ready(obj: core.Pod | core.Node) -> bool:
     """Whether the Ready condition of a pod or a node is True."""
-    return any(c.type == "Ready" and c.status == "True" for c in obj.status.conditions)
+    for condition in obj.status.conditions[:]:
+        if condition.type == "Ready" and condition.status == "True":
+            return True
+    return False
 
 
 def is_doubted(pod: core.Pod) -> bool:

@@ -4,10 +4,12 @@ Source: Kubernetes, pkg/api/pod/warnings.go.
 """
 
 from collections.abc import Iterator
+from functools import lru_cache
 
 from orchestra.base.errors import Violation
 from orchestra.objects.pods.capabilities import CAPABILITIES, capability
 from orchestra.objects.pods.dns import HOSTNAME_MAX, is_hostname, is_word
+from orchestra.objects.pods.token_volume import encoded_alike
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.validation.deprecations import annotation_warnings, node_label_warnings
 from orchestra.pb import core
@@ -27,13 +29,22 @@ _VOLUMES = (
 )
 _PROJECTIONS = ("configMap", "secret", "downwardAPI", "serviceAccountToken", "clusterTrustBundle")
 _MEDIA = ("", "Memory")
+_CACHED_BYTES_MAX = 16 << 10
 
 
 def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> Iterator[Violation]:
     """The warnings about a pod, or a template at `path`, in the order of its fields."""
     prefix = path and f"{path}."
     yield from annotation_warnings(template, f"{prefix}metadata.annotations")
-    yield from _spec(template.spec, f"{prefix}spec")
+    data = encoded_alike(template.spec)
+    if len(data) > _CACHED_BYTES_MAX or _has_warnings(data):
+        yield from _spec(template.spec, f"{prefix}spec")
+
+
+@lru_cache(maxsize=64)
+def _has_warnings(data: bytes) -> bool:
+    """Whether an encoded spec has any. The cache serves pods of one template, whose specs are equal."""
+    return any(_spec(core.PodSpec.FromString(data), ""))
 
 
 def _spec(spec: core.PodSpec, path: str) -> Iterator[Violation]:

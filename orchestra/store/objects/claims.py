@@ -4,15 +4,15 @@ They are part of the transaction that writes the object, so nothing is given out
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 
 from orchestra.base.errors import Invalid
+from orchestra.base.records import record
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.store.mvcc.model import Compare, KeyValue, Op, Put, Result, Target
 from orchestra.store.objects.encoding import stored
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Claim:
     """A key that a write sets along with its object. The write fails if another one set the key first."""
 
@@ -25,7 +25,7 @@ class Claim:
     revision: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Claims:
     """Everything that one write takes, frees and relies on."""
 

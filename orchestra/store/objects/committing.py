@@ -7,12 +7,12 @@ relied on still holds.
 import asyncio
 import random
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Conflict, TooLarge, Unavailable
+from orchestra.base.records import record
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.strategies.strategy import strategy_of
@@ -31,14 +31,14 @@ from orchestra.store.objects.pipeline import Pipeline, unchanged
 TRIES_UNDER_QUOTA: Final = 64
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class WriteConflict:
     """Another writer was first. kv: the stored object as it is now, None if there is none."""
 
     kv: KeyValue | None
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Written:
     """The object as written. removed: it was deleted, and this was its last state."""
 

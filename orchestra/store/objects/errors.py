@@ -1,7 +1,6 @@
 """Maps the Store's errors to the API's."""
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from orchestra.base.errors import (
@@ -66,10 +65,17 @@ def api_error(error: Exception) -> ApiError:
     return InternalError(f"the store has failed: {error}")
 
 
-@contextmanager
-def mapped() -> Iterator[None]:
+class _Mapping:
+    """A class, because a generator would cost each call of the store several times as much."""
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if isinstance(error, _KNOWN):
+            raise api_error(error) from error
+
+
+def mapped() -> _Mapping:
     """Turns the Store's errors raised in the block into the API's, with the cause chained."""
-    try:
-        yield
-    except _KNOWN as error:
-        raise api_error(error) from error
+    return _Mapping()

@@ -1,10 +1,10 @@
 """A Store whose calls have a deadline, whose writes carry guards, and whose errors are the API's."""
 
-import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from orchestra.aio.deadlines import Deadlines
 from orchestra.base.errors import Unavailable
+from orchestra.base.records import record
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.model import Compare, KeyValue, Op, Range, RangeResult, Txn, TxnResult
 from orchestra.store.objects.errors import NOT_THE_LEADER, RETRY_AFTER_MS, mapped
@@ -12,7 +12,7 @@ from orchestra.store.objects.errors import NOT_THE_LEADER, RETRY_AFTER_MS, mappe
 TIMEOUT_SECONDS = 10.0
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Commit:
     """The result of a guarded write.
 
@@ -35,7 +35,7 @@ class GuardedStore:
     ) -> None:
         self.unguarded = store
         self.guards = tuple(guards)
-        self._timeout_seconds = timeout_seconds
+        self._deadlines = Deadlines(timeout_seconds)
 
     async def range(self, request: Range) -> RangeResult:
         """Reads a key or a range of keys within the deadline.
@@ -43,9 +43,8 @@ class GuardedStore:
         Raises: Expired, BadRequest (a revision in the future), Unavailable, DeadlineExceeded.
         """
         try:
-            with mapped():
-                async with asyncio.timeout(self._timeout_seconds):
-                    return await self.unguarded.range(request)
+            with mapped(), self._deadlines.one():
+                return await self.unguarded.range(request)
         except Unavailable as error:
             # Every API request writes in one transaction, after its reads: nothing has been written yet.
             error.not_done = True
@@ -68,9 +67,8 @@ class GuardedStore:
         if self.guards:
             failure.append(Txn(compare=self.guards))
         request = Txn(compare=(*compare, *self.guards), success=ops, failure=failure)
-        with mapped():
-            async with asyncio.timeout(self._timeout_seconds):
-                result = await self.unguarded.txn(request)
+        with mapped(), self._deadlines.one():
+            result = await self.unguarded.txn(request)
         if result.succeeded:
             return Commit(result.revision, True)
         if self.guards:
@@ -94,6 +92,5 @@ class GuardedStore:
 
     async def lease_grant(self, ttl_seconds: int) -> int:
         """Creates a lease within the deadline, and returns its id. Raises: Unavailable, DeadlineExceeded."""
-        with mapped():
-            async with asyncio.timeout(self._timeout_seconds):
-                return await self.unguarded.lease_grant(ttl_seconds)
+        with mapped(), self._deadlines.one():
+            return await self.unguarded.lease_grant(ttl_seconds)

@@ -131,7 +131,7 @@ async def test_a_failing_index_function_does_not_affect_the_cache(
         await objects.mutate(POD, "default", "a", lambda obj: obj.metadata.labels.update(app="web"))
         await informer.wait_revision(store.revision)
         assert {obj.metadata.name for obj in informer.by_index("app", "web")} == {"a", "b"}
-        assert informer.status().index_errors == 2
+        assert informer.status().index_errors == 1
     assert "an index function has failed" in caplog.text
 
 

@@ -89,8 +89,15 @@ class Dependents:
 
     def _dependent_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         """Queues the old and the new owner; for an orphan every workload that could adopt it."""
-        keys = [key for obj in (old, new) if obj is not None and (key := self._owner_key(obj)) is not None]
-        orphan = new if new is not None and controller_of(new.metadata) is None else None
+        keys, orphan = [], None
+        for obj in (old, new):
+            if obj is None:
+                continue
+            metadata = obj.metadata
+            if (controller := controller_of(metadata)) is None:
+                orphan = new if obj is new else None
+            elif controller.kind == self.owners.kind.kind:
+                keys.append((metadata.namespace, controller.name))
         if not (keys or orphan is not None) or not self._matters(old, new):
             return
         for key in keys:

@@ -7,6 +7,7 @@ without them costs no read.
 
 import asyncio
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import lru_cache
 from typing import Final
 
 from orchestra.base.clock import Clock
@@ -90,11 +91,10 @@ class Quotas:
     async def charge(self, request: Request) -> Claims:
         """Returns what the write adds to the quotas. Raises: Forbidden if it does not fit."""
         namespace = request.namespace
-        wanted = Filter(RESOURCE_QUOTA, namespace)
         # A dry run has no transaction that would check the assumption of none.
         if namespace not in self._governed and not request.dry_run:
-            return Claims(unchanged=[wanted.unwritten_since(0)])
-        found, same = await self._lister.current(wanted)
+            return _without_quota(namespace)
+        found, same = await self._lister.current(Filter(RESOURCE_QUOTA, namespace))
         if not found:
             self._governed.pop(namespace, None)
         charges = [await self._charge(quota, request) for quota in found]
@@ -118,6 +118,11 @@ class Quotas:
             used |= quotas.total(quota, kind, existing, now_ns)
             _forbid(request, quotas.excess(quota, used, more))
         return rewriting(quotas.with_use(quota, used | {name: used[name] + more[name] for name in more}))
+
+
+@lru_cache(256)
+def _without_quota(namespace: str) -> Claims:
+    return Claims(unchanged=(Filter(RESOURCE_QUOTA, namespace).unwritten_since(0),))
 
 
 def _forbid(request: Request, why: str) -> None:
