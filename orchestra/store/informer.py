@@ -57,9 +57,10 @@ def node_name(obj: ApiObject) -> Iterable[str]:
 class _Index:
     """Objects by the values that `by` returns for each; an object for which it raises is left out."""
 
-    __slots__ = ("_held", "by", "errors", "name", "objects")
+    __slots__ = ("_held", "by", "errors", "name", "objects", "sparse")
 
-    def __init__(self, name: str, by: IndexBy) -> None:
+    def __init__(self, name: str, by: IndexBy, sparse: bool) -> None:
+        self.sparse = sparse
         self.name = name
         self.by = by
         self.errors = 0
@@ -77,8 +78,11 @@ class _Index:
             log.error("an index function has failed", error, index=self.name, object=name_of(obj))
             return ()
 
-    def change(self, key: Key, old: ApiObject | None, new: ApiObject | None) -> None:
-        before, after = self._held.get(key, ()), self._values(new)
+    def change(self, key: Key, new: ApiObject | None, has_same_spec: bool = False) -> None:
+        before = self._held.get(key, ())
+        if has_same_spec and self.sparse and not before:
+            return
+        after = self._values(new)
         if before != after:
             if after:
                 self._held[key] = after
@@ -91,16 +95,6 @@ class _Index:
                     self.objects.pop(value, None)
         for value in after:
             self.objects.setdefault(value, {})[key] = new
-
-
-class _SparseIndex(_Index):
-    """An index by something in the spec that few objects have. The others are asked once for each spec."""
-
-    __slots__ = ()
-
-    def change(self, key: Key, old: ApiObject | None, new: ApiObject | None) -> None:
-        if key in self._held or (new is not None and (old is None or old.spec != new.spec)):
-            super().change(key, old, new)
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +123,7 @@ class Informer:
         self._cache: dict[Key, ApiObject] = {}
         self._namespaces: dict[str, dict[Key, ApiObject]] = {}
         self._indexes: dict[str, _Index] = {}
+        self._has_sparse = False
         self._handlers: list[Handler] = []
         self._revision = 0
         self._resume = False
@@ -173,9 +168,10 @@ class Informer:
 
         sparse: most objects have no values, and get none while their spec stays the same.
         """
-        index = (_SparseIndex if sparse else _Index)(name, by)
+        index = _Index(name, by, sparse)
+        self._has_sparse |= sparse
         for key, obj in self._cache.items():
-            index.change(key, None, obj)
+            index.change(key, obj)
         self._indexes[name] = index
 
     def subscribe(self, handler: Handler) -> Callable[[], None]:
@@ -314,8 +310,9 @@ class Informer:
             namespace.pop(key, None)
             if not namespace:
                 del self._namespaces[key[0]]
+        has_same_spec = self._has_sparse and old is not None and new is not None and old.spec == new.spec
         for index in self._indexes.values():
-            index.change(key, old, new)
+            index.change(key, new, has_same_spec)
         for handler in tuple(self._handlers):
             self._call(handler, old, new)
 

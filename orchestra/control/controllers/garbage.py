@@ -72,7 +72,7 @@ class GarbageCollector:
             return
         if awaits_dependents(new.metadata) or any(
             self._cached_state(new, reference) is not OwnerState.PRESENT
-            for reference in new.metadata.ownerReferences
+            for reference in new.metadata.ownerReferences[:]
         ):
             self.queue.add(_key(new))
         if old is not None and old.metadata.ownerReferences != new.metadata.ownerReferences:

@@ -49,7 +49,7 @@ def _addresses(found: Findings, status: core.PodStatus) -> None:
         ("podIP", status.podIP, status.podIPs),
         ("hostIP", status.hostIP, status.hostIPs),
     ):
-        addresses = [each.ip for each in listed]
+        addresses = [each.ip for each in listed[:]]
         if addresses in ([], [first]):
             continue
         for index, address in enumerate(addresses):

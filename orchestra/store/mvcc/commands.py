@@ -232,6 +232,9 @@ def _fill_op(message: pb.Op, op: Op) -> None:
             put.ignore_value = True
         if op.ignore_lease:
             put.ignore_lease = True
+    elif type(op) is Range and op == Range(op.key):
+        # Every write of an object has such a read, for the case that it fails.
+        message.range.key = op.key
     elif isinstance(op, Range):
         message.range.CopyFrom(
             pb.Range(

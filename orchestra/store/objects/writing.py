@@ -1,7 +1,6 @@
 """The verbs that write. Each makes a request of what it is given, and repeats it through the chain."""
 
 import random
-import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -68,7 +67,9 @@ class Writer:
 
     def new_uid(self) -> str:
         """A fresh uid."""
-        return str(uuid.UUID(int=self.rng.getrandbits(128), version=4))
+        # Version 4 of RFC 9562. Every pod and every event needs one, and the module uuid is slow.
+        digits = f"{self.rng.getrandbits(128) & ~(0xF000_C000 << 48) | 0x4000_8000 << 48:032x}"
+        return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
 
     def _with_identity(self, obj: ApiObject) -> ApiObject:
         return lifecycle.prepare_create(obj, now_ns=self.clock.wall_ns(), uid=self.new_uid(), name_suffix="")
