@@ -21,6 +21,7 @@ MOVED = {
     "apiserver.agents": "control.agents",
     "apiserver.agents.service": "api.grpc.agent_service",
     "apiserver.forwarding": "api.requests.forwarding",
+    "apiserver.metrics": "api.requests.usage",
     "apiserver.pod_streams": "api.requests.pod_streams",
     "auth": "security.auth",
     "backups": "master.backups",

@@ -381,7 +381,7 @@ class Agent:
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Dials the stream of a command, log or port-forward, or sends the pods' usage."""
         if order.HasField("measure"):
-            self._pod_meter.answer(order.measure.id, stub)
+            self._pod_meter.answer(order.measure, stub, self._context, self._registry)
         else:
             self._streams.handle(order, stub)
 

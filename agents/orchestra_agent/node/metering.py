@@ -15,6 +15,8 @@ from orchestra_agent.runtime.contract import Runtime, RuntimeFailure, Usage
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
+    from orchestra_agent.pods.context import WorkerContext
+    from orchestra_agent.pods.registry import PodRegistry
 
 log = get_logger("agent")
 
@@ -45,7 +47,7 @@ def rates(before: Reading, after: Reading) -> list[metrics.PodUsage]:
 
     for name, now in sorted(after.usage.items()):
         uid, _, rest = name.partition("/")
-        pod = pods.setdefault(uid, metrics.PodUsage(uid=uid))
+        pod = pods.setdefault(uid, metrics.PodUsage(uid=uid, window_ms=elapsed_ms))
         if rest:
             fill(pod.containers.add(name=rest.partition("/")[0]).usage, name, now)
         else:
@@ -68,7 +70,7 @@ class PodMeter:
         self._clock = clock
         self._last = Reading()
         self._lock = asyncio.Lock()
-        # Bound: a master sends one request at a time.
+        # Bound: a master sends one request at a time for each detail.
         self._answers: set[asyncio.Task[None]] = set()
 
     async def read(self) -> Reading:
@@ -87,15 +89,26 @@ class PodMeter:
             before, self._last = self._last, await self.read()
             return rates(before, self._last)
 
-    def answer(self, order: str, stub: "AgentsAsyncStub") -> None:
-        """Measures for a master, and sends it the result in a call of its own. order: the request's id."""
-        task = asyncio.get_running_loop().create_task(self._answer(order, stub), name="usage")
+    def answer(self, order: wire.Measure, stub: "AgentsAsyncStub", node: "WorkerContext", pods: "PodRegistry") -> None:
+        """Measures for a master, and sends it the result in a call of its own."""
+        task = asyncio.get_running_loop().create_task(self._answer(order, stub, node, pods), name="usage")
         self._answers.add(task)
         task.add_done_callback(self._answers.discard)
 
-    async def _answer(self, order: str, stub: "AgentsAsyncStub") -> None:
+    async def _answer(self, order: wire.Measure, stub: "AgentsAsyncStub", node: "WorkerContext", pods: "PodRegistry") -> None:
         try:
-            report = wire.UsageReport(id=order, pods=await self.measure())
+            report = wire.UsageReport(id=order.id)
+            if order.detail in (metrics.RATES, metrics.SUMMARY):
+                report.pods.extend(await self.measure())
+            # Imported here, so that an agent which nobody scrapes does not load them.
+            if order.detail == metrics.EXPOSITION:
+                from orchestra_agent.node.metrics import agent_metrics
+
+                report.exposition = (await agent_metrics(node.settings.name, self, pods)).text()
+            elif order.detail != metrics.RATES:
+                from orchestra_agent.node.counters import counters_of
+
+                report.counters.extend(await counters_of(node, pods, is_brief=order.detail == metrics.TOTALS))
             await stub.PushUsage(report, timeout=_ANSWER_S)
         except (RuntimeFailure, CallError) as error:
             log.warning("cannot report the usage of pods", why=error)

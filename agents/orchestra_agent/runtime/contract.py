@@ -333,6 +333,10 @@ class Runtime(Protocol):
         """Usage by container, and with control groups by pod. pod: "" for all."""
         ...
 
+    async def cgroup_folders(self) -> Mapping[str, str]:
+        """The directory of the node's control group by controller. Version 2 has one, under ""."""
+        ...
+
     async def save_checkpoint(self, pod: str, checkpoint: str, settled: Sequence[str] = ()) -> None:
         """Keeps a pod's checkpoint for the next agent; also without a sandbox.
 

@@ -233,6 +233,10 @@ class LocalRuntime:
         reply = await self._client.call("stats", pod=pod)
         return {name: Usage(*found) for name, found in reply["usage"].items()}
 
+    async def cgroup_folders(self) -> Mapping[str, str]:
+        # No pod has this name, so that nothing is measured.
+        return dict((await self._client.call("stats", pod="-")).get("folders", {}))
+
     # -- commands and streams --------------------------------------------------------------------
 
     async def exec_sync(self, container: str, argv: Sequence[str], timeout_s: float) -> CommandResult:

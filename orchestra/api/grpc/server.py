@@ -14,11 +14,11 @@ from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
 from orchestra.api.grpc.images import IMAGES, ImagesService
 from orchestra.api.grpc.logs import LogsService
 from orchestra.api.grpc.members import Members
-from orchestra.api.grpc.metrics import MetricsService
 from orchestra.api.grpc.objects import ObjectsService
 from orchestra.api.grpc.streams import StreamsService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.pod_streams import PodStreams
+from orchestra.api.requests.usage import Usage
 from orchestra.control.agents.hub import AgentHub
 from orchestra.images.registry.service import RegistryService
 from orchestra.pb import agent_v1_pb2 as agent
@@ -82,10 +82,8 @@ class ApiServer:
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(self.pod_streams))
-        add(
-            metrics.DESCRIPTOR.services_by_name["Metrics"],
-            MetricsService(objects, self._agents, self._forwarding),
-        )
+        self.usage = Usage(objects, lambda: self.hub, self._forwarding)
+        add(metrics.DESCRIPTOR.services_by_name["Metrics"], self.usage)
         add(
             services["Cluster"],
             ClusterService(objects, self._agents, self._forwarding, info, leader, members),

@@ -6,6 +6,7 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.api.grpc.server import ApiServer
 from orchestra.api.rest.discovery import add_discovery
 from orchestra.api.rest.health import add_health
+from orchestra.api.rest.monitoring.assembly import add_monitoring
 from orchestra.api.rest.openapi import add_openapi
 from orchestra.api.rest.pods.assembly import add_pod_streams
 from orchestra.api.rest.reviews import add_reviews
@@ -38,4 +39,5 @@ def rest_api(
         add_reviews(routes, gate)
         add_tokens(routes, objects, gate)
     add_pod_streams(routes, objects, server.pod_streams)
+    add_monitoring(routes, objects, server.usage, server.pod_streams)
     return api

@@ -181,6 +181,11 @@ class Cgroups(Serializable):
         counts_cpu = self.version == 2 or "cpuacct" in self._controllers
         return counts_cpu and not {"memory", "pids"} & set(self.missing_controllers)
 
+    @property
+    def folders(self) -> Mapping[str, str]:
+        """The directory of the node's group by controller. Version 2 has one, under ""."""
+        return self._node_groups
+
     def _path(self, key: str, group: str) -> str:
         """A group's directory for a controller, "" if the controller is missing."""
         node = self._node_groups.get("" if self.version == 2 else key, "")

@@ -289,7 +289,8 @@ class Spawner(state.Serializable):
         """Answers with the resource usage of one pod's processes, or of all if no pod is named."""
         pod = request.get("pod")
         asked = [each for each in self._supervisor.processes.values() if not pod or each.pod == pod]
-        return {"ok": True, "usage": usage_of(asked, self._forker.cgroups)}
+        cgroups = self._forker.cgroups
+        return {"ok": True, "usage": usage_of(asked, cgroups), "folders": cgroups.folders}
 
     def _do_remember(self, request: dict[str, Any]) -> dict[str, Any]:
         """Keeps a checkpoint, and in the same step forgets the exits that are in it."""

@@ -5,7 +5,7 @@ The request travels through the pod's agent, so a master needs no route to pods.
 
 import random
 from typing import cast
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from orchestra.aio.loading import load
 from orchestra.aio.rpc.web import Reply
@@ -74,7 +74,7 @@ class Proxy:
     ) -> Reply | None:
         """Passes a request on to the port of `asked`, which knows itself by `address`."""
         target, request = call.target, call.request
-        prefix = quote(target.path.removesuffix(target.rest), safe="/:%")
+        prefix = quote(unquote(target.path.removesuffix(target.rest)), safe="/:")
         if not target.rest and target.verb == "get" and not request.header("upgrade"):
             # The relative links of the page that follows need the slash.
             query = f"?{target.query.raw}" if target.query.raw else ""

@@ -1,0 +1,112 @@
+"""What nodes and pods use, as their agents measure it, for both doors."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from google.protobuf.message import Message
+
+from orchestra.aio.rpc.contract import Context
+from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.objects import selectors
+from orchestra.api.requests.pod_streams import session_of
+from orchestra.base.errors import Unavailable
+from orchestra.control.agents.hub import HEARTBEAT_INTERVAL_MS, AgentHub
+from orchestra.objects.kinds import NODE, POD, ApiObject, Kind
+from orchestra.objects.network.proxy_targets import parse_target
+from orchestra.objects.pods.resources import amounts_of
+from orchestra.pb import core
+from orchestra.pb import metrics_v1_pb2 as metrics
+from orchestra.store.objects import ObjectStore
+
+_SERVICE: Final = metrics.DESCRIPTOR.services_by_name["Metrics"].full_name
+
+
+class Usage:
+    """Asks the agents. The leading master has their sessions, and the others forward to it.
+
+    `hub` returns the sessions while this master leads. The methods are those of the service Metrics.
+    """
+
+    def __init__(self, objects: ObjectStore, hub: Callable[[], AgentHub | None], forwarding: Forwarding) -> None:
+        self._objects = objects
+        self._hub = hub
+        self._forwarding = forwarding
+
+    async def Nodes(self, request: metrics.NodesRequest, context: Context | None = None) -> metrics.NodesResponse:
+        """Returns what nodes use. Raises: ApiError."""
+        hub = self._hub()
+        if hub is None:
+            return metrics.NodesResponse.FromString(await self._forward("Nodes", request, context))
+        nodes = await self._find(NODE, "", request.name, request.label_selector)
+        return metrics.NodesResponse(nodes=[_node_usage(hub, node) for node in nodes])
+
+    async def Pods(self, request: metrics.PodsRequest, context: Context | None = None) -> metrics.PodsResponse:
+        """Returns what running pods use. Raises: ApiError."""
+        hub = self._hub()
+        if hub is None:
+            return metrics.PodsResponse.FromString(await self._forward("Pods", request, context))
+        pods = await self._find(
+            POD, request.namespace, request.name, request.label_selector, request.field_selector
+        )
+        running = {pod.metadata.uid: pod for pod in pods if pod.status.phase == "Running"}
+        nodes = sorted({pod.spec.nodeName for pod in running.values()})
+        sessions = {node: session for node in nodes if (session := hub.session(node)) is not None}
+        reports = await asyncio.gather(*(hub.usage_queries.ask(session) for session in sessions.values()))
+        report_of = dict(zip(sessions, reports, strict=True))
+        response = metrics.PodsResponse(silent_nodes=[node for node in nodes if report_of.get(node) is None])
+        for usage in (usage for report in reports if report is not None for usage in report.pods):
+            pod = running.get(usage.uid)
+            if pod is not None:
+                usage.namespace, usage.name = pod.metadata.namespace, pod.metadata.name
+                usage.labels.update(pod.metadata.labels)
+                response.pods.append(usage)
+        return response
+
+    async def Stats(self, request: metrics.StatsRequest, context: Context | None = None) -> metrics.NodeStats:
+        """Returns the counters of one node. Raises: ApiError."""
+        hub, node = self._hub(), parse_target(request.name).name
+        if hub is None:
+            return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
+        session = session_of(hub, node)
+        if request.detail == metrics.HEALTH or request.detail not in metrics.Detail.values():
+            return metrics.NodeStats()
+        report = await hub.usage_queries.ask(session, request.detail)
+        if report is None:
+            raise Unavailable(f'the agent of node "{node}" has not sent its measurements in time')
+        stats = metrics.NodeStats(counters=report.counters, pods=report.pods, exposition=report.exposition)
+        if (heartbeat := hub.usage(node)) is not None:
+            own = next((each for each in stats.counters if not each.uid and not each.interface), None)
+            values = (stats.counters.add() if own is None else own).values
+            values["cpu_millis"] = heartbeat.cpu_millis
+            values.setdefault("working_set_bytes", heartbeat.memory_bytes)
+        return stats
+
+    async def _forward(self, method: str, request: Message, context: Context | None) -> bytes:
+        return await self._forwarding.unary(f"/{_SERVICE}/{method}", request.SerializeToString(), context)
+
+    async def _find(
+        self, kind: Kind, namespace: str, name: str, labels: str, fields: str = ""
+    ) -> list[ApiObject]:
+        """The named object, or all that match the selectors."""
+        if name:
+            return [await self._objects.get(kind, namespace, name)]
+        by_labels, by_fields = selectors(kind, labels, fields)
+        page = await self._objects.list(kind, namespace, labels=by_labels, fields=by_fields)
+        return list(page.items)
+
+
+def _node_usage(hub: AgentHub, node: core.Node) -> metrics.NodeUsage:
+    allocatable = amounts_of(node.status.allocatable)
+    usage = metrics.NodeUsage(
+        name=node.metadata.name,
+        labels=node.metadata.labels,
+        window_ms=HEARTBEAT_INTERVAL_MS,
+        allocatable_cpu_millis=allocatable.get("cpu", 0),
+        allocatable_memory_bytes=allocatable.get("memory", 0),
+    )
+    heartbeat = hub.usage(node.metadata.name)
+    if heartbeat is not None:
+        usage.usage.cpu_millis = heartbeat.cpu_millis
+        usage.usage.memory_bytes = heartbeat.memory_bytes
+    return usage

@@ -1,0 +1,70 @@
+"""nodes/proxy: the pages that monitoring reads from a kubelet, and other ports of a node."""
+
+from typing import Final, cast
+
+from orchestra.aio.loading import load
+from orchestra.aio.rpc.web import Reply
+from orchestra.api.requests.objects import selectors
+from orchestra.api.requests.usage import Usage
+from orchestra.api.rest import formats
+from orchestra.api.rest.calls import Call
+from orchestra.api.rest.pods.proxy import Proxy
+from orchestra.base.errors import BadRequest, NotFound, NotSupported
+from orchestra.objects.kinds import NODE, POD
+from orchestra.objects.network.proxy_targets import parse_target
+from orchestra.pb import core, meta
+from orchestra.pb import metrics_v1_pb2 as metrics
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.store.objects import ObjectStore
+
+_KUBELET_PORT: Final = "10250"
+# What the agent has to measure for each page.
+_DETAILS: Final = {
+    "healthz": metrics.HEALTH,
+    "metrics": metrics.EXPOSITION,
+    "metrics/cadvisor": metrics.COUNTERS,
+    "metrics/resource": metrics.TOTALS,
+    "pods": metrics.HEALTH,
+    "stats/summary": metrics.SUMMARY,
+}
+_EXPOSITION: Final = (("content-type", "text/plain; version=0.0.4; charset=utf-8"),)
+
+
+class Kubelet:
+    """An agent listens on no port. So the master makes a kubelet's pages from what the agent measures."""
+
+    def __init__(self, objects: ObjectStore, usage: Usage, proxy: Proxy) -> None:
+        self._objects = objects
+        self._usage = usage
+        self._proxy = proxy
+
+    async def answer(self, call: Call) -> Reply | None:
+        """Answers with a page, or passes the request on if it names another port than the kubelet's."""
+        target, page = parse_target(call.target.name), call.target.rest.strip("/")
+        node = cast(core.Node, await self._objects.get(NODE, "", target.name))
+        if target.port not in ("", _KUBELET_PORT):
+            if not target.number:
+                raise BadRequest(f'"{target.port[:32]}" is not the number of a port')
+            asked = streams.StreamRequest(port=streams.PortRequest(port=target.number, node=target.name))
+            address = next((each.address for each in node.status.addresses), target.name)
+            return await self._proxy.pass_on(call, target.scheme, asked, address)
+        if page not in _DETAILS:
+            raise NotFound(f"a node has no such page: it has /{', /'.join(_DETAILS)}")
+        if call.target.verb != "get":
+            raise NotSupported("the pages of a node can only be read")
+        stats = await self._usage.Stats(metrics.StatsRequest(name=call.target.name, detail=_DETAILS[page]))
+        if page == "healthz":
+            return Reply(200, (("content-type", "text/plain; charset=utf-8"),), b"ok")
+        if stats.exposition:
+            return Reply(200, _EXPOSITION, stats.exposition.encode())
+        _, fields = selectors(POD, "", f"spec.nodeName={target.name}")
+        encoded = (await self._objects.list_encoded(POD, "", fields=fields)).items
+        if page == "pods":
+            form, type_ = call.format(), formats.Type("v1", "Pod", core.Pod)
+            return await call.send(form.media, formats.many(form, type_, meta.ListMeta(), lambda: encoded))
+        pages = await load("orchestra.api.rest.monitoring.pages")
+        shown = pages.Pages(target.name, map(core.Pod.FromString, encoded), stats, self._objects.clock.wall_ns())
+        if page == "stats/summary":
+            return call.document(shown.summary(), formats.Format())
+        text = shown.cadvisor() if page == "metrics/cadvisor" else shown.resource()
+        return Reply(200, _EXPOSITION, text.encode())
