@@ -15,10 +15,21 @@ from orchestra_agent.network.layout import Names
 from orchestra_agent.node.data_dir import locked
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner import process_tags, syscalls
+from orchestra_agent.volumes.directory import remove_others
 from orchestra_agent.volumes.removal import mounts_below, remove_tree
 
 # What agents create in their data directory. Other files are kept.
-_FOLDERS: Final = ("pods", "images", "held", "kept", "manifests", "spawner", "identity", "identity.damaged")
+_FOLDERS: Final = (
+    "pods",
+    "log",
+    "images",
+    "held",
+    "kept",
+    "manifests",
+    "spawner",
+    "identity",
+    "identity.damaged",
+)
 _FILES: Final = (
     "spawner.sock", "spawner.tag", "spawner.tag.copy", "spawner.log", "spawner.partial", "pause.lock",
     "agent.lock",
@@ -77,6 +88,8 @@ def _remove(data_dir: Path) -> Sequence[str]:
             raise OrchestraError(
                 f"{point} cannot be unmounted ({error.strerror}): run this as root"
             ) from None
+    # Pods' logs may be outside the data directory.
+    remove_others(data_dir, set)
     for name in _FOLDERS:
         remove_tree(data_dir / name)
     for name in _FILES:

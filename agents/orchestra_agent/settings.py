@@ -36,6 +36,7 @@ class AgentSettings:
     manifest_dir: the folder of static pods; None for `manifests` in the data directory.
     master_wait_seconds: how long a booted node waits for a master before it starts its stored pods.
     log_bytes_max, log_files_max: of each container; five files of 10 MiB.
+    node_log_dir: where log shippers find containers' logs; None keeps them in the pods' directories.
     metrics_listen: HOST:PORT for Prometheus; "" for no metrics, whose code is not imported then.
     pod_pids_max: processes and threads of one pod; 0 for no limit.
     eviction: pressure thresholds, as in `{Signal.MEMORY: "100Mi"}`; the defaults are in node/pressure.py
@@ -67,6 +68,7 @@ class AgentSettings:
     master_wait_seconds: float = 5.0
     log_bytes_max: int = 10 << 20
     log_files_max: int = 5
+    node_log_dir: Path | None = None
     metrics_listen: str = ""
     pod_pids_max: int = 4096
     eviction: Mapping[Signal, str] = field(default_factory=dict)

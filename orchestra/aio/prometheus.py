@@ -32,11 +32,11 @@ class Metrics:
     def __init__(self) -> None:
         self._families: dict[str, list[str]] = {}
 
-    def gauge(self, name: str, help_: str, value: float, **labels: str) -> None:
+    def gauge(self, name: str, help_: str, value: float, /, **labels: str) -> None:
         """Adds a sample of a gauge. The family's help text is that of its first sample."""
         self._add("gauge", name, help_, value, labels)
 
-    def counter(self, name: str, help_: str, value: float, **labels: str) -> None:
+    def counter(self, name: str, help_: str, value: float, /, **labels: str) -> None:
         """Adds a sample of a counter."""
         self._add("counter", name, help_, value, labels)
 

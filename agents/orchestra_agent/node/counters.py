@@ -66,7 +66,10 @@ async def counters_of(context: WorkerContext, pods: PodRegistry, *, is_brief: bo
                 parts.append(used)
                 found.append(Counters(uid=uid, container=name, values=_totals(used)))
                 found[-1].values["started_ns"] = state.started_ns
-                folders = {"rootfs": worker.directory.layer(name, run), "logs": worker.directory.log(name, run).parent}
+                folders = {
+                    "rootfs": worker.directory.layer(name, run),
+                    "logs": worker.directory.log(name, run).parent,
+                }
                 details.append((found[-1], f"{uid}/{name}.{run}", folders))
         if not parts:
             continue
@@ -89,7 +92,9 @@ def interfaces(uid: str, text: str) -> Iterator[Counters]:
         name, _, numbers = line.strip().rpartition(":")
         if name != "lo":
             columns = numbers.split()
-            yield Counters(uid=uid, interface=name, values={key: int(columns[at]) for key, at in _COLUMNS.items()})
+            yield Counters(
+                uid=uid, interface=name, values={key: int(columns[at]) for key, at in _COLUMNS.items()}
+            )
 
 
 def _totals(*parts: Usage) -> dict[str, int]:

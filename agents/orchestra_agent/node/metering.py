@@ -89,13 +89,17 @@ class PodMeter:
             before, self._last = self._last, await self.read()
             return rates(before, self._last)
 
-    def answer(self, order: wire.Measure, stub: "AgentsAsyncStub", node: "WorkerContext", pods: "PodRegistry") -> None:
+    def answer(
+        self, order: wire.Measure, stub: "AgentsAsyncStub", node: "WorkerContext", pods: "PodRegistry"
+    ) -> None:
         """Measures for a master, and sends it the result in a call of its own."""
         task = asyncio.get_running_loop().create_task(self._answer(order, stub, node, pods), name="usage")
         self._answers.add(task)
         task.add_done_callback(self._answers.discard)
 
-    async def _answer(self, order: wire.Measure, stub: "AgentsAsyncStub", node: "WorkerContext", pods: "PodRegistry") -> None:
+    async def _answer(
+        self, order: wire.Measure, stub: "AgentsAsyncStub", node: "WorkerContext", pods: "PodRegistry"
+    ) -> None:
         try:
             report = wire.UsageReport(id=order.id)
             if order.detail in (metrics.RATES, metrics.SUMMARY):

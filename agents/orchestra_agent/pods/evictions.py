@@ -181,7 +181,7 @@ class Evictions:
         return Candidate(worker.uid, worker.pod.spec.priority, total, requested, tuple(parts))
 
     async def _by_disk(self, worker: PodWorker, signal: Signal) -> Candidate:
-        found = await asyncio.to_thread(disk_use, worker.directory.path)
+        found = await asyncio.to_thread(worker.directory.disk_use)
         requested = 0
         if signal is Signal.DISK:
             amounts = (amounts_of(container.resources.requests) for container in worker.pod.spec.containers)
@@ -223,4 +223,4 @@ def _exceeded_limit(worker: PodWorker) -> str | None:
         # The writable layer over the host's files, where containers have one.
         layer = directory.scratch / f"{container.name}.{state.run if state is not None else 0}"
         containers[container.name] = sum(disk_use(path).size for path in (logs, work, layer))
-    return exceeded(pod, volumes, containers, disk_use(directory.path).size)
+    return exceeded(pod, volumes, containers, directory.disk_use().size)

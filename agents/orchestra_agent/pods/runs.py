@@ -16,6 +16,7 @@ from orchestra_agent.life.image_settings import expects_port_variables
 from orchestra_agent.life.plans import NS, container_of
 from orchestra_agent.life.security import SecurityFailure
 from orchestra_agent.life.service_variables import cluster_ip_variables, service_variables
+from orchestra_agent.life.status import container_id
 from orchestra_agent.node.limits import not_enforced, why_not_enforced
 from orchestra_agent.pods.attachment import Attachment
 from orchestra_agent.pods.context import WorkerContext
@@ -96,6 +97,8 @@ class Runs:
             await self._tell(events.StartFailed(order.container, order.run, "StartError", message))
         else:
             await self._tell(events.Started(order.container, order.run, launch.started_ns))
+            run_id = container_id(self.pod.metadata.uid, order.container, order.run)
+            self._directory.name_log(order.container, order.run, run_id)
 
     async def _describe(self, order: instructions.Start, name: str) -> ContainerSpec:
         """Gets a container's images, and builds the spec from which the runtime starts it.

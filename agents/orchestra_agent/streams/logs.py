@@ -81,7 +81,8 @@ async def push_log(call: Any, order: wire.OpenLog, worker: PodWorker) -> None:
     """Sends a container's log, as fast as the client reads. Raises: LogFailure."""
     state = _state_of(worker, order.options.container)
     name = state.plan.name
-    runs = runs_of(worker.directory.log(name, 1).parent)
+    offset = worker.directory.log_offset
+    runs = [number + offset for number in runs_of(worker.directory.logs / name)]
     # A run that is just being started has no log; the newest one is the last run's.
     wanted = state.run - 1 if order.options.previous or state.run not in runs else state.run
     if order.options.position:

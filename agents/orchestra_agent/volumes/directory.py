@@ -6,7 +6,7 @@ data_dir/pods/<namespace>_<name>_<uid>/ has
     links/<volume>                a symlink to a volume that outlives the pod
     used/<persistent volume>      empty; tells the next agent what the pod has open
     secrets/<volume>              in memory, where the machine allows mounts
-    logs/<container>/<run>.log
+    logs/<container>/<run>.log    or `logs` is a symlink, see node_logs.py
     work/<container>              the working directory, without namespaces
     root/<container>.<run>        writable layers
 """
@@ -18,6 +18,8 @@ from pathlib import Path
 
 from orchestra.pb import core
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
+from orchestra_agent.volumes import node_logs
+from orchestra_agent.volumes.disk_use import DiskUse, disk_use
 from orchestra_agent.volumes.removal import remove_tree
 
 _NAME_MAX = 120
@@ -89,12 +91,40 @@ class PodDirectory:
 
     def log(self, container: str, run: int) -> Path:
         """The newest log file of one run."""
-        return self.path / "logs" / container / f"{run}.log"
+        return self.logs / container / f"{run - self.log_offset}.log"
 
-    def make(self, pod: core.Pod, *, work: bool) -> None:
+    @property
+    def logs(self) -> Path:
+        """The folder of the logs, or the symlink to it."""
+        return self.path / "logs"
+
+    @property
+    def log_offset(self) -> int:
+        """By how much a log's number is below that of its run. Shippers take it for the count of restarts."""
+        return int(self.logs.is_symlink())
+
+    def name_log(self, container: str, run: int, container_id: str) -> None:
+        """Lets log shippers find a run that has started, and no longer those whose logs are gone."""
+        if (folder := node_logs.published(self.logs)) is not None:
+            node_logs.name_run(folder, container, self.log(container, run).name, container_id)
+            if run > 1:
+                node_logs.forget_runs(folder)
+
+    def disk_use(self) -> DiskUse:
+        """What the pod's files take, with its logs. Blocks."""
+        own, folder = disk_use(self.path), node_logs.published(self.logs)
+        logs = DiskUse() if folder is None else disk_use(folder)
+        return DiskUse(own.size + logs.size, own.files + logs.files)
+
+    def make(self, pod: core.Pod, *, work: bool, logs_in: Path | None = None) -> None:
         """Makes all directories but those of volumes, where they are missing."""
         self.path.parent.mkdir(mode=DATA_DIR_MODE, parents=True, exist_ok=True)
         self.scratch.mkdir(parents=True, exist_ok=True)
+        if logs_in is not None:
+            node_logs.publish(self.logs, logs_in, pod)
+        if (folder := node_logs.published(self.logs)) is not None:
+            # /var/log may be in memory, and empty after a boot.
+            folder.mkdir(parents=True, exist_ok=True)
         names = [container.name for container in (*pod.spec.initContainers, *pod.spec.containers)]
         names += [container.ephemeralContainerCommon.name for container in pod.spec.ephemeralContainers]
         for name in names:
@@ -104,6 +134,7 @@ class PodDirectory:
 
     def remove(self) -> None:
         """Removes everything, as far as this user may."""
+        node_logs.withdraw(self.logs)
         remove_tree(self.path)
 
 

@@ -14,6 +14,7 @@ from orchestra_agent.runtime.contract import VolumeMount
 from orchestra_agent.volumes.contents import has_contents, is_secret
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.node_logs import host_path
 from orchestra_agent.volumes.subpath import make_subpath
 
 
@@ -31,7 +32,7 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     if has_contents(source) or source.HasField("emptyDir"):
         return directory.volume(volume.name)
     if source.HasField("hostPath"):
-        return Path(source.hostPath.path)
+        return host_path(directory.logs, Path(source.hostPath.path))
     if is_persistent(volume):
         return directory.link(volume.name).readlink()
     kinds = ", ".join(field.name for field, _ in source.ListFields())

@@ -195,7 +195,7 @@ class PodVolumes:
             with _named(volume):
                 root = volume_root(volume, self._directory)
                 if source.HasField("hostPath"):
-                    provide_host_path(source.hostPath)
+                    provide_host_path(core.HostPathVolumeSource(path=str(root), type=source.hostPath.type))
                     continue
                 if has_contents(source):
                     contents_of(source, self._sources())

@@ -28,12 +28,16 @@ class Usage:
     `hub` returns the sessions while this master leads. The methods are those of the service Metrics.
     """
 
-    def __init__(self, objects: ObjectStore, hub: Callable[[], AgentHub | None], forwarding: Forwarding) -> None:
+    def __init__(
+        self, objects: ObjectStore, hub: Callable[[], AgentHub | None], forwarding: Forwarding
+    ) -> None:
         self._objects = objects
         self._hub = hub
         self._forwarding = forwarding
 
-    async def Nodes(self, request: metrics.NodesRequest, context: Context | None = None) -> metrics.NodesResponse:
+    async def Nodes(
+        self, request: metrics.NodesRequest, context: Context | None = None
+    ) -> metrics.NodesResponse:
         """Returns what nodes use. Raises: ApiError."""
         hub = self._hub()
         if hub is None:
@@ -41,7 +45,9 @@ class Usage:
         nodes = await self._find(NODE, "", request.name, request.label_selector)
         return metrics.NodesResponse(nodes=[_node_usage(hub, node) for node in nodes])
 
-    async def Pods(self, request: metrics.PodsRequest, context: Context | None = None) -> metrics.PodsResponse:
+    async def Pods(
+        self, request: metrics.PodsRequest, context: Context | None = None
+    ) -> metrics.PodsResponse:
         """Returns what running pods use. Raises: ApiError."""
         hub = self._hub()
         if hub is None:

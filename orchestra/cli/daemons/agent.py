@@ -77,6 +77,15 @@ def _data_dir(options: Any) -> Path:
     return Path(options.data_dir or f"./orchestra-agent-{_name(options)}").absolute()
 
 
+def _node_log_dir(options: Any) -> Path | None:
+    """Only the machine's own agent writes to /var/log unasked: others may share the machine, or be tests."""
+    from orchestra.hosts.services.layout import AGENT, DATA_DIRS
+
+    if options.node_log_dir:
+        return None if options.node_log_dir == "none" else _data_dir(options) / str(options.node_log_dir)
+    return Path("/var/log") if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not os.geteuid() else None
+
+
 def settings_of(options: Any, given: set[str]) -> "AgentSettings":
     """The settings that the flags describe.
 
@@ -115,6 +124,7 @@ def settings_of(options: Any, given: set[str]) -> "AgentSettings":
         stop_pods_on_exit=options.stop_pods,
         log_bytes_max=_log_size(options.container_log_max_size),
         log_files_max=options.container_log_max_files,
+        node_log_dir=_node_log_dir(options),
         backoff_initial_ms=min(_RESTART_FIRST_MS, restart_max_ms),
         backoff_max_ms=restart_max_ms,
         shutdown_seconds=options.shutdown_grace_period,
@@ -262,6 +272,11 @@ FLAGS = (
         "The maximum number of log files for each run of a container.",
         shape="int",
         default=5,
+    ),
+    Flag(
+        "node-log-dir",
+        "Where log shippers find containers' logs, in pods/ and containers/: a folder, perhaps "
+        "relative to the data directory, or none (default: /var/log for an installed agent, else none).",
     ),
     Flag("address", "The node's address (default: the local address of its connection to the master)."),
     Flag(

@@ -180,6 +180,7 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
         agent_flags=[
             f"--network={options.network}",
             f"--images={options.images}",
+            "--node-log-dir=log",
             *[f"--registries={registries_file(session)}"] * ("registries" in session.given),
         ],
         keeps_volumes=True,

@@ -22,7 +22,9 @@ class UsageQueries:
         # By node and detail: the query's id and its answer.
         self._queries: dict[tuple[str, int], tuple[str, asyncio.Future[agent.UsageReport]]] = {}
 
-    async def ask(self, session: AgentSession, detail: metrics.Detail.ValueType = metrics.RATES) -> agent.UsageReport | None:
+    async def ask(
+        self, session: AgentSession, detail: metrics.Detail.ValueType = metrics.RATES
+    ) -> agent.UsageReport | None:
         """What the node's pods use; None if the agent does not answer within ANSWER_SECONDS.
 
         Joins a query to the same node that is under way.

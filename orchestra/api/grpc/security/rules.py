@@ -112,7 +112,11 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
     },
     # Its first message names the pod.
     "streams.v1.Streams": {"Open": any_user},
-    "metrics.v1.Metrics": {"Nodes": _usage("nodes"), "Pods": _usage("pods"), "Stats": _for_name(Attributes("get", "", "nodes", subresource="proxy"), "name")},
+    "metrics.v1.Metrics": {
+        "Nodes": _usage("nodes"),
+        "Pods": _usage("pods"),
+        "Stats": _for_name(Attributes("get", "", "nodes", subresource="proxy"), "name"),
+    },
     "images.v1.Images": {
         method: _for_name(Attributes(verb, "", "nodes", subresource="images"), "node")
         for method, verb in (("List", "get"), ("Pull", "create"), ("Remove", "delete"), ("Prune", "delete"))

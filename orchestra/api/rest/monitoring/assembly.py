@@ -16,7 +16,9 @@ def add_monitoring(routes: Routes, objects: ObjectStore, usage: Usage, pod_strea
     api, version = UsageApi(usage, objects.clock), "metrics.k8s.io/v1beta1"
     kubelet = {ANY_VERB: Kubelet(objects, usage, Proxy(objects, pod_streams)).answer}
     routes.add(
-        Route(version, "nodes", "NodeMetrics", lambda: NodeMetrics, False, {"get": api.nodes, "list": api.nodes}),
+        Route(
+            version, "nodes", "NodeMetrics", lambda: NodeMetrics, False, {"get": api.nodes, "list": api.nodes}
+        ),
         Route(version, "pods", "PodMetrics", lambda: PodMetrics, True, {"get": api.pods, "list": api.pods}),
         Route("v1", "nodes/proxy", "NodeProxyOptions", None, False, kubelet, is_stream=True, takes_rest=True),
     )

@@ -63,7 +63,9 @@ class Kubelet:
             form, type_ = call.format(), formats.Type("v1", "Pod", core.Pod)
             return await call.send(form.media, formats.many(form, type_, meta.ListMeta(), lambda: encoded))
         pages = await load("orchestra.api.rest.monitoring.pages")
-        shown = pages.Pages(target.name, map(core.Pod.FromString, encoded), stats, self._objects.clock.wall_ns())
+        shown = pages.Pages(
+            target.name, map(core.Pod.FromString, encoded), stats, self._objects.clock.wall_ns()
+        )
         if page == "stats/summary":
             return call.document(shown.summary(), formats.Format())
         text = shown.cadvisor() if page == "metrics/cadvisor" else shown.resource()

@@ -37,21 +37,45 @@ _CADVISOR: Final = {
     "fs_inodes": ("fs_inodes_total", "Inodes of the disk."),
     "fs_inodes_free": ("fs_inodes_free", "Free inodes of the disk."),
     **{
-        f"{way}_{name}": (f"network_{word}_{series}_total", f"{series.capitalize().replace('_', ' ')}, {word}.")
+        f"{way}_{name}": (
+            f"network_{word}_{series}_total",
+            f"{series.capitalize().replace('_', ' ')}, {word}.",
+        )
         for way, word in (("rx", "receive"), ("tx", "transmit"))
-        for name, series in (("bytes", "bytes"), ("packets", "packets"), ("errors", "errors"), ("dropped", "packets_dropped"))
+        for name, series in (
+            ("bytes", "bytes"),
+            ("packets", "packets"),
+            ("errors", "errors"),
+            ("dropped", "packets_dropped"),
+        )
     },
 }
 _MACHINE: Final = {"cores": ("cpu_cores", "Processors."), "memory_bytes": ("memory_bytes", "Memory.")}
 # The blocks of a summary: each field with the agent's counter.
 _BLOCKS: Final = {
     "cpu": {"usageNanoCores": "cpu_nanos", "usageCoreNanoSeconds": "cpu_ns"},
-    "memory": {"availableBytes": "available_bytes", "usageBytes": "usage_bytes", "workingSetBytes": "working_set_bytes", "rssBytes": "rss_bytes"},
+    "memory": {
+        "availableBytes": "available_bytes",
+        "usageBytes": "usage_bytes",
+        "workingSetBytes": "working_set_bytes",
+        "rssBytes": "rss_bytes",
+    },
     "rootfs": {"usedBytes": "rootfs_bytes", "inodesUsed": "rootfs_inodes"},
     "logs": {"usedBytes": "logs_bytes", "inodesUsed": "logs_inodes"},
-    "fs": {"availableBytes": "fs_available_bytes", "capacityBytes": "fs_capacity_bytes", "usedBytes": "fs_bytes", "inodesFree": "fs_inodes_free", "inodes": "fs_inodes"},
+    "fs": {
+        "availableBytes": "fs_available_bytes",
+        "capacityBytes": "fs_capacity_bytes",
+        "usedBytes": "fs_bytes",
+        "inodesFree": "fs_inodes_free",
+        "inodes": "fs_inodes",
+    },
 }
-_INTERFACE: Final = {"rxBytes": "rx_bytes", "rxErrors": "rx_errors", "txBytes": "tx_bytes", "txErrors": "tx_errors"}
+_INTERFACE: Final = {
+    "rxBytes": "rx_bytes",
+    "rxErrors": "rx_errors",
+    "txBytes": "tx_bytes",
+    "txErrors": "tx_errors",
+}
 
 
 class Pages:
@@ -61,12 +85,14 @@ class Pages:
         self._node = node
         self._pods = {pod.metadata.uid: pod for pod in pods}
         self._now = format_seconds(now_ns // NS_PER_SECOND)
-        # By the pod's uid, and then by container or by interface. "" stands for the node, and for a whole pod.
+        # By the pod's uid, and then by container or by interface. "" stands for the node or a whole pod.
         self._values: dict[str, dict[str, dict[str, int]]] = defaultdict(lambda: defaultdict(dict))
         self._interfaces: dict[str, dict[str, Values]] = defaultdict(dict)
         for pod in stats.pods:
             for name, usage in (("", pod.usage), *((each.name, each.usage) for each in pod.containers)):
-                self._values[pod.uid][name].update(cpu_millis=usage.cpu_millis, working_set_bytes=usage.memory_bytes)
+                self._values[pod.uid][name].update(
+                    cpu_millis=usage.cpu_millis, working_set_bytes=usage.memory_bytes
+                )
         for each in stats.counters:
             if each.interface:
                 self._interfaces[each.uid][each.interface] = each.values
@@ -87,18 +113,34 @@ class Pages:
         return page.text()
 
     def cadvisor(self) -> str:
-        """Returns /metrics/cadvisor. Dashboards tell containers from pods by the labels `image` and `name`."""
+        """Returns /metrics/cadvisor. Dashboards tell containers from pods by `image` and `name`."""
         page = Metrics()
         _add(page, "machine", _MACHINE, self._values[""][""], {})
         for uid, pod in (("", core.Pod()), *self._pods.items()):
             status = pod.status
-            statuses = (*status.containerStatuses, *status.initContainerStatuses, *status.ephemeralContainerStatuses)
+            statuses = (
+                *status.containerStatuses,
+                *status.initContainerStatuses,
+                *status.ephemeralContainerStatuses,
+            )
             # A container without an image runs a program of the node.
             images = {each.name: each.image or "node" for each in statuses}
             group = f"/kubepods/pod{uid}" if uid else "/"
-            labels = {"container": "", "id": group, "image": "", "name": "", "namespace": pod.metadata.namespace, "pod": pod.metadata.name}
+            labels = {
+                "container": "",
+                "id": group,
+                "image": "",
+                "name": "",
+                "namespace": pod.metadata.namespace,
+                "pod": pod.metadata.name,
+            }
             for name, values in self._values[uid].items():
-                own = {"container": name, "id": f"{group}/{name}", "image": images.get(name, "node"), "name": f"{uid}/{name}"}
+                own = {
+                    "container": name,
+                    "id": f"{group}/{name}",
+                    "image": images.get(name, "node"),
+                    "name": f"{uid}/{name}",
+                }
                 _add(page, "container", _CADVISOR, values, labels | own if name else labels)
             sandbox = {"id": f"{group}/sandbox", "image": "sandbox", "name": uid} if uid else {}
             for name, counted in self._interfaces[uid].items():
@@ -111,7 +153,11 @@ class Pages:
             {
                 "podRef": {"name": pod.metadata.name, "namespace": pod.metadata.namespace, "uid": uid},
                 "startTime": format_time(pod.status.startTime),
-                "containers": [{"name": name, **self._blocks(values)} for name, values in self._values[uid].items() if name],
+                "containers": [
+                    {"name": name, **self._blocks(values)}
+                    for name, values in self._values[uid].items()
+                    if name
+                ],
                 **self._whole(uid),
             }
             for uid, pod in self._pods.items()
@@ -121,7 +167,9 @@ class Pages:
 
     def _whole(self, uid: str) -> dict[str, Any]:
         found = self._blocks(self._values[uid][""])
-        interfaces = [{"name": name, **_picked(_INTERFACE, values)} for name, values in self._interfaces[uid].items()]
+        interfaces = [
+            {"name": name, **_picked(_INTERFACE, values)} for name, values in self._interfaces[uid].items()
+        ]
         if interfaces:
             usual = next((each for each in interfaces if each["name"] == "eth0"), {"name": ""})
             found["network"] = {"time": self._now, **usual, "interfaces": interfaces}
@@ -143,8 +191,19 @@ def _picked(fields: Mapping[str, str], values: Values) -> dict[str, int]:
     return {field: values[key] for field, key in fields.items() if key in values}
 
 
-def _add(page: Metrics, start: str, series: Mapping[str, tuple[str, str]], values: Values, labels: Mapping[str, str]) -> None:
+def _add(
+    page: Metrics,
+    start: str,
+    series: Mapping[str, tuple[str, str]],
+    values: Values,
+    labels: Mapping[str, str],
+) -> None:
     for key, (name, help_) in series.items():
         if key in values:
             add = page.counter if name.endswith("_total") and key != "fs_inodes" else page.gauge
-            add(f"{start}_{name}", help_, values[key] / NS_PER_SECOND if key.endswith("_ns") else values[key], **labels)
+            add(
+                f"{start}_{name}",
+                help_,
+                values[key] / NS_PER_SECOND if key.endswith("_ns") else values[key],
+                **labels,
+            )

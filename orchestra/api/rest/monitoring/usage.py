@@ -60,10 +60,14 @@ class UsageApi:
             rows.append((shown, total))
         return await _show(call, rows)
 
-    def _shared(self, measured: metrics.NodeUsage | metrics.PodUsage, namespace: str | None) -> dict[str, Any]:
+    def _shared(
+        self, measured: metrics.NodeUsage | metrics.PodUsage, namespace: str | None
+    ) -> dict[str, Any]:
         now = time_from_ns(self._clock.wall_ns())
         return {
-            "metadata": meta.ObjectMeta(name=measured.name, namespace=namespace, labels=measured.labels, creationTimestamp=now),
+            "metadata": meta.ObjectMeta(
+                name=measured.name, namespace=namespace, labels=measured.labels, creationTimestamp=now
+            ),
             "timestamp": now,
             "window": meta.Duration(duration=(measured.window_ms or _WINDOW_MS_MIN) * NS_PER_MS),
         }
@@ -79,21 +83,39 @@ def _amounts(usage: metrics.Usage) -> dict[str, meta.Quantity]:
 async def _show(call: Call, rows: Sequence[Row]) -> Reply | None:
     form, target = call.format(formats.TABLE), call.target
     if target.name and not rows:
-        raise not_found(f"{call.route.kind.lower()}.{target.group}", f"{target.namespace}/{target.name}".lstrip("/"))
+        raise not_found(
+            f"{call.route.kind.lower()}.{target.group}", f"{target.namespace}/{target.name}".lstrip("/")
+        )
     if not form.as_kind:
         if target.name:
             return call.reply(rows[0][0])
         items = [obj.SerializeToString() for obj, _ in rows]
-        return await call.send(form.media, formats.many(form, call.route.type, meta.ListMeta(), lambda: items))
+        return await call.send(
+            form.media, formats.many(form, call.route.type, meta.ListMeta(), lambda: items)
+        )
     columns = [
         {"name": name, "type": "string", "format": format_, "description": "", "priority": 0}
-        for name, format_ in (("Name", "name"), ("cpu", "quantity"), ("memory", "quantity"), ("Window", "duration"))
+        for name, format_ in (
+            ("Name", "name"),
+            ("cpu", "quantity"),
+            ("memory", "quantity"),
+            ("Window", "duration"),
+        )
     ]
     type_ = {"kind": call.route.kind, "apiVersion": call.route.api_version}
-    table = {"kind": form.as_kind, "apiVersion": form.as_version, "metadata": {}, "columnDefinitions": columns}
+    table = {
+        "kind": form.as_kind,
+        "apiVersion": form.as_version,
+        "metadata": {},
+        "columnDefinitions": columns,
+    }
     shown = (
         {
-            "cells": [obj.metadata.name, *(each.string for each in _amounts(usage).values()), format_duration(obj.window.duration)],
+            "cells": [
+                obj.metadata.name,
+                *(each.string for each in _amounts(usage).values()),
+                format_duration(obj.window.duration),
+            ],
             "object": {**type_, **to_json(obj)},
         }
         for obj, usage in rows

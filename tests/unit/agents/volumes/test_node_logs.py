@@ -1,0 +1,39 @@
+"""Logs lie where shippers look, and an agent removes only its own."""
+
+import os
+
+from orchestra.pb import core, meta
+from orchestra_agent.volumes.directory import PodDirectory
+
+
+def started(tmp_path, uid: str, name: str = "web") -> PodDirectory:
+    metadata = meta.ObjectMeta(name=name, namespace="default", uid=uid)
+    pod = core.Pod(metadata=metadata, spec=core.PodSpec(containers=[core.Container(name="c")]))
+    directory = PodDirectory.of(tmp_path / "data", pod)
+    directory.make(pod, work=False, logs_in=tmp_path / "log")
+    directory.log("c", 1).write_text(uid)
+    directory.name_log("c", 1, uid)
+    return directory
+
+
+def test_only_the_pods_own_files_are_removed(tmp_path):
+    first = started(tmp_path, "a")
+    started(tmp_path, "b")
+    assert (tmp_path / "log/pods/default_web_a/c/0.log").read_text() == "a"
+    first.remove()
+    assert os.listdir(tmp_path / "log/pods") == ["default_web_b"]
+    assert [link.read_text() for link in (tmp_path / "log/containers").iterdir()] == ["b"]
+
+
+def test_the_longest_name_fits_and_logs_count_for_the_pod(tmp_path):
+    directory = started(tmp_path, "a", "x" * 253)
+    assert [link.read_text() for link in (tmp_path / "log/containers").iterdir()] == ["a"]
+    before = directory.disk_use().files
+    directory.log("c", 2).touch()
+    assert directory.disk_use().files == before + 1
+
+
+def test_logs_stay_with_the_pod_if_the_folder_cannot_be_made(tmp_path):
+    (tmp_path / "log").touch()
+    directory = started(tmp_path, "a")
+    assert (directory.path / "logs/c/1.log").read_text() == "a"
