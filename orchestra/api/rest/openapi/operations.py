@@ -121,7 +121,8 @@ def _operation(route: Route, name: str, subject: str, definitions: Definitions) 
     group, _, version = route.api_version.rpartition("/")
     group = (group or "core").removesuffix(".k8s.io").title().replace(".", "").replace("-", "")
     is_connection = route.message is None and route.kind.endswith("Options")
-    word = f"connect{verb.method.title()}" if is_connection else verb.word
+    word = "connect" if is_connection else verb.word
+    subject = f"{verb.method.title()}{subject}" if is_connection else subject
     subject = f"Collection{subject}" if name == "deletecollection" else subject
     operation: Json = {
         "description": f"Connects to {route.name}." if is_connection else verb.description.format(route.name),
