@@ -10,13 +10,14 @@ import pytest
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError, Conflict, NotFound, Unavailable
 from orchestra.objects.kinds import EVENT, POD, ApiObject
+from orchestra.objects.selectors import parse_field_selector
 from orchestra.pb import core
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informer, Informers
 from orchestra.store.kv.election import LEADER_KEY, Leader
 from orchestra.store.kv.etcd import EtcdElection, EtcdStore, election
 from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
-from orchestra.store.objects import ObjectStore
+from orchestra.store.objects import ObjectEvent, ObjectStore, ObjectWatch
 from tests.integration.cuttable import Cuttable
 from tests.integration.etcd_server import EtcdServer
 from tests.waiting import DEADLINE_SECONDS, until, until_read
@@ -73,6 +74,28 @@ async def test_the_verbs(objects: ObjectStore) -> None:
     await objects.delete(POD, "default", "b1")
     with pytest.raises(NotFound):
         await objects.get(POD, "default", "b1")
+
+
+async def test_watchers_share_the_events_of_a_feed(objects: ObjectStore, store: EtcdStore) -> None:
+    start, named = store.revision, parse_field_selector("metadata.name=watched")
+    await objects.create(pod("watched"))
+    with objects.watch(POD, revision=start) as one, objects.watch(POD, fields=named, revision=start) as other:
+
+        async def next_event(watch: ObjectWatch) -> ObjectEvent:
+            while not (batch := await anext(watch)).events:
+                continue
+            return batch.events[0]
+
+        async with asyncio.timeout(DEADLINE_SECONDS):
+            assert [(await next_event(each)).type for each in (one, other)] == ["ADDED", "ADDED"]
+            waiting = asyncio.gather(next_event(one), next_event(other))
+            await objects.delete(POD, "default", "watched")
+            first, second = await waiting
+            assert (first.type, second) == ("DELETED", first)
+            await store.txn(Txn(success=[Put(b"/elsewhere", b"")]))
+            other.request_progress()
+            while other.revision < store.revision:
+                assert not (await anext(other)).events
 
 
 async def test_events_are_recorded_under_a_lease(objects: ObjectStore, store: EtcdStore) -> None:
