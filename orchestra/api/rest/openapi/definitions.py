@@ -22,7 +22,6 @@ _PACKAGES: Final = {
     "orchestra.rest.v1": _META,
     "orchestra.apiextensions.v1": "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1",
     "orchestra.apiregistration.v1": "io.k8s.kube-aggregator.pkg.apis.apiregistration.v1",
-    "orchestra.metrics.v1beta1": "io.k8s.metrics.pkg.apis.metrics.v1beta1",
 }
 _SCALARS: Final[Mapping[Shape, Json]] = {
     Shape.STRING: {"type": "string"},
@@ -72,6 +71,8 @@ def _name(schema: Schema) -> str:
     package = schema.message_type.DESCRIPTOR.file.package
     if package == "orchestra.rest.v1" and schema.name.startswith("Component"):
         package = "orchestra.core.v1"
+    elif package == "orchestra.rest.v1" and schema.name.endswith("Metrics"):
+        package = "io.k8s.metrics.pkg.apis.metrics.v1beta1"
     return f"{_PACKAGES.get(package) or package.replace('orchestra.', 'io.k8s.api.', 1)}.{schema.name}"
 
 

@@ -73,6 +73,7 @@ async def test_the_schemas_say_how_the_server_merges(rest: Rest) -> None:
 async def test_everything_is_described(rest: Rest) -> None:
     whole = await document(rest, "/openapi/v2")
     assert references(whole) == set(whole["definitions"])
+    assert "io.k8s.metrics.pkg.apis.metrics.v1beta1.PodMetrics" in whole["definitions"]
     described = {}
     for name, schema in whole["definitions"].items():
         short = name.rpartition(".")[2]
