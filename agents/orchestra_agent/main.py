@@ -19,6 +19,7 @@ from orchestra_agent.runtime.contract import RuntimeLost
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.settings import AgentSettings
+from orchestra_agent.volumes import node_logs
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
 
 log = get_logger("agent")
@@ -40,6 +41,8 @@ async def run_agent(
     memory.limit_arenas()
     memory.lower_oom_score()
     with locked(settings.data_dir):
+        if settings.node_log_dir is not None:
+            node_logs.prepare(settings.node_log_dir)
         await _restart_until_stopped(live or Live(settings), stop)
 
 

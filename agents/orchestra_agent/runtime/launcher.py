@@ -26,6 +26,8 @@ _BOOTSTRAP = (
 _MASTERS_DATA = Path("/var/lib/orchestra")
 # Join strings, and the passwords of registries.
 _CONFIGURATION = Path("/etc/orchestra")
+# The logs of all pods, which only a hostPath is to show.
+_POD_LOGS = Path("/var/log/pods")
 _SPAWNER = Path(spawner.__file__).parent
 # A killed process ends when it gets a processor, which takes a while on a busy machine.
 _KILL_TIMEOUT_S, _KILL_PAUSE_S = 10.0, 0.002
@@ -143,7 +145,7 @@ def _other_data(directory: Path) -> list[str]:
     above = directory.parent
     # Contexts, with their users' tokens.
     homes = {Path(os.path.expanduser("~/.orchestra")), *map(Path, glob.glob("/home/*/.orchestra"))}
-    found = [_MASTERS_DATA, _CONFIGURATION, *homes, *above.glob("orchestra-*")]
+    found = [_MASTERS_DATA, _CONFIGURATION, _POD_LOGS, *homes, *above.glob("orchestra-*")]
     for sign in ("master.keys", "agent.lock"):
         found += (Path(path).parent for path in glob.glob(f"{glob.escape(str(above))}/*/{sign}"))
     if (above / "masters.json").exists():

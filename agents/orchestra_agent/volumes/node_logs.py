@@ -24,6 +24,15 @@ _PODS, _CONTAINERS = "pods", "containers"
 _NAME_MAX: Final = 255
 
 
+def prepare(node_logs: Path) -> None:
+    """Makes the folders. A new spawner hides those of the machine from containers, if they exist by then."""
+    try:
+        (node_logs / _CONTAINERS).mkdir(parents=True, exist_ok=True)
+        (node_logs / _PODS).mkdir(0o750, exist_ok=True)
+    except OSError as error:
+        log.warning("cannot make the folder for log shippers", folder=node_logs, why=error)
+
+
 def publish(link: Path, node_logs: Path, pod: core.Pod) -> None:
     """Makes `link` lead to a new folder for the pod's logs. If that fails, they stay in its directory."""
     if os.path.lexists(link):
@@ -34,9 +43,7 @@ def publish(link: Path, node_logs: Path, pod: core.Pod) -> None:
     # The link comes first, so that no folder is left that nothing leads to.
     link.symlink_to(folder)
     try:
-        if not folder.parent.is_dir():
-            folder.parent.mkdir(0o750, parents=True, exist_ok=True)
-        folder.mkdir(exist_ok=True)
+        folder.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         link.unlink()
         log.warning("log shippers will not find a pod's logs", pod=found.name, why=error)
