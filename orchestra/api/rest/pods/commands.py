@@ -163,8 +163,10 @@ async def _over_websocket(request: Request, session: _Session) -> None:
     read = [_TYPES.index(each) for each in (_STDIN, _RESIZE) if each in session.wanted]
     link = WebSocketLink(socket, session.protocol, len(_TYPES), read)
     session.channels = {each: link.channels[_TYPES.index(each)] for each in session.wanted}
-    # Clients take an empty first message for the sign that the streams are open.
-    await session.channels[next(each for each in _TYPES[1:] if each in session.wanted)].write(b"")
+    # Clients of the older protocols take an empty first message for the sign that the streams are open.
+    # kubectl 1.32 may read it before it knows its own streams, and then prints an error.
+    if session.protocol != V5:
+        await session.channels[next(each for each in _TYPES[1:] if each in session.wanted)].write(b"")
     await serve(link, session.run(), session.grace_seconds)
 
 
