@@ -16,11 +16,14 @@ from orchestra_agent.life.configs import NotKnownYet
 from orchestra_agent.life.image_settings import stop_signal
 from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.life.plans import container_of
-from orchestra_agent.life.states import Phase, PodState, Stage
+from orchestra_agent.life.states import ContainerState, Phase, PodState, Stage
 from orchestra_agent.pods.context import WorkerContext
 
 # The least time between two reports of a pull's progress, because each costs the masters a write.
 _PROGRESS_S: Final = 2.0
+# A kubelet reports a pod as ready for about a second after its image has changed. Programs that read or write
+# the pod right after their change rely on that.
+_SWAP_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +41,9 @@ class ContainerImages:
 class PodImages:
     """Pulls and holds the images of one pod. `send` delivers an event to the pod's state machine."""
 
+    # The pod as `follow` has last seen it.
+    _pod: core.Pod
+
     def __init__(
         self, uid: str, state: PodState, context: WorkerContext, send: Callable[[events.Event], None]
     ) -> None:
@@ -46,6 +52,7 @@ class PodImages:
         self._context = context
         self._send = send
         self._holders: set[str] = set()
+        self._swap: asyncio.TimerHandle | None = None
         # The running pull of each container, with the image that its manifest named when the pull began.
         self._pulls: dict[str, tuple[str, asyncio.Task[ContainerImages]]] = {}
         for c in state.containers:
@@ -136,13 +143,30 @@ class PodImages:
         for name, (reference, pull) in self._pulls.items():
             if not runs or reference != container_of(pod, name).image:
                 pull.cancel()
-        for c in self._state.containers if runs else ():
-            may_restart = c.phase is Phase.RUNNING and c.plan.policy != "Never"
-            if may_restart and c.image and c.image != container_of(pod, c.plan.name).image:
-                self._send(events.Restart(c.plan.name, c.run))
+        self._pod = pod
+        if self._swap is None and self._outdated():
+            self._swap = asyncio.get_running_loop().call_later(_SWAP_S, self._restart_outdated)
+
+    def _outdated(self) -> list[ContainerState]:
+        """Returns the containers that run another image than the pod names, and that may be restarted."""
+        return [
+            c
+            for c in (self._state.containers if self._state.stage is Stage.RUNNING else ())
+            if c.phase is Phase.RUNNING
+            and c.plan.policy != "Never"
+            and c.image
+            and c.image != container_of(self._pod, c.plan.name).image
+        ]
+
+    def _restart_outdated(self) -> None:
+        self._swap = None
+        for c in self._outdated():
+            self._send(events.Restart(c.plan.name, c.run))
 
     def release(self) -> None:
         """Lets go of all the pod's images, after its processes have ended."""
+        if self._swap is not None:
+            self._swap.cancel()
         while self._holders and self._context.images is not None:
             self._context.images.release(self._holders.pop())
 
