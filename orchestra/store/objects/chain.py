@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from orchestra.base.clock import Clock
-from orchestra.base.errors import Forbidden, NotFound, invalid
+from orchestra.base.errors import Forbidden, Invalid, NotFound, invalid
 from orchestra.objects.kinds import Kind
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
@@ -66,8 +66,8 @@ class Chain:
         """
         try:
             written = await self._steps(request, kv)
-        except (Forbidden, NotFound):
-            # A refusal may rest on a remembered namespace, account or class that has changed since.
+        except (Forbidden, Invalid, NotFound):
+            # A refusal may rest on a remembered namespace, account, class or range that has changed since.
             if not request.premises or await self._store.holds(request.assumed):
                 raise
             written = WriteConflict(kv)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
-from orchestra.objects.kinds import POD, RESOURCE_QUOTA, SERVICE
+from orchestra.objects.kinds import LIMIT_RANGE, POD, RESOURCE_QUOTA, SERVICE
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.conformance.place import message
@@ -104,6 +104,14 @@ async def test_an_older_pod_may_change_but_not_be_resized_out_of_range(objects):
     await objects.patch(POD, "default", "p", "merge", b'{"spec": {"activeDeadlineSeconds": 5}}')
     with pytest.raises(Forbidden, match="minimum cpu"):
         await objects.update(message(asking("p", {"cpu": 1})), subresource="resize")
+
+
+async def test_a_deleted_limit_range_makes_no_pod_invalid(objects):
+    made = await objects.create(message(limit_range(max={"cpu": 1})))
+    with pytest.raises(Invalid, match="less than or equal to cpu limit"):
+        await create(objects, asking("a", {"cpu": 2}))
+    await objects.delete(LIMIT_RANGE, "default", made.metadata.name)
+    await create(objects, asking("a", {"cpu": 2}))
 
 
 async def test_defaults_count_against_the_quota(objects):
