@@ -1,5 +1,7 @@
 """The namespace controller: deletes the content of deleted namespaces, then the namespaces themselves."""
 
+from collections.abc import Mapping, Sequence
+
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, cooldown_for
 from orchestra.control.controllers.plans import namespaces
@@ -34,7 +36,10 @@ class NamespacesReconciler:
         return [n.metadata.name for n in self._namespaces.list() if n.metadata.HasField("deletionTimestamp")]
 
     def _namespace_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        if new is not None and new.metadata.HasField("deletionTimestamp"):
+        if new is None or not new.metadata.HasField("deletionTimestamp"):
+            return
+        # The controller's own report of what it waits for is no reason to look again.
+        if old is None or old.metadata.deletionTimestamp != new.metadata.deletionTimestamp or old.spec != new.spec:
             self.queue.add(new.metadata.name)
 
     def _content_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -61,16 +66,22 @@ class NamespacesReconciler:
             await self._finalize(namespace)
         if not plan.delete:
             return DONE
-        if await self._is_empty(key, plan.delete):
+        left = {kind: (await self._objects.list(kind, key)).items for kind in plan.delete}
+        if not any(left.values()):
             return Outcome(0)
+        await self._report(namespace, left)
         # Each removed object queues the namespace.
         return Outcome(RECHECK_NS, cooldown_for(deleted))
 
-    async def _is_empty(self, key: str, kinds: tuple[Kind, ...]) -> bool:
-        for kind in kinds:
-            if (await self._objects.list(kind, key, limit=1)).items:
-                return False
-        return True
+    async def _report(self, namespace: core.Namespace, left: Mapping[Kind, Sequence[ApiObject]]) -> None:
+        """Says in the namespace's status what its deletion waits for."""
+
+        def change(live: core.Namespace) -> None:
+            wanted = namespaces.conditions(live, left, self._objects.clock.wall_ns())
+            live.status.CopyFrom(core.NamespaceStatus(phase=live.status.phase, conditions=wanted))
+
+        name, uid = namespace.metadata.name, namespace.metadata.uid
+        await unless_gone(self._objects.mutate(NAMESPACE, "", name, change, subresource="status", uid=uid))
 
     async def _finalize(self, namespace: core.Namespace) -> None:
         def change(live: core.Namespace) -> bool:

@@ -3,12 +3,24 @@
 Source: Kubernetes' pkg/controller/namespace/deletion, with ordered deletion.
 """
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from orchestra.objects.kinds import POD, Kind
+from orchestra.objects.kinds import POD, ApiObject, Kind
 from orchestra.objects.strategies.namespace import FINALIZER
+from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
+
+# Kubernetes' conditions of a namespace that is being deleted, each with its reason and message while all is well.
+_WELL = {
+    "NamespaceDeletionDiscoveryFailure": ("ResourcesDiscovered", "All resources successfully discovered"),
+    "NamespaceDeletionGroupVersionParsingFailure": ("ParsedGroupVersions", "All legacy kube types successfully parsed"),
+    "NamespaceDeletionContentFailure": ("ContentDeleted", "All content successfully deleted, may be waiting on finalization"),
+    "NamespaceContentRemaining": ("ContentRemoved", "All content successfully removed"),
+    "NamespaceFinalizersRemaining": ("ContentHasNoFinalizers", "All content-preserving finalizers finished"),
+}
+_FINALIZERS_NAMED_MAX = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,3 +52,25 @@ def plan(observed: NamespaceObserved) -> NamespacePlan:
     if left:
         return NamespacePlan(delete=left)
     return NamespacePlan(finalize=FINALIZER in namespace.spec.finalizers)
+
+
+def conditions(
+    namespace: core.Namespace, left: Mapping[Kind, Sequence[ApiObject]], now_ns: int
+) -> list[core.NamespaceCondition]:
+    """Returns the conditions that say what a deleted namespace waits for. `left` has outlasted its delete."""
+    counts = sorted(f"{kind.plural}.{kind.group} has {len(each)} resource instances" for kind, each in left.items() if each)
+    finalizers = Counter(name for each in left.values() for obj in each for name in obj.metadata.finalizers)
+    held = [f"{name} in {count} resource instances" for name, count in sorted(finalizers.items())]
+    waiting = {}
+    if counts:
+        waiting["NamespaceContentRemaining"] = "SomeResourcesRemain", f"Some resources are remaining: {', '.join(counts)}"
+    if held:
+        message = f"Some content in the namespace has finalizers remaining: {', '.join(held[:_FINALIZERS_NAMED_MAX])}"
+        waiting["NamespaceFinalizersRemaining"] = "SomeFinalizersRemain", message
+    before = {each.type: each for each in namespace.status.conditions}
+    made = [each for each in namespace.status.conditions if each.type not in _WELL]
+    for type_, (reason, message) in (_WELL | waiting).items():
+        status, old = str(type_ in waiting), before.get(type_)
+        since = old.lastTransitionTime if old is not None and old.status == status else time_from_ns(now_ns)
+        made.append(core.NamespaceCondition(type=type_, status=status, lastTransitionTime=since, reason=reason, message=message))
+    return made
