@@ -53,9 +53,12 @@ def decode_object(media: str, body: bytes, type_: Type) -> tuple[ApiObject, list
     if media == PROTOBUF:
         obj = _from_protobuf(body, type_)
     elif media in (JSON, YAML):
-        tree, remarks = read_tree(media, body)
+        tree, repeated = _parsed(media, body)
         obj, unknown = _from_tree(tree, type_)
-        remarks += unknown
+        found = [*((path, "unknown") for path in unknown), *((path, "duplicate") for path in repeated)]
+        if unknown and repeated:
+            found.sort(key=lambda each: _place(tree, each[0]))
+        remarks = [f'{word} field "{render_path(path)}"' for path, word in found]
     else:
         raise unsupported(media, (JSON, YAML, PROTOBUF))
     clear_zeros(obj)
@@ -76,7 +79,19 @@ def unhandled(type_: Type, why: str) -> BadRequest:
     return BadRequest(f'{type_.kind} in version "{version}" cannot be handled as a {type_.kind}: {why}')
 
 
-def _from_tree(tree: Any, type_: Type) -> tuple[ApiObject, list[str]]:
+def _place(tree: Any, path: TreePath) -> list[int]:
+    """Returns where a field stands in its document, because Kubernetes names fields in that order."""
+    place = []
+    for step in path:
+        steps = list(tree) if isinstance(tree, dict) else range(len(tree) if isinstance(tree, list) else 0)
+        if step not in steps:
+            break
+        place.append(steps.index(step))  # type: ignore[arg-type]
+        tree = tree[step]
+    return place
+
+
+def _from_tree(tree: Any, type_: Type) -> tuple[ApiObject, list[TreePath]]:
     if not isinstance(tree, dict):
         raise unhandled(type_, "the body is no object")
     _check_type(tree.pop("apiVersion", None), tree.pop("kind", None), type_)
@@ -86,7 +101,7 @@ def _from_tree(tree: Any, type_: Type) -> tuple[ApiObject, list[str]]:
     problems = decode(type_.message, tree, strict=False).problems if unknown else decoded.problems
     if problems:
         raise unhandled(type_, "; ".join(str(each.violation()) for each in problems[:10]))
-    return decoded.message, [f'unknown field "{render_path(each.path)}"' for each in unknown[:_REMARKS_MAX]]
+    return decoded.message, [each.path for each in unknown[:_REMARKS_MAX]]
 
 
 def _from_protobuf(body: bytes, type_: Type) -> ApiObject:

@@ -17,7 +17,7 @@ class NotJson(BadRequest):
 
 
 class _Repeating(dict[str, Any]):
-    """A JSON object in which some keys stood more than once. The last value counts."""
+    """A JSON object in which some keys stood more than once. The last value counts, at the last place."""
 
     repeated: list[str]
 
@@ -33,7 +33,8 @@ def load_json(data: bytes, subject: str) -> tuple[Any, list[TreePath]]:
         nonlocal repeats
         if len(made := dict(pairs)) == len(pairs):
             return made
-        repeats, marked = True, _Repeating(made)
+        last_first = dict.fromkeys(key for key, _ in reversed(pairs))
+        repeats, marked = True, _Repeating((key, made[key]) for key in reversed(last_first))
         marked.repeated = list(dict.fromkeys(key for key, _ in pairs if made.pop(key, marked) is marked))
         return marked
 

@@ -100,6 +100,7 @@ def test_durations_are_read_as_go_writes_them():
         ("POST", f"{MAPS}?fieldManager={'m' * 129}", A, {}, 422, "fieldManager: Too long"),
         ("POST", f"{MAPS}?fieldValidation=Strict", {"dta": {}, **A}, {}, 400, 'strict decoding error: unknown field "dta"'),
         ("POST", f"{MAPS}?fieldValidation=Strict", b'{"metadata":{"name":"a","name":"b"}}', {}, 400, 'duplicate field "metadata.name"'),
+        ("POST", f"{MAPS}?fieldValidation=Strict", b'{"data":{},"x":1,"data":{},"y":1}', {}, 400, '"x", duplicate field "data", unknown field "y"'),
         ("PUT", f"{MAPS}/b", A, {}, 400, "does not match the name on the URL (b)"),
         ("PATCH", f"{MAPS}/a", {}, {}, 415, "application/merge-patch+json"),
         ("PATCH", f"{MAPS}/a?force=true", {}, MERGE, 422, "non-apply patch"),
