@@ -39,7 +39,11 @@ class NamespacesReconciler:
         if new is None or not new.metadata.HasField("deletionTimestamp"):
             return
         # The controller's own report of what it waits for is no reason to look again.
-        if old is None or old.metadata.deletionTimestamp != new.metadata.deletionTimestamp or old.spec != new.spec:
+        if (
+            old is None
+            or old.metadata.deletionTimestamp != new.metadata.deletionTimestamp
+            or old.spec != new.spec
+        ):
             self.queue.add(new.metadata.name)
 
     def _content_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:

@@ -12,11 +12,17 @@ from orchestra.objects.strategies.namespace import FINALIZER
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 
-# Kubernetes' conditions of a namespace that is being deleted, each with its reason and message while all is well.
+# Kubernetes' conditions of a namespace that is being deleted, with reason and message while all is well.
 _WELL = {
     "NamespaceDeletionDiscoveryFailure": ("ResourcesDiscovered", "All resources successfully discovered"),
-    "NamespaceDeletionGroupVersionParsingFailure": ("ParsedGroupVersions", "All legacy kube types successfully parsed"),
-    "NamespaceDeletionContentFailure": ("ContentDeleted", "All content successfully deleted, may be waiting on finalization"),
+    "NamespaceDeletionGroupVersionParsingFailure": (
+        "ParsedGroupVersions",
+        "All legacy kube types successfully parsed",
+    ),
+    "NamespaceDeletionContentFailure": (
+        "ContentDeleted",
+        "All content successfully deleted, may be waiting on finalization",
+    ),
     "NamespaceContentRemaining": ("ContentRemoved", "All content successfully removed"),
     "NamespaceFinalizersRemaining": ("ContentHasNoFinalizers", "All content-preserving finalizers finished"),
 }
@@ -58,19 +64,31 @@ def conditions(
     namespace: core.Namespace, left: Mapping[Kind, Sequence[ApiObject]], now_ns: int
 ) -> list[core.NamespaceCondition]:
     """Returns the conditions that say what a deleted namespace waits for. `left` has outlasted its delete."""
-    counts = sorted(f"{kind.plural}.{kind.group} has {len(each)} resource instances" for kind, each in left.items() if each)
+    counts = sorted(
+        f"{kind.plural}.{kind.group} has {len(each)} resource instances"
+        for kind, each in left.items()
+        if each
+    )
     finalizers = Counter(name for each in left.values() for obj in each for name in obj.metadata.finalizers)
     held = [f"{name} in {count} resource instances" for name, count in sorted(finalizers.items())]
     waiting = {}
     if counts:
-        waiting["NamespaceContentRemaining"] = "SomeResourcesRemain", f"Some resources are remaining: {', '.join(counts)}"
+        waiting["NamespaceContentRemaining"] = (
+            "SomeResourcesRemain",
+            f"Some resources are remaining: {', '.join(counts)}",
+        )
     if held:
-        message = f"Some content in the namespace has finalizers remaining: {', '.join(held[:_FINALIZERS_NAMED_MAX])}"
+        named = ", ".join(held[:_FINALIZERS_NAMED_MAX])
+        message = f"Some content in the namespace has finalizers remaining: {named}"
         waiting["NamespaceFinalizersRemaining"] = "SomeFinalizersRemain", message
     before = {each.type: each for each in namespace.status.conditions}
     made = [each for each in namespace.status.conditions if each.type not in _WELL]
     for type_, (reason, message) in (_WELL | waiting).items():
         status, old = str(type_ in waiting), before.get(type_)
         since = old.lastTransitionTime if old is not None and old.status == status else time_from_ns(now_ns)
-        made.append(core.NamespaceCondition(type=type_, status=status, lastTransitionTime=since, reason=reason, message=message))
+        made.append(
+            core.NamespaceCondition(
+                type=type_, status=status, lastTransitionTime=since, reason=reason, message=message
+            )
+        )
     return made

@@ -30,7 +30,14 @@ def test_conditions_say_what_the_deletion_waits_for_and_since_when() -> None:
     made.status.conditions.extend(namespaces.conditions(made, {POD: [held, core.Pod()], SERVICE: []}, 10**9))
     assert [(each.type, each.message) for each in made.status.conditions if each.status == "True"] == [
         ("NamespaceContentRemaining", "Some resources are remaining: pods. has 2 resource instances"),
-        ("NamespaceFinalizersRemaining", "Some content in the namespace has finalizers remaining: example.com/hold in 1 resource instances"),
+        (
+            "NamespaceFinalizersRemaining",
+            "Some content in the namespace has finalizers remaining: example.com/hold in 1 resource instances",
+        ),
     ]
     later = namespaces.conditions(made, {POD: [core.Pod()]}, 5 * 10**9)
-    assert [(each.status, each.lastTransitionTime.seconds) for each in later[2:]] == [("False", 1), ("True", 1), ("False", 5)]
+    assert [(each.status, each.lastTransitionTime.seconds) for each in later[2:]] == [
+        ("False", 1),
+        ("True", 1),
+        ("False", 5),
+    ]
