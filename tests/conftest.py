@@ -23,7 +23,9 @@ settings.load_profile("same")
 os.environ["ORCHESTRA_CONFIG"] = "/nonexistent/orchestra.yaml"
 os.environ.pop("ORCHESTRA_SERVER", None)
 # Pods that run `python3` get this interpreter, not the wrapper of a version manager, which takes 0.2 s to start.
-os.environ["PATH"] = f"{Path(sys.executable).resolve().parent}:{search_path()}"
+os.environ["PATH"] = f"{Path(sys.executable).resolve().parent}:{os.environ['PATH']}"
+# Pinned programs come before even that folder, which may be /usr/bin and have another kubectl.
+os.environ["PATH"] = search_path()
 
 CONFORMANCE = Path(__file__).parent / "conformance"
 AREAS = (

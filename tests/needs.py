@@ -8,13 +8,21 @@ import shutil
 
 import pytest
 
-from scripts.install import how_to_get
+from scripts.install import PINNED, TOOLS, how_to_get
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="these tests need root")
 
 
+def _is_there(program: str) -> bool:
+    """A pinned program counts only in its version, whatever else PATH has under its name."""
+    if program in PINNED:
+        stamp = TOOLS / "conda" / program / "package"
+        return stamp.exists() and stamp.read_text() == PINNED[program]
+    return shutil.which(program) is not None
+
+
 def _why_not(programs: tuple[str, ...]) -> str:
-    missing = [name for name in programs if shutil.which(name) is None]
+    missing = [name for name in programs if not _is_there(name)]
     return f"{missing[0]} is missing ({how_to_get(missing[0])})" if missing else ""
 
 
