@@ -98,6 +98,7 @@ class EventRecorder:
         self._component = component
         self._host = host
         self._rng = objects.rng
+        self._named_ns = 0
         self._known: OrderedDict[_Identity, _Recorded] = OrderedDict()
         self._buckets: OrderedDict[str, _Bucket] = OrderedDict()
         # By namespace and name: an event that repeats while it waits is written once.
@@ -178,7 +179,9 @@ class EventRecorder:
         event.source.component = identity.component
         if identity.host:
             event.source.host = identity.host
-        name = f"{metadata.name[:230]}.{self._rng.getrandbits(64):016x}"
+        # kubectl shows the events of one second in the order of their names, so these begin with the time.
+        self._named_ns = max(wall_ns, self._named_ns + 1)
+        name = f"{metadata.name[:230]}.{self._named_ns:016x}{self._rng.getrandbits(16):04x}"
         event.metadata.name, event.metadata.namespace = name, namespace
         event.metadata.uid = self._objects.new_uid()
         event.metadata.creationTimestamp.CopyFrom(now)

@@ -58,6 +58,7 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
             now = objects(await site.printed("get", kinds(before), "-A", "-o", "yaml", "-s", SERVER))
             # These come with the upgrade, and so does what controllers put into each namespace.
             new = {"kube-public", "kube-node-lease", "extension-apiserver-authentication"}
+            new |= {"system-cluster-critical", "system-node-critical"}
             assert ("Namespace", "", "kube-public") in now
             assert {key for key in now if not new.intersection(key)} == {
                 *before,

@@ -98,7 +98,6 @@ class _Health:
     async def components(self, call: Call) -> Reply | None:
         """Answers `kubectl get componentstatuses`."""
         form, name, problem = call.format(formats.TABLE), call.target.name, self._problem()
-        call.warn("v1 ComponentStatus is deprecated in v1.19+")
         if name and name not in _COMPONENTS:
             raise not_found("componentstatuses", name)
         condition = {"status": "False", "error": problem} if problem else {"status": "True", "message": "ok"}

@@ -39,6 +39,11 @@ _NO_CREDENTIALS: Final = (
     "the request has no token and no certificate: `orchestra config kubeconfig` writes a file with them"
 )
 _COLLECTION_VERBS: Final = ("list", "watch", "deletecollection")
+# Every request about one of these resources gets its warning.
+_DEPRECATED: Final = {
+    ("", "componentstatuses"): "v1 ComponentStatus is deprecated in v1.19+",
+    ("", "endpoints"): "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
+}
 # A stream that the server ends is cancelled with this argument.
 _ENDED: Final = "ended by the server"
 
@@ -125,6 +130,8 @@ class RestApi:
             return _elsewhere(call, problem)
 
         async def run(call: Call, _: object = None) -> Reply | None:
+            if warning := _DEPRECATED.get((target.group, target.plural)):
+                call.warn(warning)
             if is_stream:
                 return await self._stream(call, handler)
             with self._deadlines.one():

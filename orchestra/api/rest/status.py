@@ -79,6 +79,8 @@ def failure(error: ApiError, group: str = "") -> Status:
     kind, _, own_group = error.kind.partition(".")
     if not own_group and kind[:1].isupper():
         own_group = "autoscaling" if kind == "Scale" else group
+        if own_group and error.message.startswith(f'{kind} "'):
+            status.message = _text(f"{kind}.{own_group}{error.message.removeprefix(kind)}")
     for field, value in (("name", error.name), ("group", own_group), ("kind", kind)):
         if value:
             setattr(details, field, _text(value))

@@ -86,6 +86,8 @@ def _conditions(
         if type_ in reported_by_type or type_ not in _PASSING_CONDITIONS
     ]
     merged += [condition for type_, condition in reported_by_type.items() if type_ not in old_by_type]
+    # A kubelet puts this one last, and `kubectl describe` shows the order.
+    merged.sort(key=lambda condition: condition.type == "PodScheduled")
     result = []
     for condition in merged:
         before = old_by_type.get(condition.type)

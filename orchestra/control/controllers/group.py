@@ -35,7 +35,7 @@ from orchestra.control.controllers.service_accounts import ServiceAccountsReconc
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.controllers.stateful_sets import StatefulSetReconciler
 from orchestra.control.controllers.storage_classes import StorageClassesReconciler
-from orchestra.control.controllers.system_namespaces import SystemNamespacesReconciler
+from orchestra.control.controllers.system_objects import SystemObjectsReconciler
 from orchestra.control.controllers.token_secrets import TokenSecretsReconciler
 from orchestra.control.controllers.volume_sights import WhyUnplaced
 from orchestra.control.controllers.volumes import VolumesReconciler
@@ -97,7 +97,7 @@ class ControllerGroup:
         if settings.default_objects:
             self.controllers += (
                 Controller("storageclass", StorageClassesReconciler(context), 1),
-                Controller("system-namespaces", SystemNamespacesReconciler(context), 1),
+                Controller("system-objects", SystemObjectsReconciler(context), 1),
                 Controller("clusterrole", RolesReconciler(context), 1),
                 Controller("serviceaccount", ServiceAccountsReconciler(context), 2),
             )

@@ -23,7 +23,7 @@ def _system(name: str, value: int, description: str) -> scheduling.PriorityClass
     return made
 
 
-# Built in; they are not in the store.
+# Pods may name these even before the leader has stored them.
 SYSTEM = {
     made.metadata.name: made
     for made in (

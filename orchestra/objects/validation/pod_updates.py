@@ -11,8 +11,8 @@ from orchestra.objects.workloads.stateful_sets import POD_NAME_LABEL
 from orchestra.pb import core
 
 _MUTABLE = (
-    "`spec.containers[*].image`, `spec.initContainers[*].image`, `spec.activeDeadlineSeconds`, "
-    "`spec.tolerations` (only additions to existing tolerations), "
+    "`spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,"
+    "`spec.tolerations` (only additions to existing tolerations),"
     "`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)"
 )
 _PATHS_MAX = 20

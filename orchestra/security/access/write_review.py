@@ -174,10 +174,10 @@ class NoEscalation(_CallerPlugin):
                 await asyncio.sleep(0)
         if missing:
             shown = ", ".join(missing[:_SHOWN_MAX]) + ", …" * (len(missing) > _SHOWN_MAX)
+            groups = " ".join(f'"{each}"' for each in user.groups)
+            who = f'user "{user.name}" (groups=[{groups}])'
             raise _forbidden(
-                kind,
-                new,
-                f'user "{user.name}" is attempting to grant RBAC permissions not currently held: {shown}',
+                kind, new, f"{who} is attempting to grant RBAC permissions not currently held: {shown}"
             )
 
 

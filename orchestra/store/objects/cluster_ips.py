@@ -7,6 +7,7 @@ Service.
 import random
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from ipaddress import ip_address
 from itertools import islice
 
 from orchestra.base.errors import Invalid, Violation, forbidden, invalid
@@ -37,6 +38,7 @@ PROBES = 32
 # After that read, the address is chosen among this many free ones, so that concurrent writers choose
 # different ones.
 _CHOICES = 256
+_OUTSIDE = "the provided network does not match the current range"
 _PREFIX = IP_ADDRESS.prefix.encode()
 
 
@@ -79,9 +81,10 @@ class ClusterIps:
         self._rng = rng
         self._prepared = prepared
 
-    async def plan(self, new: core.Service, old: core.Service | None) -> Claims:
+    async def plan(self, new: core.Service, old: core.Service | None, *, strict: bool = False) -> Claims:
         """Sets the IP families and addresses of `new` (a private copy); returns what to commit with it.
 
+        With `strict`, it refuses an address outside of the service ranges, as Kubernetes does.
         Raises: Invalid; Forbidden when all addresses are taken.
         """
         if old is not None and _asked(new.spec) == _asked(old.spec):
@@ -97,9 +100,14 @@ class ClusterIps:
             )
             rules.set_families(found, new, networks)
             for index, address in enumerate(rules.addresses_of(new)):
-                if address not in held and (why := rules.refusal(new, address, ranges)):
-                    hint = f"leave it out, or use an address of {joined(networks)}"
+                if address in held:
+                    continue
+                hint = f"leave it out, or use an address of {joined(networks)}"
+                if why := rules.refusal(new, address, ranges):
                     found.invalid(address_path(index), address, f"{why}: {hint}")
+                elif strict and not any(ip_address(address) in each for each in networks):
+                    why = f"failed to allocate IP {address}: {_OUTSIDE}: {hint}"
+                    found.invalid("spec.clusterIPs", list(rules.addresses_of(new)), why)
             if found.violations:
                 raise invalid(SERVICE.kind, new.metadata.name, found.violations)
             taken = await self._fill(new, held, ranges, networks)

@@ -104,12 +104,12 @@ def test_valid_objects_have_no_violations(kind):
         ("Pod", "metadata/finalizers", ["mine"], 'metadata.finalizers[0]: Invalid value: "mine": name is neither a'),
         ("Pod", "metadata/finalizers", ["a/b", "orphan"], None),
         ("Pod", "metadata/finalizers", ["foregroundDeletion", "orphan"],
-         'metadata.finalizers: Invalid value: ["foregroundDeletion", "orphan"]: finalizers orphan and'),
+         'metadata.finalizers: Invalid value: ["foregroundDeletion","orphan"]: finalizers orphan and'),
         ("Pod", "metadata/ownerReferences", [{"apiVersion": "v1", "kind": "Pod", "name": "a"}],
          "metadata.ownerReferences[0].uid: Invalid value: \"\": must not be empty"),
         ("Pod", "metadata/ownerReferences",
          [{"apiVersion": "v1", "kind": "Pod", "name": n, "uid": n, "controller": True} for n in "ab"],
-         'metadata.ownerReferences: Invalid value: ["a", "b"]: only one reference can have controller set to true'),
+         'metadata.ownerReferences: Invalid value: ["a","b"]: only one reference can have controller set to true'),
     ],
 )  # fmt: skip
 def test_metadata(kind, path, value, expected):
@@ -261,7 +261,7 @@ def test_pods(path, value, expected):
     check("Pod", path, value, expected)
 
 
-MISMATCH = '{"app": "wob"}: `selector` does not match template `labels`'
+MISMATCH = '{"app":"wob"}: `selector` does not match template `labels`'
 TEMPLATE_APP = "spec/template/metadata/labels/app"
 ROLLING = "spec/strategy/rollingUpdate"
 PERCENT = "a valid percent string must be a whole number followed by '%' (e.g. '25%')"
@@ -291,7 +291,7 @@ PERCENT = "a valid percent string must be a whole number followed by '%' (e.g. '
         ("Deployment", "spec/selector/matchExpressions", [{"key": "app", "operator": "Exists", "values": ["x"]}],
          "spec.selector.matchExpressions[0].values: Forbidden: may not be specified when `operator` is 'Exists'"),
         ("Deployment", "spec/selector/matchExpressions", [{"key": "app", "operator": "NotIn", "values": ["web"]}],
-         'spec.template.metadata.labels: Invalid value: {"app": "web"}: `selector` does not match'),
+         'spec.template.metadata.labels: Invalid value: {"app":"web"}: `selector` does not match'),
         ("Deployment", "spec/template/spec/containers/0/name", "A_b",
          'spec.template.spec.containers[0].name: Invalid value: "A_b": a lowercase RFC 1123 label'),
         ("Deployment", "spec/template/metadata/annotations", {"a b": ""},

@@ -101,7 +101,7 @@ def test_selector_is_immutable(kind):
         new.spec.selector.matchLabels["tier"] = "x"
 
     assert said(old, change) == [
-        'spec.selector: Invalid value: {"matchLabels": {"app": "web", "tier": "x"}}: field is immutable'
+        'spec.selector: Invalid value: {"matchLabels":{"app":"web","tier":"x"}}: field is immutable'
     ]
     assert said(old, assign("spec.replicas", 7)) == []
     assert said(old, assign("spec.replicas", -7)) == [

@@ -14,7 +14,7 @@ from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.writes import OwnWrites, all_of, is_namespace_terminating, unless_gone
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.times import ns_of, time_from_ns
-from orchestra.pb import core
+from orchestra.pb import apps, core
 from orchestra.store.events import Recorder
 
 
@@ -82,8 +82,7 @@ class PodControl:
                     failed = failed or result
                     continue
                 changes.created.append(result)
-                message = f"Created pod: {result.metadata.name}"
-                self._recorder.record(owner, "Normal", "SuccessfulCreate", message)
+                self._recorder.record(owner, "Normal", "SuccessfulCreate", _done("create", owner, result))
             if failed is not None:
                 if not is_namespace_terminating(failed):
                     self._recorder.record(owner, "Warning", "FailedCreate", f"Error creating: {failed}")
@@ -102,7 +101,7 @@ class PodControl:
         changes.deleted.add(pod.metadata.uid)
         if not removed:
             changes.terminating.append(last)
-        self._recorder.record(owner, "Normal", "SuccessfulDelete", f"Deleted pod: {pod.metadata.name}")
+        self._recorder.record(owner, "Normal", "SuccessfulDelete", _done("delete", owner, pod))
 
     async def _delete_own(self, owner: ApiObject, pod: core.Pod) -> tuple[core.Pod, bool]:
         with self._backoff.deletion(pod) if self._backoff is not None else nullcontext():
@@ -123,3 +122,10 @@ class PodControl:
             return True
 
         await unless_gone(self._writes.mutate(key_of(owner), pod, change, subresource="status"))
+
+
+def _done(verb: str, owner: ApiObject, pod: ApiObject) -> str:
+    """Returns the message of the event for a pod's creation or deletion, in Kubernetes' words."""
+    if isinstance(owner, apps.StatefulSet):
+        return f"{verb} Pod {pod.metadata.name} in StatefulSet {owner.metadata.name} successful"
+    return f"{verb.capitalize()}d pod: {pod.metadata.name}"

@@ -86,7 +86,8 @@ class SetClaims:
                 if not isinstance(error, AlreadyExists) and not is_namespace_terminating(error):
                     self._recorder.record(owner, "Warning", "FailedCreate", f"Error creating: {error}")
                 raise
-            self._recorder.record(owner, "Normal", "SuccessfulCreate", f"Created claim: {name}")
+            done = f"create Claim {name} Pod {pod.metadata.name} in StatefulSet {owner.metadata.name} success"
+            self._recorder.record(owner, "Normal", "SuccessfulCreate", done)
 
     async def retain(self, owner: apps.StatefulSet, actions: PodActions) -> None:
         """Applies the retention policy. Call it before the actions, which may remove a claim's pod.

@@ -13,10 +13,10 @@ from orchestra.store.objects.admission.network import DefaultIngressClass, Servi
 from orchestra.store.objects.admission.nodes import NewNodeTaint
 from orchestra.store.objects.admission.pods import (
     DefaultTolerations,
-    OneDefaultPriorityClass,
     PodAccount,
     PodPriority,
     PodRuntimeClass,
+    PriorityClassRules,
 )
 from orchestra.store.objects.admission.policies import LimitRanger
 from orchestra.store.objects.admission.volumes import ClaimGrowth, DefaultStorageClass, StorageProtection
@@ -35,7 +35,7 @@ def built_in(
         PodAccount(facts, suffix),
         PodSecurity(facts),
         PodPriority(facts),
-        OneDefaultPriorityClass(facts),
+        PriorityClassRules(facts),
         PodRuntimeClass(facts),
         DefaultStorageClass(facts),
         ClaimGrowth(facts),

@@ -73,4 +73,6 @@ class ServiceAddresses(Plugin):
                 released=release(old) + await self._addresses.release(old, addresses_of(old))
             )
         elif request.operation is not DELETE and not request.subresource:
-            request.claims += await self._ports.plan(new, old) + await self._addresses.plan(new, old)
+            request.claims += await self._ports.plan(new, old) + await self._addresses.plan(
+                new, old, strict=request.how.strict
+            )

@@ -7,7 +7,7 @@ from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS, SERVICE_
 from orchestra.objects.pods import priorities, runtime_classes, token_volume, tolerations
 from orchestra.objects.pods.service_accounts import DEFAULT, account_of, wants_token
 from orchestra.objects.pods.static_pods import mirrored
-from orchestra.store.objects.admission.contract import CREATE, UPDATE, Plugin, Request
+from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
 from orchestra.store.objects.admission.facts import Facts, InformedPlugin
 
 _IS_DEFAULT = attrgetter("globalDefault")
@@ -86,14 +86,17 @@ class PodPriority(InformedPlugin):
             request.refuse_if_strict(why)
 
 
-class OneDefaultPriorityClass(InformedPlugin):
-    """Refuses a second PriorityClass with globalDefault."""
+class PriorityClassRules(InformedPlugin):
+    """Refuses a second PriorityClass with globalDefault, and keeps the system's classes."""
 
     kinds = (PRIORITY_CLASS,)
-    operations = (CREATE, UPDATE)
+    operations = (CREATE, UPDATE, DELETE)
 
     async def admit(self, request: Request) -> None:
-        if request.obj.globalDefault:
+        if request.operation is DELETE:
+            if request.name in priorities.SYSTEM:
+                request.refuse_if_strict("this is a system priority class and cannot be deleted")
+        elif request.obj.globalDefault:
             other = priorities.default_of(await self._facts.all(request, PRIORITY_CLASS, only=_IS_DEFAULT))
             if other is not None and other.metadata.name != request.name:
                 why = f"PriorityClass {other.metadata.name} is already marked as default"

@@ -33,7 +33,7 @@ def test_fields_of_others_are_kept() -> None:
         "Running", "10.0.0.1", "Burstable", 7,
     )  # fmt: skip
     assert [(c.type, c.lastTransitionTime.seconds) for c in status.conditions] == [
-        ("PodScheduled", 5), ("Ready", 900),
+        ("Ready", 900), ("PodScheduled", 5),
     ]  # fmt: skip
 
 

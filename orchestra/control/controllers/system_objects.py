@@ -1,0 +1,46 @@
+"""Keeps the namespaces and the PriorityClasses that every Kubernetes cluster has. Charts count on them."""
+
+import contextlib
+import copy
+from typing import Final
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import AlreadyExists
+from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
+from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, ApiObject, kind_of
+from orchestra.objects.pods import priorities
+from orchestra.pb import core, meta
+from orchestra.store.objects.admission.namespaces import PUBLIC
+
+_OBJECTS: Final[dict[str, ApiObject]] = {
+    **{name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in ("kube-node-lease", PUBLIC)},
+    **priorities.SYSTEM,
+}
+
+
+class SystemObjectsReconciler:
+    """Creates those that a master does not wait for at its start. Its keys are their names."""
+
+    def __init__(self, context: ControllerContext) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._objects = context.objects
+        self._caches = {kind: context.informers.of(kind) for kind in (NAMESPACE, PRIORITY_CLASS)}
+        self.informers = tuple(self._caches.values())
+        for informer in self.informers:
+            informer.subscribe(self._changed)
+
+    def all_keys(self) -> list[str]:
+        """Every such object."""
+        return list(_OBJECTS)
+
+    def _changed(self, old: ApiObject, new: ApiObject) -> None:
+        if new is None and old.metadata.name in _OBJECTS:
+            self.queue.add(old.metadata.name)
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Creates the object if it is missing."""
+        wanted = _OBJECTS[key]
+        if self._caches[kind_of(wanted)].get("", key) is None:
+            with contextlib.suppress(AlreadyExists):
+                await self._objects.create(copy.deepcopy(wanted))
+        return DONE
