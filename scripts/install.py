@@ -41,6 +41,7 @@ DEBIAN = {
         "runc": "runc",
         "busybox": "busybox-static",
     },
+    "kubelet": {"containerd": "containerd", "/usr/lib/cni/ptp": "containernetworking-plugins"},
     "programs": {
         "redis-server": "redis-server",
         "redis-cli": "redis-server",

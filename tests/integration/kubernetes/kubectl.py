@@ -39,7 +39,8 @@ class Kubectl:
         }
         self.kubeconfig.write_text(json.dumps(settings))
         kept = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
-        self.environment = {**kept, "HOME": str(folder), "KUBECONFIG": str(self.kubeconfig)}
+        # A short command spends much of its time on collecting garbage.
+        self.environment = {**kept, "HOME": str(folder), "KUBECONFIG": str(self.kubeconfig), "GOGC": "800"}
 
     @classmethod
     async def of_new_user(
@@ -48,6 +49,13 @@ class Kubectl:
         """Makes a user, by default an administrator, who calls the master at `address`."""
         made = await owner.create_user(name, groups=groups)
         return cls(folder, address, made.certificate.authorities, made.token)
+
+    def in_folder(self, folder: Path) -> "Kubectl":
+        """Returns a further shell of this user, which has its own kubeconfig and shares kubectl's cache."""
+        authorities = (self.folder / "ca.crt").read_bytes()
+        made = Kubectl(folder, self.url.removeprefix("https://"), authorities, self.token)
+        made.environment["KUBECACHEDIR"] = str(self.folder / ".kube/cache")
+        return made
 
     async def run(self, line: str, stdin: str = "", program: str = "kubectl", **variables: str) -> Said:
         pipe = asyncio.subprocess.PIPE

@@ -1,0 +1,179 @@
+"""Runs real Kubernetes: etcd, the three programs of the control plane, and a kubelet with containerd.
+
+It has no kube-proxy, no DNS and no metrics-server. Its node needs root and cgroup v1, and its kubelet lets
+everybody in, so the caller must be in a network namespace of its own.
+"""
+
+import asyncio
+import contextlib
+import json
+import os
+import secrets
+import subprocess
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from orchestra.security.pki.keys import load_private, new_key
+from tests.integration.etcd_server import EtcdServer
+from tests.integration.kubernetes.kubectl import Kubectl
+from tests.needs import require
+from tests.waiting import until, until_blocking
+
+NODE = "n1"
+# The registry must have this image, whose program does nothing.
+PAUSE = "library/pause:1"
+_ADDRESS = "10.200.0.1"
+_PODS = "10.201.0.0/24"
+_CGROUPS = Path("/sys/fs/cgroup")
+
+# It runs as process 1 of the node, whose containers end with it.
+_BOOT = f"""
+hostname {NODE}
+umount -l /sys; mount -t sysfs sysfs /sys; mount -t tmpfs tmpfs /sys/fs/cgroup
+for each in $(cut -d: -f2 /proc/self/cgroup); do
+  mount -m -t cgroup -o ${{each/name=/none,name=}} cgroup /sys/fs/cgroup/${{each#name=}}
+done
+for each in /run /var/lib /var/log; do mount -t tmpfs tmpfs $each; done
+# The kubelet sets these for the whole kernel, so it gets copies.
+for each in vm/{{overcommit_memory,panic_on_oom}} kernel/{{panic,panic_on_oops,keys/root_max{{keys,bytes}}}}; do
+  cat /proc/sys/$each >/run/${{each##*/}}; mount --bind /run/${{each##*/}} /proc/sys/$each
+done
+mount --make-rshared /
+containerd --config containerd.toml &
+until [ -S /run/containerd/containerd.sock ]; do sleep .1; done
+kubelet --kubeconfig kubeconfig --config kubelet.json --node-ip {_ADDRESS} &
+wait -n
+"""
+_CONTAINERD = """
+version = 2
+disabled_plugins = ["io.containerd.internal.v1.opt"]
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "docker.io/{pause}"
+restrict_oom_score_adj = true
+disable_apparmor = true
+cni = {{bin_dir = "/usr/lib/cni", conf_dir = "{folder}/networks"}}
+registry = {{mirrors = {{"docker.io" = {{endpoint = ["http://{registry}"]}}}}}}
+"""
+_KUBELET = {
+    "apiVersion": "kubelet.config.k8s.io/v1beta1",
+    "kind": "KubeletConfiguration",
+    "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
+    "authorization": {"mode": "AlwaysAllow"},
+    "clusterDNS": [_ADDRESS],
+    "clusterDomain": "cluster.local",
+    "resolvConf": "",
+    "evictionHard": {"memory.available": "1Mi"},
+    "failSwapOn": False,
+    "imageGCHighThresholdPercent": 100,
+    "makeIPTablesUtilChains": False,
+    "volumePluginDir": "/var/lib/flex",
+}
+_NETWORK = {
+    "cniVersion": "1.0.0",
+    "name": "pods",
+    "plugins": [{"type": "ptp", "ipam": {"type": "host-local", "subnet": _PODS}}],
+}
+
+
+def require_kubernetes() -> None:
+    """Leaves out the running test unless this machine can run the cluster."""
+    require("kubectl", "kube-apiserver", "etcd", "containerd", "/usr/lib/cni/ptp", "runc", "ip")
+    if not (_CGROUPS / "memory/tasks").exists():
+        pytest.skip("the node of real Kubernetes is set up for cgroup v1 only")
+
+
+@contextlib.contextmanager
+def _cgroups() -> Iterator[list[Path]]:
+    """Makes a cgroup below this process's own in each hierarchy, and removes it with all that is in it."""
+    name, made = f"kubelet-{secrets.token_hex(4)}", []
+
+    def remove() -> bool:
+        for top in made:
+            for each in sorted(top.glob("**/"), reverse=True):
+                each.rmdir()
+        return True
+
+    try:
+        for line in Path("/proc/self/cgroup").read_text().splitlines():
+            _, controllers, path = line.split(":", 2)
+            if controllers:
+                own = _CGROUPS / controllers.removeprefix("name=") / path.lstrip("/")
+                (own / name).mkdir()
+                made.append(own / name)
+                for setting in ("cpuset.cpus", "cpuset.mems") if controllers == "cpuset" else ():
+                    (own / name / setting).write_text((own / setting).read_text())
+        yield made
+    finally:
+        until_blocking(remove, what="the node's processes to end", retry_on=OSError)
+
+
+@contextlib.asynccontextmanager
+async def real_kubernetes(folder: Path, registry: str) -> AsyncIterator[Kubectl]:
+    """Yields the shell of the user `admin` once the node is ready. `registry` stands in for docker.io."""
+    etcd, token, key = EtcdServer(folder / "etcd"), secrets.token_hex(16), new_key()
+    public = load_private(key).public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+    (folder / "networks").mkdir(parents=True)
+    for name, text in {
+        "tokens": f"{token},admin,,system:masters\n",
+        "key": key.decode(),
+        "public": public.decode(),
+        "containerd.toml": _CONTAINERD.format(pause=PAUSE, folder=folder, registry=registry),
+        "kubelet.json": json.dumps(_KUBELET),
+        "networks/pods.conflist": json.dumps(_NETWORK),
+    }.items():
+        (folder / name).write_text(text)
+    running: dict[str, subprocess.Popen] = {}
+
+    def start(name: str, *command: str) -> None:
+        with (folder / f"{name}.log").open("wb") as log:
+            environment = {"PATH": os.environ["PATH"], "GOGC": "400"}
+            running[name] = subprocess.Popen(command, cwd=folder, env=environment, stdout=log, stderr=log)
+        stack.callback(running[name].wait)
+        stack.callback(running[name].kill)
+
+    def all_run() -> bool:
+        for name, process in running.items():
+            assert process.poll() is None, f"{name} has ended: {(folder / f'{name}.log').read_text()[-2000:]}"
+        return True
+
+    async def until_good(line: str) -> None:
+        await until(lambda: admin.run(line), lambda said: all_run() and said.code == 0, what=line)
+
+    with _cgroups() as cgroups, contextlib.ExitStack() as stack:
+        links = f"link add lan up type bridge\naddress add {_ADDRESS}/32 dev lan\n"
+        await asyncio.to_thread(subprocess.run, ["ip", "-batch", "-"], input=links.encode(), check=True)
+        etcd.launch()
+        stack.callback(etcd.kill)
+        start(
+            "apiserver",
+            *("kube-apiserver", f"--etcd-servers=http://{etcd.address}", f"--advertise-address={_ADDRESS}"),
+            *("--cert-dir=.", "--token-auth-file=tokens", "--authorization-mode=RBAC", "--allow-privileged"),
+            *("--service-account-key-file=public", "--service-account-signing-key-file=key"),
+            "--service-account-issuer=https://kubernetes.default.svc.cluster.local",
+            *("--service-cluster-ip-range=10.96.0.0/16", "--kubelet-preferred-address-types=InternalIP"),
+        )
+        # It writes the key after the certificate.
+        await until(lambda: all_run() and (folder / "apiserver.key").exists())
+        admin = Kubectl(folder, f"{_ADDRESS}:6443", (folder / "apiserver.crt").read_bytes(), token)
+        await until_good("get --raw /readyz")
+        common = ("--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0", "--kube-api-qps=500")
+        own = (
+            "--root-ca-file=ca.crt",
+            "--service-account-private-key-file=key",
+            "--flex-volume-plugin-dir=flex",
+        )
+        ranges = ("--allocate-node-cidrs", f"--cluster-cidr={_PODS}")
+        start("controllers", "kube-controller-manager", *common, *own, *ranges)
+        start("scheduler", "kube-scheduler", *common)
+        enter = "".join(f"echo $$ >{each}/cgroup.procs; " for each in cgroups)
+        apart = ("--mount", "--uts", "--ipc", "--cgroup", "--pid", "--mount-proc", "--kill-child")
+        start("node", "sh", "-ec", f'{enter} exec "$@"', "sh", "unshare", *apart, "bash", "-euc", _BOOT)
+        # It builds this document at the first request, which a busy machine does not answer in kubectl's time.
+        await until_good("explain configmap --output plaintext-openapiv2")
+        await until_good(f"wait --for condition=Ready node/{NODE}")
+        await until_good("get serviceaccount/default configmap/kube-root-ca.crt")
+        await until(lambda: admin.good("get nodes -o jsonpath={..taints}"), lambda taints: not taints)
+        yield admin
