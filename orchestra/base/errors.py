@@ -194,6 +194,11 @@ def invalid(kind: str, name: str, violations: Sequence[Violation]) -> Invalid:
     return Invalid(f'{kind} "{name}" is invalid: {causes}', kind=kind, name=name, violations=violations)
 
 
+def too_many_values(subject: str, limit: int) -> TooLarge:
+    """Returns the error for a body or an object with more fields and items than the limit."""
+    return TooLarge(f"Request entity too large: {subject} has more than {limit} values")
+
+
 def not_found(resource: str, name: str) -> NotFound:
     """`pods "web" not found`."""
     return NotFound(f'{resource} "{name}" not found', kind=resource, name=name)

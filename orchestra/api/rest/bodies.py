@@ -14,7 +14,7 @@ T = TypeVar("T")
 # As in Kubernetes: twice the largest object, since JSON is longer than what is stored.
 BODY_BYTES_MAX: Final = 3 << 20
 # A body up to this size is decoded within a few milliseconds, and is not counted.
-_SMALL_BYTES: Final = 16 << 10
+SMALL_BYTES: Final = 16 << 10
 _CALLER_BYTES_MAX: Final = 48 << 20
 _ALL_BYTES_MAX: Final = 4 * _CALLER_BYTES_MAX
 
@@ -38,7 +38,7 @@ class Bodies:
                 body += part
                 if len(body) > BODY_BYTES_MAX:
                     raise _too_large()
-                if len(body) > _SMALL_BYTES:
+                if len(body) > SMALL_BYTES:
                     self._count(caller, len(body) - counted)
                     counted = len(body)
                     self._check_room(caller)
@@ -52,12 +52,12 @@ class Bodies:
 
     def release(self, caller: str, body: bytes) -> None:
         """Stops counting a body whose request has ended."""
-        if len(body) > _SMALL_BYTES:
+        if len(body) > SMALL_BYTES:
             self._count(caller, -len(body))
 
     async def decode(self, body: bytes, decode: Callable[[], T]) -> T:
         """Runs a body's decoder: for a large body in a thread, and one at a time."""
-        if len(body) <= _SMALL_BYTES:
+        if len(body) <= SMALL_BYTES:
             return decode()
         async with self._decoding:
             return await in_thread(decode)

@@ -18,6 +18,7 @@ from orchestra.api.rest.targets import Target
 from orchestra.base.errors import BadRequest
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
 
@@ -126,10 +127,14 @@ class Call:
             self._body = await self._bodies.read(self.request, self._reader)
         return self._body
 
-    async def decoded(self, decode: Callable[[str, bytes], Any]) -> Any:
-        """Reads the body, and returns what `decode` makes of its type and its bytes. Raises: ApiError."""
-        body = await self.body()
-        return await self._bodies.decode(body, partial(decode, self.media_type, body))
+    async def decoded(self, decode: Callable[..., Any]) -> Any:
+        """Reads the body, and returns what `decode` makes of its type, its bytes and `values_max`.
+
+        Raises: ApiError.
+        """
+        body, resource = await self.body(), self.route.resource
+        limit = (Strategy if resource is None else strategy_of(resource.stored)).values_max
+        return await self._bodies.decode(body, partial(decode, self.media_type, body, values_max=limit))
 
     async def read_object(self, options: str = "CreateOptions") -> ApiObject:
         """Decodes the body as the route's kind, and treats unknown fields as `fieldValidation` says.

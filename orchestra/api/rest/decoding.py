@@ -6,19 +6,21 @@ from google.protobuf.message import DecodeError
 
 from orchestra.api.rest.formats import JSON, MAGIC, PROTOBUF, YAML, Type
 from orchestra.api.rest.status import UnsupportedMediaType
-from orchestra.base.errors import BadRequest
+from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec import decode, render_path
 from orchestra.objects.codec.problems import UNKNOWN
-from orchestra.objects.codec.wire import from_wire
+from orchestra.objects.codec.wire import count_values, from_wire
 from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership.recording import with_visible_reset
+from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.documents import read_value
-from orchestra.objects.syntax.json_values import NotJson, load_json
+from orchestra.objects.syntax.json_values import NotJson, check_tree, load_json
 from orchestra.objects.syntax.tree import TreePath, Unreadable
 from orchestra.pb.rest_v1_pb2 import Unknown
 
 _REMARKS_MAX: Final = 100
+_BODY: Final = "the request's body"
 
 
 def media_type(header: str) -> str:
@@ -26,34 +28,43 @@ def media_type(header: str) -> str:
     return header.partition(";")[0].strip().lower() or JSON
 
 
-def read_tree(media: str, body: bytes) -> tuple[Any, list[str]]:
+def read_tree(media: str, body: bytes, values_max: int) -> tuple[Any, list[str]]:
     """Parses JSON or YAML. Returns the value, and a remark for each repeated key. Raises: BadRequest."""
-    value, repeated = _parsed(media, body)
+    value, repeated = _parsed(media, body, values_max)
     return value, [f'duplicate field "{render_path(path)}"' for path in repeated]
 
 
-def _parsed(media: str, body: bytes) -> tuple[Any, list[TreePath]]:
+def check_json(media: str, body: bytes, values_max: int) -> None:
+    """Raises BadRequest for a patch that is no JSON, or is beyond the limits."""
+    load_json(body, "the patch", values_max)
+
+
+def _parsed(media: str, body: bytes, values_max: int) -> tuple[Any, list[TreePath]]:
     if media == JSON or body.lstrip()[:1] == b"{":
         try:
-            return load_json(body, "the request's body")
+            return load_json(body, _BODY, values_max)
         except NotJson:
             # YAML has braces too.
             if media == JSON:
                 raise
     repeated: list[TreePath] = []
     try:
-        return read_value(body, repeated), repeated
+        value = read_value(body, repeated)
     except Unreadable as error:
         raise BadRequest(f"error decoding YAML: line {error.line}: {error}") from None
+    check_tree(value, _BODY, values_max)
+    return value, repeated
 
 
-def decode_object(media: str, body: bytes, type_: Type) -> tuple[ApiObject, list[str]]:
+def decode_object(
+    media: str, body: bytes, type_: Type, values_max: int = Strategy.values_max
+) -> tuple[ApiObject, list[str]]:
     """Decodes an object. Returns it, and a remark for each unknown or repeated field. Raises: BadRequest."""
     remarks: list[str] = []
     if media == PROTOBUF:
-        obj = _from_protobuf(body, type_)
+        obj = _from_protobuf(body, type_, values_max)
     elif media in (JSON, YAML):
-        tree, repeated = _parsed(media, body)
+        tree, repeated = _parsed(media, body, values_max)
         obj, unknown = _from_tree(tree, type_)
         found = [*((path, "unknown") for path in unknown), *((path, "duplicate") for path in repeated)]
         if unknown and repeated:
@@ -104,14 +115,17 @@ def _from_tree(tree: Any, type_: Type) -> tuple[ApiObject, list[TreePath]]:
     return decoded.message, [each.path for each in unknown[:_REMARKS_MAX]]
 
 
-def _from_protobuf(body: bytes, type_: Type) -> ApiObject:
+def _from_protobuf(body: bytes, type_: Type, values_max: int) -> ApiObject:
     if not body.startswith(MAGIC):
         raise unhandled(type_, 'a body in protobuf begins with the bytes "k8s" and 0')
     try:
         envelope = Unknown.FromString(body[len(MAGIC) :])
         _check_type(envelope.typeMeta.apiVersion, envelope.typeMeta.kind, type_)
-        return from_wire(type_.message, envelope.raw)
-    except DecodeError as error:
+        raw = envelope.raw
+        if len(raw) > values_max and count_values(type_.message.DESCRIPTOR, raw, values_max) > values_max:
+            raise too_many_values(_BODY, values_max)
+        return from_wire(type_.message, raw)
+    except (DecodeError, ValueError) as error:
         raise unhandled(type_, f"the body is not valid protobuf: {error}") from None
 
 

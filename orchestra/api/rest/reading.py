@@ -3,6 +3,7 @@
 from typing import Any, Final
 
 from orchestra.aio.rpc.web import Reply
+from orchestra.aio.turns import Turns
 from orchestra.api.requests.objects import revision_of, selectors
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.showing import Showing
@@ -15,6 +16,8 @@ from orchestra.store.objects import ObjectStore
 
 NOT_OLDER: Final = "NotOlderThan"
 _EXACT: Final = "Exact"
+# Encoding a larger object is a long step.
+_LARGE_BYTES: Final = 128 << 10
 
 
 def selection(call: Call) -> dict[str, Any]:
@@ -40,13 +43,17 @@ class Reading:
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
+        self._turns = Turns()
 
     async def get(self, call: Call) -> Reply:
         """Answers with the newest state of one object, which is never older than a version that is named."""
         showing, target, kind = Showing(call, self._objects.clock), call.target, call.resource.stored
         if (revision := revision_of(call.query.text("resourceVersion"))) > self._objects.store.revision:
             await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
-        return showing.one(await self._objects.get_encoded(kind, target.namespace, target.name))
+        encoded = await self._objects.get_encoded(kind, target.namespace, target.name)
+        if len(encoded) > _LARGE_BYTES:
+            await self._turns.wait()
+        return showing.one(encoded)
 
     async def list(self, call: Call) -> Reply | None:
         """Answers with a page, or without a `limit` with all objects."""

@@ -4,8 +4,9 @@ from typing import Final
 
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.requests.objects import shown_after_delete
+from orchestra.api.rest.bodies import SMALL_BYTES
 from orchestra.api.rest.calls import Call
-from orchestra.api.rest.decoding import read_tree, unsupported
+from orchestra.api.rest.decoding import check_json, read_tree, unsupported
 from orchestra.api.rest.formats import STATUS, TABLE
 from orchestra.api.rest.options import check_delete_options, delete_options, is_dry_run, write_options
 from orchestra.api.rest.reading import selection
@@ -79,6 +80,9 @@ class Writing:
             if "force" in query:
                 why = "Forbidden: may not be specified for non-apply patch"
                 raise invalid_options("PatchOptions", "force", why, "FieldValueForbidden")
+            if len(await call.body()) > SMALL_BYTES:
+                # The store reads a patch on the event loop, so one with too many values must not get there.
+                await call.decoded(check_json)
             patched = await self._objects.patch(
                 *named,
                 PATCH_TYPES[media],

@@ -1,4 +1,4 @@
-"""Decodes protobuf that Go has written, whose strings need not be UTF-8."""
+"""Decodes protobuf that Go has written, whose strings need not be UTF-8, and counts its values."""
 
 from typing import Any, TypeVar
 
@@ -29,6 +29,37 @@ def from_wire(message_type: type[M], data: bytes) -> M:
         except ValueError:
             raise error from None
     return message_type.FromString(mended)
+
+
+def count_values(descriptor: Any, data: bytes, limit: int, depth: int = 0) -> int:
+    """Counts the values of an encoded message at all levels, and stops beyond `limit`.
+
+    Two bytes can stand for a whole container, so this tells what an object costs before it is decoded.
+    Raises: ValueError if the message is malformed or too deep.
+    """
+    if depth > DEPTH_MAX:
+        raise ValueError("nested too deeply")
+    count = at = 0
+    while at < len(data) and count <= limit:
+        count += 1
+        tag, at = _number(data, at)
+        if tag & 7 != 2:
+            at = _number(data, at)[1] if tag & 7 == 0 else at + _FIXED_BYTES.get(tag & 7, 0)
+            continue
+        size, start = _number(data, at)
+        at = start + size
+        field = descriptor.fields_by_number.get(tag >> 3) if tag < 1 << 32 else None
+        if field is None or field.type in (FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES):
+            continue
+        inner = field.message_type
+        if inner is None:
+            # These are packed numbers.
+            count += size
+            continue
+        within = count_values(inner, data[start:at], limit - count + 2, depth + 1)
+        # The key and the value of a map's entry are one value together, as in JSON.
+        count += max(within - 2, 0) if inner.name.endswith("Entry") and len(inner.fields) == 2 else within
+    return count
 
 
 class _Mender:

@@ -6,6 +6,7 @@ from orchestra.objects import names
 from orchestra.objects.defaults import default_text
 from orchestra.objects.docs.extensions import DEFINITION_DOCS
 from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.syntax.tree import VALUES_MAX
 from orchestra.objects.times import format_time
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.rules import each, kind_name, present
@@ -30,6 +31,8 @@ class DefinitionStrategy(Strategy[Definition]):
 
     update_needs_version = True
     status_metadata = ()
+    # Schemas are kept as text, and cost little for each value.
+    values_max = VALUES_MAX
     unheeded = "Orchestra only stores CustomResourceDefinitions: objects of this kind cannot be created"
     columns = ("NAME", "CREATED AT")
     docs = DEFINITION_DOCS

@@ -91,7 +91,7 @@ def _default_rules(rules: v2.HPAScalingRules, **policies: int) -> None:
 
 
 def _target(metric: v2.MetricSpec, status: v2.MetricStatus) -> str:
-    """`cpu: 40%/80%`: a metric's last value and its target."""
+    """Returns a metric's last value and its target, such as `cpu: 40%/80%`."""
     field = metric.type[:1].lower() + metric.type[1:]
     if field not in ("object", "pods", "resource", "containerResource", "external"):
         return "<unknown type>"

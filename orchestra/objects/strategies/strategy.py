@@ -67,6 +67,8 @@ class Strategy(Generic[T]):
 
     # The following hold for strict writes. The metadata that a write of the status also changes:
     status_metadata: tuple[str, ...] = WRITERS_METADATA
+    # The most values that an object or a patch may have. A step of a write takes some microseconds for each.
+    values_max = 25_000
     # Whether an update of a missing object creates it, and whether an update must name a resourceVersion.
     update_creates = False
     update_needs_version = False

@@ -6,7 +6,7 @@
 import json
 from typing import Any, Final, NoReturn
 
-from orchestra.base.errors import BadRequest, TooLarge
+from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.syntax.tree import DEPTH_MAX, PROBLEMS_MAX, VALUES_MAX, TreePath
 
 _BOM: Final = b"\xef\xbb\xbf"
@@ -22,10 +22,10 @@ class _Repeating(dict[str, Any]):
     repeated: list[str]
 
 
-def load_json(data: bytes, subject: str) -> tuple[Any, list[TreePath]]:
+def load_json(data: bytes, subject: str, values_max: int = VALUES_MAX) -> tuple[Any, list[TreePath]]:
     """Returns the value of a text, and the paths of repeated keys. `subject` names the text in errors.
 
-    Raises: NotJson, and BadRequest beyond DEPTH_MAX levels or VALUES_MAX values.
+    Raises: NotJson, and BadRequest beyond DEPTH_MAX levels or `values_max` values.
     """
     repeats = False
 
@@ -46,15 +46,15 @@ def load_json(data: bytes, subject: str) -> tuple[Any, list[TreePath]]:
         raise _too_deep(subject) from None
     except ValueError as error:
         raise NotJson(f"{subject} is not JSON: {error}") from None
-    is_small = len(data) <= VALUES_MAX and data.count(b"{") + data.count(b"[") <= DEPTH_MAX
-    return value, [] if is_small and not repeats else _walk(value, subject)
+    is_small = len(data) <= values_max and data.count(b"{") + data.count(b"[") <= DEPTH_MAX
+    return value, [] if is_small and not repeats else check_tree(value, subject, values_max)
 
 
 def _no_constant(word: str) -> NoReturn:
     raise ValueError(f"{word} is not a JSON number")
 
 
-def _walk(root: Any, subject: str) -> list[TreePath]:
+def check_tree(root: Any, subject: str, values_max: int) -> list[TreePath]:
     """Checks the depth and the size of a value, and returns the paths of repeated keys."""
     repeated: list[TreePath] = []
     pending: list[tuple[Any, TreePath]] = [(root, ())] if isinstance(root, dict | list) else []
@@ -62,8 +62,8 @@ def _walk(root: Any, subject: str) -> list[TreePath]:
     for value, path in pending:
         if len(path) >= DEPTH_MAX:
             raise _too_deep(subject)
-        if (count := count + len(value)) > VALUES_MAX:
-            raise TooLarge(f"Request entity too large: {subject} has more than {VALUES_MAX} values")
+        if (count := count + len(value)) > values_max:
+            raise too_many_values(subject, values_max)
         if isinstance(value, _Repeating):
             repeated += ((*path, key) for key in value.repeated[: PROBLEMS_MAX - len(repeated)])
         children = value.items() if isinstance(value, dict) else enumerate(value)

@@ -9,8 +9,10 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from orchestra.aio.turns import Turns
 from orchestra.base.clock import Clock
-from orchestra.base.errors import Forbidden, Invalid, NotFound, invalid
+from orchestra.base.errors import Forbidden, Invalid, NotFound, invalid, too_many_values
+from orchestra.objects.codec.wire import count_values
 from orchestra.objects.kinds import Kind
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
@@ -24,6 +26,8 @@ from orchestra.store.objects.operations import Write
 
 # For this many combinations of kind, operation and subresource the chain keeps which plugins want them.
 _CHOICES_KEPT: Final = 2048
+# The steps of a caller's write take turns with other work if its object has more bytes than this.
+_LARGE_BYTES: Final = 16 << 10
 
 
 class _Chosen(NamedTuple):
@@ -48,6 +52,7 @@ class Chain:
         self._committer = committer
         self._store = store
         self._clock = clock
+        self.turns = Turns()
 
         @lru_cache(_CHOICES_KEPT)
         def chosen(kind: Kind, operation: Operation, subresource: str) -> _Chosen:
@@ -77,16 +82,34 @@ class Chain:
 
     async def _steps(self, request: Write, kv: KeyValue | None) -> Written | WriteConflict:
         plugins = self._chosen(request.kind, request.operation, request.subresource)
+        if is_large := bool(request.how.manager) and request.obj.ByteSize() > _LARGE_BYTES:
+            await self.turns.wait()
+            _check_values(request)
         request.set_defaults()
+        if is_large:
+            await self.turns.wait()
         self._managers.record(request)
         for plugin in plugins.mutating:
             await plugin.mutate(request)
         if not request.prepare(self._clock.wall_ns()):
             return Written(request.old)
+        if is_large:
+            await self.turns.wait()
         _validate(request)
         for plugin in plugins.admitting:
             await plugin.admit(request)
+        if is_large:
+            await self.turns.wait()
         return await self._committer.commit(request, kv)
+
+
+def _check_values(request: Write) -> None:
+    """Refuses a strict write that leaves an object with too many values, unless it has not grown."""
+    obj, limit = request.obj, strategy_of(request.kind).values_max
+    if not request.how.strict or (request.old is not None and obj.ByteSize() <= request.old.ByteSize()):
+        return
+    if count_values(obj.DESCRIPTOR, obj.SerializeToString(), limit) > limit:
+        raise too_many_values(f'{request.kind.singular} "{request.name}"', limit)
 
 
 def _validate(request: Write) -> None:

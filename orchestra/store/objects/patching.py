@@ -114,7 +114,7 @@ def _patched(
     how: WriteOptions,
     repeated: Sequence[str],
 ) -> ApiObject:
-    """type_: the apiVersion and the kind of `old`."""
+    """Applies a patch to `old`, whose apiVersion and kind are `type_`."""
     shown = {"apiVersion": type_[0], "kind": type_[1], **_as_patched(old, patch_type, how)}
     if patch_type == "json":
         # A JSON patch addresses the object as `get` prints it, and may address an empty spec or status.

@@ -25,6 +25,8 @@ CREATE_TRIES = 16
 WRITE_TRIES = 64
 # Conflicts before a writer begins to back off.
 WRITE_TRIES_AT_ONCE = 3
+# Patching a larger object is a long step.
+_LARGE_BYTES = 64 << 10
 
 
 class Retrier:
@@ -100,6 +102,8 @@ class Retrier:
         raise modified(kind, name)
 
     async def _once(self, kind: Kind, kv: KeyValue, attempt: Attempt) -> Written | WriteConflict:
+        if len(kv.value) > _LARGE_BYTES:
+            await self._chain.turns.wait()
         old = self._decoder.decode(kind, kv)
         request = await attempt(old)
         return Written(old) if request is None else await self._chain.write(request, kv)

@@ -1,6 +1,7 @@
 """Huge, slow and broken requests get a Status or lose their connection, and other callers notice nothing."""
 
 import asyncio
+import io
 import json
 from urllib.parse import urlsplit
 
@@ -8,9 +9,12 @@ import aiohttp
 import pytest
 
 from orchestra.api.rest.bodies import BODY_BYTES_MAX
+from orchestra.api.rest.formats import JSON, MAGIC, PROTOBUF, YAML
+from orchestra.base.varint import varint
 from orchestra.objects.kinds import CONFIG_MAP
-from orchestra.objects.syntax.tree import VALUES_MAX
+from orchestra.objects.strategies.strategy import Strategy
 from orchestra.pb import core, meta
+from orchestra.pb.rest_v1_pb2 import Unknown
 from tests.integration.access.secure_master import secure_master
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.needs import needs
@@ -62,7 +66,7 @@ async def test_both_versions_of_http_carry_rest_the_registry_and_refusals(admin)
     bodies = {
         json.dumps(large, ensure_ascii=False): (201, '"name": "a'),
         " " * (BODY_BYTES_MAX + 1): (413, "limit is"),
-        json.dumps({"data": [0] * (VALUES_MAX + 1)}): (413, "values"),
+        json.dumps({"data": dict.fromkeys(range(Strategy.values_max), "")}): (413, "25000 values"),
         "[" * 1_000_000: (400, "levels deep"),
     }
     for flag, version in (("--http2", "2"), ("--http1.1", "1.1")):
@@ -76,6 +80,24 @@ async def test_both_versions_of_http_carry_rest_the_registry_and_refusals(admin)
             assert (await curl(admin, f"{flag} -H {header} -d a {admin.url}{MAPS}"))[0] == f"{version} {code}"
         status, listed = await curl(admin, f"{flag} {admin.url}{MAPS}")
         assert json.loads(listed)["items"][0]["data"] == large["data"]
+
+
+async def test_no_form_of_request_brings_an_object_over_the_limit_of_values(admin):
+    async def status(method: str, path: str, media: str, body: bytes) -> tuple[int, bool]:
+        async with admin.http.request(method, path, data=io.BytesIO(body), headers={"Content-Type": media}) as response:
+            return response.status, "more than 25000 values" in await response.text()
+
+    def keys(start: int, count: int) -> bytes:
+        data = dict.fromkeys(range(start, start + count), "")
+        return json.dumps({"metadata": {"name": "a"}, "data": data}).encode()
+
+    spec = b"\x12\x00" * 1_000_000
+    pod = MAGIC + Unknown(raw=b"\x12" + varint(len(spec)) + spec).SerializeToString()
+    assert await status("POST", "/api/v1/namespaces/default/pods", PROTOBUF, pod) == (413, True)
+    assert await status("POST", MAPS, YAML, b"a: [" + b"0," * 26_000 + b"]") == (413, True)
+    assert await status("POST", MAPS, JSON, keys(0, 24_000)) == (201, False)
+    for patch in (keys(0, 26_000), keys(24_000, 2_000)):
+        assert await status("PATCH", f"{MAPS}/a", "application/merge-patch+json", patch) == (413, True)
 
 
 async def test_grpc_reaches_a_client_that_offers_both_versions(admin):

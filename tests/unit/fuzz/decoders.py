@@ -58,7 +58,7 @@ from tests.unit.store import samples
 
 KEY = derived_key("the same in every run", "")
 PUBLIC_KEY = public_key_of(KEY)
-CLAIMS = Claims("k", "default", "robot", "uid", ("api",), 1, 2, "pod", "uid", "node")
+CLAIMS = Claims("k", "default", "robot", "uid", ("api",), 1, 2, "pod", "uid", "node", id="1")
 TOKEN = sign(CLAIMS, KEY)
 MEMBER = single_member("m1", ("a:1",), bytes)
 MARK = SnapshotMark(0, 0, MEMBER.configuration)

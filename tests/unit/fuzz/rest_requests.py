@@ -39,7 +39,7 @@ def rest_heads(data: bytes) -> None:
 def rest_bodies(data: bytes) -> None:
     for media in (formats.JSON, formats.YAML, formats.PROTOBUF):
         try:
-            obj, _ = decode_object(media, data, _TYPE)
+            obj, _ = decode_object(media, data, _TYPE, values_max=40)
         except BadRequest as error:
             failure(error).SerializeToString()
         else:
