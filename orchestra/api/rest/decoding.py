@@ -36,7 +36,8 @@ def read_tree(media: str, body: bytes, values_max: int) -> tuple[Any, list[str]]
 
 def check_json(media: str, body: bytes, values_max: int) -> None:
     """Raises BadRequest for a patch that is no JSON, or is beyond the limits."""
-    load_json(body, "the patch", values_max)
+    # A JSON patch may have 10,000 operations, and each is four values.
+    load_json(body, "the patch", max(values_max, 50_000) if "json-patch" in media else values_max)
 
 
 def _parsed(media: str, body: bytes, values_max: int) -> tuple[Any, list[TreePath]]:

@@ -13,7 +13,7 @@ from orchestra.aio.turns import Turns
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Forbidden, Invalid, NotFound, invalid, too_many_values
 from orchestra.objects.codec.wire import count_values
-from orchestra.objects.kinds import Kind
+from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
@@ -104,11 +104,13 @@ class Chain:
 
 
 def _check_values(request: Write) -> None:
-    """Refuses a strict write that leaves an object with too many values, unless it has not grown."""
-    obj, limit = request.obj, strategy_of(request.kind).values_max
-    if not request.how.strict or (request.old is not None and obj.ByteSize() <= request.old.ByteSize()):
-        return
-    if count_values(obj.DESCRIPTOR, obj.SerializeToString(), limit) > limit:
+    """Refuses a strict write that takes an object over the limit of values. gRPC has no such limit."""
+    limit = strategy_of(request.kind).values_max
+
+    def is_over(obj: ApiObject) -> bool:
+        return obj is not None and count_values(obj.DESCRIPTOR, obj.SerializeToString(), limit) > limit
+
+    if request.how.strict and is_over(request.obj) and not is_over(request.old):
         raise too_many_values(f'{request.kind.singular} "{request.name}"', limit)
 
 
