@@ -28,16 +28,26 @@ _CHANGEABLE: Final = ("metadata", "series")
 
 
 class EventsView(View):
-    """An event that was written through this view only ever gets a longer series."""
+    """An event that was written through this view only ever gets a longer series.
+
+    The schema requires an eventTime, which events of the older form lack. Kubernetes serves null, and its
+    Python client then refuses the whole list. So they show when they first occurred, which is not stored.
+    """
 
     message = events.Event
     docs = EVENT_DOCS
 
     def from_stored(self, obj: core.Event) -> events.Event:
-        return events.Event(**_renamed(obj, _SERVED))
+        served = events.Event(**_renamed(obj, _SERVED))
+        if is_unset(obj.eventTime) and _is_older(obj) and (seconds := _first_seen(obj)):
+            served.eventTime.seconds = seconds
+        return served
 
     def to_stored(self, obj: events.Event) -> core.Event:
-        return core.Event(**_renamed(obj, _STORED))
+        stored = core.Event(**_renamed(obj, _STORED))
+        if _is_older(stored) and (obj.eventTime.seconds, obj.eventTime.nanos) == (_first_seen(stored), 0):
+            stored.ClearField("eventTime")
+        return stored
 
     def stored_selector(self, text: str) -> str:
         requirements = []
@@ -63,6 +73,15 @@ class EventsView(View):
                         _SERVED[field] if field == "reportingComponent" else field, getattr(new, field)
                     )
         return found.violations
+
+
+def _is_older(event: core.Event) -> bool:
+    """Whether the event lacks what each one with an eventTime of its own must have."""
+    return not (event.action and event.reportingInstance)
+
+
+def _first_seen(event: core.Event) -> int:
+    return event.firstTimestamp.seconds or event.metadata.creationTimestamp.seconds
 
 
 def _renamed(obj: Any, renames: Mapping[str, str]) -> dict[str, Any]:

@@ -238,6 +238,18 @@ def test_an_event_is_the_same_in_both_groups():
         EVENTS.stored_selector("involvedObject.name=web")
 
 
+def test_an_older_event_shows_an_event_time_that_is_not_stored():
+    created = {"creationTimestamp": {"seconds": 9}}
+    for stored, seconds in (
+        (core.Event(metadata=created, firstTimestamp={"seconds": 5}), 5),
+        (core.Event(metadata=created), 9),
+        (core.Event(metadata=created, action="Pull"), 9),
+        (core.Event(metadata=created, eventTime={"seconds": 9}, action="Pull", reportingInstance="n1"), 9),
+    ):
+        served = EVENTS.from_stored(stored)
+        assert (served.eventTime.seconds, EVENTS.to_stored(served)) == (seconds, stored)
+
+
 def test_an_event_of_the_newer_group_is_complete_and_only_grows_a_series():
     def paths(new, old):
         return [violation.path for violation in EVENTS.view.violations(new, old)]
