@@ -32,6 +32,7 @@ DEBIAN = {
     "etcd": {"etcd": "etcd-server", "etcdctl": "etcd-client"},
     "network": {"ip": "iproute2", "nft": "nftables", "iptables": "iptables"},
     "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
+    "terminal": {"tmux": "tmux"},
     "systemd": {"systemd-analyze": "systemd"},
     "http": {"nginx": "nginx-light", "wrk": "wrk"},
     "images": {
@@ -81,6 +82,7 @@ GO_PROGRAMS = {
     "grpcurl": (_JUDGES, "github.com/fullstorydev/grpcurl/cmd/grpcurl"),
     "oci-conformance": (_JUDGES, "github.com/opencontainers/distribution-spec/conformance"),
     "s3": (_JUDGES, "./s3"),
+    "elector": (_JUDGES / "elector", "."),
     "etcd-benchmark": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/v3/tools/benchmark"),
     "etcd-3.6": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/server/v3"),
     "rest-load": (ROOT / "scripts/benchmarks/rest_load", "."),
@@ -90,6 +92,10 @@ GO_PROGRAMS = {
 PINNED = {
     "kubectl": "kubernetes-client ==1.34.3",
     "kube-apiserver": "kubernetes-server ==1.34.3",
+    "helm": "kubernetes-helm ==4.2.0",
+    "k9s": "k9s ==0.50.18",
+    # Debian builds its own without the discovery of Kubernetes.
+    "prometheus": "prometheus ==2.34.0",
 }
 NAMES = [*DEBIAN, *GO_PROGRAMS, *PINNED, "grpc-js", "conformance-suite"]
 _FOR_BENCHMARKS = ("http", "etcd-benchmark", "etcd-3.6", "rest-load")
@@ -269,7 +275,7 @@ def _go_program(name: str) -> None:
         _provide("go")
         _say(f"building {name} (once)")
         # Nobody debugs or times a judge, so its build saves that work. A benchmark's program is optimized.
-        compiler = _UNOPTIMIZED if module == _JUDGES else "-dwarf=false"
+        compiler = _UNOPTIMIZED if module.is_relative_to(_JUDGES) else "-dwarf=false"
         _go(
             module,
             "build",
