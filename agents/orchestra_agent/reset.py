@@ -15,6 +15,7 @@ from orchestra_agent.network.layout import Names
 from orchestra_agent.node.data_dir import locked
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner import process_tags, syscalls
+from orchestra_agent.volumes import node_logs
 from orchestra_agent.volumes.directory import remove_others
 from orchestra_agent.volumes.removal import mounts_below, remove_tree
 
@@ -65,7 +66,7 @@ def plan_reset(data_dir: Path) -> list[str]:
     return steps
 
 
-async def reset(data_dir: Path, say: Callable[[str], None]) -> None:
+async def reset(data_dir: Path, say: Callable[[str], None], node_log_dir: Path | None = None) -> None:
     """Prints each step and carries it out. Raises: OrchestraError when an agent runs there."""
     if not (data_dir / _FILES[0]).exists() and not (data_dir / _FILES[1]).exists():
         say(f"{data_dir}: no agent has used this directory, nothing to do")
@@ -78,6 +79,8 @@ async def reset(data_dir: Path, say: Callable[[str], None]) -> None:
             is_data = Path(left).name == VOLUMES_FOLDER
             why = "has the data of persistent volumes" if is_data else "was not created by the agent"
             say(f"{left} {why}, and is kept")
+        if node_log_dir is not None:
+            node_logs.remove_if_empty(node_log_dir)
 
 
 def _remove(data_dir: Path) -> Sequence[str]:

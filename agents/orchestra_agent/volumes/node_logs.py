@@ -33,6 +33,13 @@ def prepare(node_logs: Path) -> None:
         log.warning("cannot make the folder for log shippers", folder=node_logs, why=error)
 
 
+def remove_if_empty(node_logs: Path) -> None:
+    """Removes the folders of `prepare`, unless another program has logs in them."""
+    for name in (_CONTAINERS, _PODS):
+        with contextlib.suppress(OSError):
+            (node_logs / name).rmdir()
+
+
 def publish(link: Path, node_logs: Path, pod: core.Pod) -> None:
     """Makes `link` lead to a new folder for the pod's logs. If that fails, they stay in its directory."""
     if os.path.lexists(link):

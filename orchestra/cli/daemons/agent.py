@@ -48,7 +48,7 @@ def process(session: Session) -> int:
 
         options = sources.read().options
         logging.configure(options.v + 1)
-        asyncio.run(reset(_data_dir(options), session.say))
+        asyncio.run(reset(_data_dir(options), session.say, _node_log_dir(options)))
         return 0
     config = Configuration(sources, settings_of, RELOADABLE)
     options = config.options
