@@ -107,12 +107,19 @@ async def test_kubectl_outlives_each_master_and_a_frozen_one(kubectl):
                 await stranger.whoami()
 
         tls = ssl.create_default_context(cadata=(await client.authorities()).decode())
+        token = load_profile(path).token
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
         writer.write(
-            f"GET /api/v1/pods?watch=1 HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {load_profile(path).token}\r\n\r\n".encode()
+            f"GET /api/v1/pods?watch=1 HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {token}\r\n\r\n".encode()
         )
         assert b"200" in await reader.readline()
-        frozen = next(iter(cluster.masters.values())).pid
+        # The forwarder has taken the master that answered first.
+        authorities, watched = await client.authorities(), []
+        for name, address in cluster.servers.items():
+            direct = Kubectl(kubectl.folder / name, address, authorities, token)
+            if "apiserver_longrunning_requests 1" in await direct.good("get --raw /metrics"):
+                watched.append(cluster.masters[name].pid)
+        (frozen,) = watched
         os.kill(frozen, signal.SIGSTOP)
         try:
             await asyncio.wait_for(reader.read(), DEADLINE_SECONDS)
