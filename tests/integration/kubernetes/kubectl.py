@@ -39,8 +39,7 @@ class Kubectl:
         }
         self.kubeconfig.write_text(json.dumps(settings))
         kept = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
-        # A short command spends much of its time on collecting garbage.
-        self.environment = {**kept, "HOME": str(folder), "KUBECONFIG": str(self.kubeconfig), "GOGC": "800"}
+        self.environment = {**kept, "HOME": str(folder), "KUBECONFIG": str(self.kubeconfig)}
 
     @classmethod
     async def of_new_user(
@@ -55,6 +54,8 @@ class Kubectl:
         authorities = (self.folder / "ca.crt").read_bytes()
         made = Kubectl(folder, self.url.removeprefix("https://"), authorities, self.token)
         made.environment["KUBECACHEDIR"] = str(self.folder / ".kube/cache")
+        # A short command spends much of its time on collecting garbage and on idle threads.
+        made.environment |= {"GOGC": "800", "GOMAXPROCS": "1"}
         return made
 
     async def run(self, line: str, stdin: str = "", program: str = "kubectl", **variables: str) -> Said:

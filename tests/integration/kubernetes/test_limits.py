@@ -84,7 +84,9 @@ async def test_both_versions_of_http_carry_rest_the_registry_and_refusals(admin)
 
 async def test_no_form_of_request_brings_an_object_over_the_limit_of_values(admin):
     async def status(method: str, path: str, media: str, body: bytes) -> tuple[int, bool]:
-        async with admin.http.request(method, path, data=io.BytesIO(body), headers={"Content-Type": media}) as response:
+        async with admin.http.request(
+            method, path, data=io.BytesIO(body), headers={"Content-Type": media}
+        ) as response:
             return response.status, "more than 25000 values" in await response.text()
 
     def keys(start: int, count: int) -> bytes:
