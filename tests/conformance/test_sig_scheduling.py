@@ -81,7 +81,7 @@ async def test_priority_class_endpoints(place: Place) -> None:
     assert (await every_verb(place, manifest, describe)).description == "updated"
     (made,) = await place.create_all(*copies(place, manifest, 1))
     name = made.metadata.name
-    with pytest.raises(Invalid, match="value: Invalid value: 101: field is immutable"):
+    with pytest.raises(Invalid, match="value: Forbidden: field is immutable"):
         await place.patch(PRIORITY_CLASS, name, {"value": 101})
     assert (await place.create(pod("p", priorityClassName=name))).spec.priority == 100
     await place.delete(PRIORITY_CLASS, name)
