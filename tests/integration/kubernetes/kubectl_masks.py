@@ -5,8 +5,9 @@ import re
 # Kubernetes makes random names and hashes of these characters.
 _RANDOM = "[bcdfghjklmnpqrstvwxz2456789]"
 
-# What differs between any two clusters.
+# What differs between any two clusters. The patterns apply in this order.
 _OF_A_CLUSTER = {
+    r"\S*/(LIVE|MERGED|kubectl-edit)-\d+": r"\1",
     r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}": "UID",
     r"\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)": "TIME",
     r"\w{3}, \d\d \w{3} \d{4} [\d:]{8} [+-]\d{4}": "TIME",
@@ -19,7 +20,6 @@ _OF_A_CLUSTER = {
     rf"(?<=[-=]){_RANDOM}{{8,10}}\b": "HASH",
     rf"(?<=-){_RANDOM}{{5}}\b": "RANDOM",
     r"(Container ID: +)\w+://\S+": r"\1CONTAINER",
-    r"(/tmp/)?(LIVE|MERGED|kubectl-edit)-\d+": r"\2",
     r"\d{4}-\d\d-\d\d [\d:.]+ [+-]\d{4}": "TIME",
     # The widths of columns follow from the above.
     r"(?<=\S)  +": "  ",
