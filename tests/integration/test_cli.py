@@ -148,7 +148,7 @@ async def test_describe_and_events(shell: Shell) -> None:
     event.firstTimestamp.seconds = event.lastTimestamp.seconds = then
     await shell.master.client.create(event)
     text = await shell.good("describe pod web-1")
-    assert "Name:         web-1\n" in text
+    assert text.split()[:2] == ["Name:", "web-1"]
     assert "  Warning  Odd" in text
     assert "Odd" not in await shell.good("describe pod/web-1 --show-events=false")
     assert await shell.good("describe pod web") == text

@@ -7,19 +7,24 @@ import json
 from collections.abc import Iterable
 from typing import Any, Final
 
-from orchestra.objects.codec import decode, to_json
+from orchestra.objects.codec import decode, served_json
 from orchestra.objects.kinds import ApiObject
 from orchestra.pb import apps, core, meta
 
 # On a revision, this label holds the hash that its name ends with. On a pod, it says which revision the pod
 # was made from.
 REVISION_LABEL: Final = "controller-revision-hash"
+_ESCAPED_BY_GO: Final = {code: f"\\u{code:04x}" for code in map(ord, "<>&\u2028\u2029")}
 
 
 def data_of(template: core.PodTemplateSpec) -> meta.RawExtension:
-    """The data of the revision that holds a template."""
-    patch = {"spec": {"template": {"$patch": "replace", **to_json(template, fill_required=False)}}}
-    return meta.RawExtension(raw=json.dumps(patch, sort_keys=True, separators=(",", ":")).encode())
+    """Returns the data of the revision that holds a template.
+
+    It has the very bytes that Go would write, because kubectl finds a workload's revision by comparing them.
+    """
+    patch = {"spec": {"template": {"$patch": "replace", **served_json(template)}}}
+    text = json.dumps(patch, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+    return meta.RawExtension(raw=text.translate(_ESCAPED_BY_GO).encode())
 
 
 def patch_in(revision: apps.ControllerRevision) -> dict[str, Any] | None:
