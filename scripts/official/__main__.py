@@ -25,28 +25,36 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--focus", default="", metavar="REGEX", help="run only the specs whose names match")
     parser.add_argument("--skip", default="", metavar="REGEX", help="leave out the specs whose names match")
     parser.add_argument("--procs", type=int, default=12, help="specs at a time (default: %(default)s)")
+    parser.add_argument(
+        "--minutes",
+        type=float,
+        default=25,
+        help="for the parallel specs, and again for the serial ones (default: 25)",
+    )
     parser.add_argument("--masters", type=int, default=1, choices=(1, 3, 5), help="(default: %(default)s)")
     parser.add_argument("--logs", type=Path, help="the folder for logs and reports (default: a new one)")
     parser.add_argument("command", nargs="*", help="after --: runs beside the cluster in place of the suite")
     return parser.parse_args()
 
 
-def _run_suite(options: argparse.Namespace, logs: Path) -> list[results.Spec]:
-    report = logs / "suite.json"
+def _run_part(
+    name: str, labels: str, procs: int, options: argparse.Namespace, logs: Path
+) -> list[results.Spec]:
+    report = logs / f"{name}.json"
     report.unlink(missing_ok=True)
     chosen = [f"--{flag}={text}" for flag, text in (("focus", options.focus), ("skip", options.skip)) if text]
     ginkgo = [
         SUITE / "ginkgo",
         "--no-color",
-        "--timeout=6h",
+        f"--timeout={options.minutes}m",
         f"--json-report={report.name}",
         f"--output-dir={logs}",
     ]
-    with (logs / "suite.log").open("wb") as log:
+    with (logs / f"{name}.log").open("wb") as log:
         command = [
             *ginkgo,
-            f"--procs={options.procs}",
-            "--label-filter=Conformance",
+            f"--procs={procs}",
+            f"--label-filter=Conformance && {labels}",
             *chosen,
             SUITE / "e2e.test",
         ]
@@ -62,8 +70,9 @@ def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
         if options.command:
             return subprocess.run(options.command, check=False).returncode
         print(f"conformance: the cluster is up, and the suite runs; its output is in {logs}", flush=True)
-        # Ginkgo runs the specs that need the cluster to themselves at the end, one by one.
-        specs = _run_suite(options, logs)
+        # Some specs wait for ever for what a cluster lacks, and must not keep the serial ones from running.
+        specs = _run_part("parallel", "!Serial", options.procs, options, logs)
+        specs += _run_part("serial", "Serial", 1, options, logs)
     shutil.rmtree(logs / "failed", ignore_errors=True)
     for spec in (each for each in specs if each.failure):
         (logs / "failed").mkdir(exist_ok=True)

@@ -25,7 +25,9 @@ class Spec(NamedTuple):
 
 def read(report: Path) -> Iterator[Spec]:
     """Yields the specs of a report. One that has skipped itself has not passed, nor has a failed set-up."""
-    for spec in json.loads(report.read_text())[0]["SpecReports"] or ():
+    (suite,) = json.loads(report.read_text())
+    left = suite["PreRunStats"]["SpecsThatWillRun"]
+    for spec in suite["SpecReports"] or ():
         failure, state = spec.get("Failure", {}).get("Message", ""), spec["State"]
         is_spec, was_chosen = spec["LeafNodeType"] == "It", state != "skipped" or failure
         if was_chosen and (is_spec or state != "passed"):
@@ -33,7 +35,9 @@ def read(report: Path) -> Iterator[Spec]:
                 [*(spec["ContainerHierarchyTexts"] or ()), spec["LeafNodeText"] or spec["LeafNodeType"]]
             )
             why = "" if state == "passed" else failure or state
+            left -= is_spec
             yield Spec(name, spec["RunTime"] / 1e9, why, spec.get("CapturedGinkgoWriterOutput", ""))
+    yield from [Spec("a spec that was not begun", 0, "the suite has ended early", "")] * left
 
 
 def summary(specs: Sequence[Spec]) -> str:
