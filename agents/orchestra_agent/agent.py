@@ -340,7 +340,8 @@ class Agent:
     async def _serve_metrics(self) -> None:
         from orchestra_agent.node.metrics import serve
 
-        await serve(self._settings.name, self._settings.metrics_listen, self._pod_meter, self._registry)
+        settings = self._settings
+        await serve(settings.name, settings.metrics_listen, self._pod_meter.runtime, self._registry)
 
     async def _handle_exits(self) -> None:
         async for exit_ in self._runtime.exits():

@@ -66,7 +66,7 @@ class PodMeter:
     """Measures on request. Simultaneous requests share one measurement."""
 
     def __init__(self, runtime: Runtime, clock: Clock) -> None:
-        self._runtime = runtime
+        self.runtime = runtime
         self._clock = clock
         self._last = Reading()
         self._lock = asyncio.Lock()
@@ -75,7 +75,7 @@ class PodMeter:
 
     async def read(self) -> Reading:
         """Reads the totals. Raises: RuntimeFailure."""
-        return Reading(self._clock.monotonic_ns(), await self._runtime.stats())
+        return Reading(self._clock.monotonic_ns(), await self.runtime.stats())
 
     async def measure(self) -> list[metrics.PodUsage]:
         """Usage since the last measurement, or over the next second if that is old. Raises:
@@ -108,7 +108,7 @@ class PodMeter:
             if order.detail == metrics.EXPOSITION:
                 from orchestra_agent.node.metrics import agent_metrics
 
-                report.exposition = (await agent_metrics(node.settings.name, self, pods)).text()
+                report.exposition = (await agent_metrics(node.settings.name, self.runtime, pods)).text()
             elif order.detail != metrics.RATES:
                 from orchestra_agent.node.counters import counters_of
 

@@ -8,17 +8,17 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra_agent.life.states import Phase
 from orchestra_agent.node import facts
-from orchestra_agent.node.metering import PodMeter
 from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.runtime.contract import Runtime
 
 _CPU = "Cumulative cpu time consumed in seconds."
 _MEMORY = "Current working set in bytes."
 
 
-async def agent_metrics(name: str, meter: PodMeter, registry: PodRegistry) -> Metrics:
+async def agent_metrics(name: str, runtime: Runtime, registry: PodRegistry) -> Metrics:
     """Collects them. Raises: RuntimeFailure."""
     metrics = Metrics()
-    usage = (await meter.read()).usage
+    usage = await runtime.stats()
     states: Counter[str] = Counter()
     for worker in registry:
         pod = {"namespace": worker.pod.metadata.namespace, "pod": worker.pod.metadata.name}
@@ -52,8 +52,8 @@ async def agent_metrics(name: str, meter: PodMeter, registry: PodRegistry) -> Me
     return metrics
 
 
-async def serve(node: str, listen: str, meter: PodMeter, registry: PodRegistry) -> None:
+async def serve(node: str, listen: str, runtime: Runtime, registry: PodRegistry) -> None:
     """Serves /metrics at HOST:PORT. Endless."""
-    async with serve_metrics(listen, lambda: agent_metrics(node, meter, registry)) as port:
+    async with serve_metrics(listen, lambda: agent_metrics(node, runtime, registry)) as port:
         get_logger("agent").info("serving metrics", listen=listen, port=port)
         await asyncio.Event().wait()
