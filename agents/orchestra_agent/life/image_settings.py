@@ -46,7 +46,9 @@ def with_image_command(container: core.Container, config: ImageConfig, words: li
 
     A command replaces the image's Entrypoint and Cmd. Args alone replace only its Cmd.
     """
-    return words if container.command else [*config.entrypoint, *(words or config.cmd)]
+    # `ENTRYPOINT [""]` takes back the Entrypoint of a base image.
+    entrypoint = () if list(config.entrypoint) == [""] else config.entrypoint
+    return words if container.command else [*entrypoint, *(words or config.cmd)]
 
 
 def stop_signal(container: core.Container, config: ImageConfig) -> int:

@@ -1,7 +1,8 @@
 """Merges the securityContexts of a pod and a container into what the runtime needs.
 
-The container's fields override the pod's. The defaults are those of container engines: no new privileges, a
-bounded set of capabilities, and a seccomp filter.
+The container's fields override the pod's. With an image the defaults are those of Kubernetes with containerd.
+A container on the node's own files has stricter ones: the node's set-uid programs do not work for it, it
+cannot make devices, and it has a seccomp filter.
 """
 
 from collections.abc import Iterable
@@ -15,7 +16,7 @@ from orchestra_agent.runtime.contract import Security
 RUNTIME_DEFAULT, UNCONFINED = "default", ""
 
 ALL_CAPABILITIES = (1 << len(CAPABILITIES)) - 1
-# Docker's default set without MKNOD: a container that makes a device could read the node's disks.
+# containerd's default set without MKNOD, which only images get.
 _DEFAULT = (
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "NET_RAW",
     "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
@@ -41,18 +42,25 @@ def capability_mask(names: Iterable[str]) -> int:
 
 
 DEFAULT_CAPABILITIES = capability_mask(_DEFAULT)
+IMAGE_CAPABILITIES = capability_mask((*_DEFAULT, "MKNOD"))
 
 
-def security_of(pod: core.Pod, container: core.Container, agent_user: int, image_user: str = "") -> Security:
+def security_of(
+    pod: core.Pod, container: core.Container, agent_user: int, image_user: str = "", *, of_image: bool = False
+) -> Security:
     """The container's security. Raises: SecurityFailure.
 
     agent_user: the user id that it has by default. image_user: USER of its image, which takes root.
+    of_image: whether its root is the image's, and not the node's files.
     """
     own, shared = container.securityContext, pod.spec.securityContext
     user = _either(own, shared, "runAsUser")
     group = _either(own, shared, "runAsGroup")
     image_user = "" if agent_user or user is not None else image_user
     name = image_user.partition(":")[0]
+    if of_image and not agent_user and user is None:
+        # The kubelet drops the GROUP of USER:GROUP, and has root's groups looked up like those of any user.
+        image_user = name or "0"
     default = int(name[:32]) if name.isdecimal() else agent_user
     if _either(own, shared, "runAsNonRoot") and not (default if user is None else user):
         where = f'(pod: "{pod.metadata.name}", container: {container.name})'
@@ -72,30 +80,39 @@ def security_of(pod: core.Pod, container: core.Container, agent_user: int, image
     groups = [*shared.supplementalGroups]
     if shared.HasField("fsGroup"):
         groups.append(shared.fsGroup)
-    wanted = own.capabilities
-    added = capability_mask(wanted.add)
-    dropped = capability_mask(wanted.drop)
-    # "drop ALL, add X" means X alone.
-    if "ALL" in (name.upper() for name in wanted.drop):
-        capabilities = added
-    else:
-        capabilities = (DEFAULT_CAPABILITIES | added) & ~dropped
+    escalates = own.allowPrivilegeEscalation if own.HasField("allowPrivilegeEscalation") else of_image
     privileged = own.privileged
     return Security(
         user=user,
         group=group,
         groups=tuple(sorted(set(groups))),
         named_groups=shared.supplementalGroupsPolicy != "Strict",
-        capabilities=ALL_CAPABILITIES if privileged else capabilities,
+        capabilities=ALL_CAPABILITIES if privileged else _capabilities(own.capabilities, of_image),
         privileged=privileged,
-        new_privileges=privileged or own.allowPrivilegeEscalation,
+        new_privileges=privileged or escalates,
         read_only=own.readOnlyRootFilesystem,
         unmasked=privileged or own.procMount == "Unmasked",
-        seccomp=UNCONFINED if privileged else _seccomp(own, shared),
+        seccomp=UNCONFINED
+        if privileged
+        else _seccomp(own, shared, UNCONFINED if of_image else RUNTIME_DEFAULT),
         devices=_devices(pod, container),
         image_user=image_user,
         confined=is_confined(pod),
+        of_image=of_image,
     )
+
+
+def _capabilities(wanted: core.Capabilities, of_image: bool) -> int:
+    """Applies `add` and `drop` to the default set. Raises: SecurityFailure."""
+    add, drop = ([capability(name) for name in names] for names in (wanted.add, wanted.drop))
+    if not of_image:
+        added, dropped = capability_mask(wanted.add), capability_mask(wanted.drop)
+        # "drop ALL, add X" means X alone.
+        return added if "ALL" in drop else (DEFAULT_CAPABILITIES | added) & ~dropped
+    kept = 0 if "ALL" in drop else ALL_CAPABILITIES if "ALL" in add else IMAGE_CAPABILITIES
+    # runc passes over a name that it does not know. The API has warned of it.
+    added, dropped = (capability_mask(set(names) & set(CAPABILITIES)) for names in (add, drop))
+    return (kept | added) & ~dropped
 
 
 def _either(own: core.SecurityContext, shared: core.PodSecurityContext, name: str) -> int | None:
@@ -107,13 +124,13 @@ def _either(own: core.SecurityContext, shared: core.PodSecurityContext, name: st
     return None
 
 
-def _seccomp(own: core.SecurityContext, shared: core.PodSecurityContext) -> str:
-    """`default`, "" for no filter, or the path of a profile in the data directory."""
+def _seccomp(own: core.SecurityContext, shared: core.PodSecurityContext, unset: str) -> str:
+    """`default`, "" for no filter, or the path of a profile in the data directory; else `unset`."""
     profile = own.seccompProfile if own.HasField("seccompProfile") else shared.seccompProfile
     if profile.type == "Unconfined":
         return UNCONFINED
     if profile.type != "Localhost":
-        return RUNTIME_DEFAULT
+        return RUNTIME_DEFAULT if profile.type else unset
     name = profile.localhostProfile
     if not name or name.startswith("/") or ".." in name.split("/"):
         raise SecurityFailure(f'localhostProfile "{name}" is not a path below the agent\'s seccomp folder')

@@ -87,7 +87,8 @@ def container_spec(
     mounted = context.isolation == "namespaces"
     image = context.images.image
     config = image.config if image is not None else ImageConfig()
-    security = security_of(pod, container, os.geteuid(), config.user)
+    root = _root(pod, context.images)
+    security = security_of(pod, container, os.geteuid(), config.user, of_image=root.base == "image")
     check_node_has(security, context.settings.data_dir)
     node = _with_base_variables(context, security)
     plain = environment_of(pod, container, node, ports, {}, context.origins)
@@ -135,7 +136,7 @@ def container_spec(
         tty=container.tty,
         target=target,
         security=security,
-        root=_root(pod, context.images),
+        root=root,
     )
 
 

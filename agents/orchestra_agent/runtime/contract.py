@@ -67,6 +67,8 @@ class Security:
     image_user: str = ""
     # Whether the pod's namespace enforces a level of Pod Security.
     confined: bool = False
+    # Whether the root is an image's. The process then has its capabilities until exec, as under runc.
+    of_image: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -291,7 +293,10 @@ class Runtime(Protocol):
         ...
 
     async def signal(self, container: str, number: int) -> None:
-        """Signals the main process. Does nothing if that has ended."""
+        """Sends the main process its stop signal. Does nothing if that has ended.
+
+        A program without a handler ends of it, also as PID 1, once no other process needs the grace period.
+        """
         ...
 
     async def kill(self, container: str) -> None:

@@ -142,11 +142,12 @@ def _security(spec: core.PodSpec, container: core.Container, path: str) -> Itera
     if no_root and context.HasField("runAsUser") and context.runAsUser == 0:
         message = "the container may not run as root, and runAsUser is 0: it cannot start"
         yield Violation(f"{path}.securityContext", message)
+    effect = "it has no effect" if container.image else "the container cannot start"
     for which, wanted in (("add", own.capabilities.add), ("drop", own.capabilities.drop)):
         for index, name in enumerate(wanted):
             if capability(name) not in (*CAPABILITIES, "ALL"):
                 item_path = f"{path}.securityContext.capabilities.{which}[{index}]"
-                yield Violation(item_path, f'unknown capability "{name}": the container cannot start')
+                yield Violation(item_path, f'unknown capability "{name}": {effect}')
     for index, mount in enumerate(container.volumeMounts):
         if mount.mountPropagation == "Bidirectional":
             message = (

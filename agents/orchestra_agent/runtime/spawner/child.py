@@ -23,6 +23,7 @@ from orchestra_agent.runtime.spawner import (
     rootfs,
     syscalls,
 )
+from orchestra_agent.runtime.spawner import stdio as streams
 from orchestra_agent.runtime.spawner.descriptors import close_others
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
@@ -50,18 +51,6 @@ def _reset_signals() -> None:
     _signal.pthread_sigmask(_signal.SIG_SETMASK, ())
 
 
-def _set_stdio(stdin: int, stdout: int, stderr: int) -> None:
-    os.dup2(stdin if stdin >= 0 else os.open("/dev/null", os.O_RDONLY), 0)
-    os.dup2(stdout, 1)
-    os.dup2(stderr, 2)
-    if stdin >= 0 and os.isatty(0):
-        import fcntl
-        import termios
-
-        # A controlling terminal turns Ctrl-C into SIGINT, and its end into SIGHUP.
-        fcntl.ioctl(0, termios.TIOCSCTTY, 0)
-
-
 def _use_own_null() -> None:
     """Replaces the node's /dev/null as stdin: through /proc/self/fd, root could change its mode."""
     try:
@@ -85,6 +74,19 @@ def _raise_open_files_limit() -> None:
     with contextlib.suppress(ValueError, OSError):
         hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def _enter_directory(directory: str, *, may_be_denied: bool) -> bool:
+    """Makes a directory the working directory, and returns whether that was done. Raises: OSError."""
+    try:
+        os.chdir(directory)
+        # Fails for a directory outside of the root, such as /proc/1/cwd.
+        os.getcwd()
+    except OSError as error:
+        if may_be_denied and error.errno == errno.EACCES:
+            return False
+        raise OSError(error.errno, f"{directory}: {error.strerror}") from None
+    return True
 
 
 def begin(node: NodeRootfs | None, security: Mapping[str, Any] | None) -> None:
@@ -123,7 +125,7 @@ def run(
         own_root = node if enter < 0 and pod is not None else None
         begin(own_root, request.get("security"))
         process_tags.set_tag(tag)
-        _set_stdio(*stdio)
+        streams.use(*stdio)
         stage = "namespaces"
         for fd, kind in namespaces:
             syscalls.setns(fd, kind)
@@ -141,6 +143,9 @@ def run(
             syscalls.setns(enter, syscalls.CLONE_NEWNS)
         elif own_root is not None:
             rootfs.enter(own_root, volumes)
+        if request.get("own_terminal"):
+            stage = "terminal"
+            streams.use_own_terminal()
         # Through /proc/self/fd, an image's working directory or program could lead to the host's files.
         close_others(status)
         if pod is not None and stdio[0] < 0:
@@ -153,22 +158,22 @@ def run(
             security = request.get("security") or {}
             make_working_directory(directory, security.get("user"), security.get("group"))
             rootfs.make_read_only(own_root, request)
-        try:
-            os.chdir(directory)
-            # Fails for a directory outside of the root, such as /proc/1/cwd.
-            os.getcwd()
-        except OSError as error:
-            raise OSError(error.errno, f"{directory}: {error.strerror}") from None
+        # On NFS, root may be denied a directory that the container's user can enter.
+        is_entered = _enter_directory(directory, may_be_denied=True)
         _raise_open_files_limit()
         if request.get("security"):
             stage = "security context"
             privilege.restrict(request["security"], request["filter"])
             # prctl(2): a change of user clears it.
             syscalls.set_parent_death_signal(signal.SIGKILL)
+        if not is_entered:
+            stage = "working directory"
+            _enter_directory(directory, may_be_denied=False)
         stage = "exec"
         argv: list[str] = request["argv"]
         environment: dict[str, str] = request["env"]
-        if "HOME" not in environment:
+        # runc also replaces an empty one.
+        if "HOME" not in environment or (not environment["HOME"] and request.get("base") == "image"):
             environment["HOME"] = privilege.home_of(os.geteuid())
         exec_program(argv, environment)
     except BaseException as error:  # noqa: BLE001 - the spawner reports every failure to the agent

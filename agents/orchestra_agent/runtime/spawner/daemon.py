@@ -107,9 +107,7 @@ class Spawner(state.Serializable):
             self._forker.close_sandbox(sandbox)
         self._sandboxes.clear()
         self._death_notice.hang_up()
-        self._forker.preforked.end()
-        self._forker.pid_namespaces.close()
-        self._forker.cgroups.remove("", wait=True)
+        self._forker.close()
         # Reaps what was just killed. init reaps the rest.
         give_up = time.monotonic() + _REAP_S
         with contextlib.suppress(ChildProcessError):
@@ -268,8 +266,7 @@ class Spawner(state.Serializable):
     def _do_signal(self, request: dict[str, Any]) -> dict[str, Any]:
         process = self._supervisor.processes[request["container"]]
         if process.wait_status is None:
-            os.kill(process.pid, request["signal"])
-            process.signalled, process.stop_signal = True, request["signal"]
+            self._supervisor.stop(process, request["signal"])
         return {"ok": True}
 
     def _do_kill(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -360,7 +357,10 @@ class Spawner(state.Serializable):
         Raises: OSError, TypeError.
         """
         self._forker.undo_preparation()
-        reexec.reexec(request["program"], state.pack(self), self._own_fds | self._agent.descriptors())
+        try:
+            reexec.reexec(request["program"], state.pack(self), self._own_fds | self._agent.descriptors())
+        finally:
+            self._supervisor.guard_containers()
 
     def _do_shutdown(self, request: dict[str, Any]) -> dict[str, Any]:
         self._supervisor.stop_all()

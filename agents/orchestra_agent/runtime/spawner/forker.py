@@ -19,12 +19,13 @@ from orchestra_agent.runtime.spawner import (
     stdio,
     syscalls,
 )
-from orchestra_agent.runtime.spawner.capture import Capture, LogFile
+from orchestra_agent.runtime.spawner.capture import LogFile
 from orchestra_agent.runtime.spawner.descriptors import close_all
+from orchestra_agent.runtime.spawner.guard import Guard
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.pid_namespaces import PidNamespaces
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
-from orchestra_agent.runtime.spawner.prefork import PreforkedProcess
+from orchestra_agent.runtime.spawner.prefork import PreforkedProcesses
 from orchestra_agent.runtime.spawner.process import Process
 from orchestra_agent.runtime.spawner.sandbox import Sandbox
 from orchestra_agent.runtime.spawner.state import Serializable
@@ -41,7 +42,7 @@ _CAP_MKNOD = 1 << 27
 class Forker(Serializable):
     """Knows the node's root file system, PID namespaces and control groups. Does not wait for anything."""
 
-    TRANSIENT = ("preforked",)
+    TRANSIENT = ("guard", "preforked")
     STATE_FIELDS: ClassVar = {"node_rootfs": "ground", "pid_namespaces": "pids", "cgroups": "groups"}
 
     def __init__(self, node_tag: int, node_rootfs: NodeRootfs | None, data: str = "") -> None:
@@ -50,7 +51,8 @@ class Forker(Serializable):
         # None without isolation.
         self.node_rootfs = node_rootfs
         self.pid_namespaces = PidNamespaces(node_rootfs.pause_program if node_rootfs is not None else "")
-        self.preforked = PreforkedProcess()
+        self.preforked = PreforkedProcesses()
+        self.guard = Guard()
         # The agent's data directory, for seccomp profiles.
         self.data = data
         self.cgroups = cgroups.Cgroups()
@@ -75,6 +77,22 @@ class Forker(Serializable):
         if not self.cgroups.version:
             self.cgroups = cgroups.Cgroups.of(self._node_tag)
         self.cgroups.find_devices_controller(self._node_tag)
+
+    def start_guard(self) -> None:
+        """Makes sure that a container without a pause process ends with the spawner. Raises: OSError."""
+        self.guard.start(self._node_tag)
+
+    def reaped(self, pid: int) -> None:
+        """Notes that a child of the spawner has ended."""
+        for each in (self.pid_namespaces, self.preforked, self.guard):
+            each.reaped(pid)
+
+    def close(self) -> None:
+        """Ends the spawner's own processes, and removes the node's control group. No container runs."""
+        self.preforked.end()
+        self.guard.end()
+        self.pid_namespaces.close()
+        self.cgroups.remove("", wait=True)
 
     def next_tag(self) -> int:
         """A tag for a new container. The counter starts again after four million."""
@@ -154,12 +172,16 @@ class Forker(Serializable):
         """
         self._check_descriptors()
         log = LogFile(request["log"], request["log_bytes_max"], request["log_files_max"])
-        ends = stdio.for_container(request)
+        is_image = self.node_rootfs is not None and request.get("base") == "image"
+        is_pid_1 = is_image and sandbox.separate_pids and target is None
+        ends = stdio.for_container(request, own_terminal=is_image)
         tag, pause_pid, pid_namespace, status = self.next_tag(), 0, -1, -1
         try:
             if self.node_rootfs is not None:
                 self.node_rootfs.read_mounts()
                 self._deny_devices(request)
+            if is_pid_1:
+                self.start_guard()
             request["filter"] = privilege.profile_of(request.get("security"), self.data)
             started = self._start_preforked(sandbox, request, tag, ends.inner) if target is None else None
             if started is not None:
@@ -172,7 +194,7 @@ class Forker(Serializable):
             else:
                 if target is not None and sandbox.separate_pids:
                     pid_namespace = os.open(f"/proc/{target.pid}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
-                elif sandbox.separate_pids:
+                elif sandbox.separate_pids and not is_pid_1:
                     pause_pid, pid_namespace = self.pid_namespaces.new(self.next_tag())
                 namespace = sandbox.pid_namespace if pid_namespace < 0 else pid_namespace
                 with self.pid_namespaces.entered(namespace):
@@ -193,13 +215,13 @@ class Forker(Serializable):
             if pid_namespace >= 0:
                 os.close(pid_namespace)
         process = Process(request["container"], sandbox.pod, pid, tag, status, request)
-        process.pause_pid, process.own_pids = pause_pid, bool(pause_pid)
+        process.pause_pid, process.is_pid_1 = pause_pid, is_pid_1
+        process.own_pids = is_pid_1 or bool(pause_pid)
         process.log = log
-        process.stdin_fd, outputs = ends.split()
-        process.captures = [
-            Capture(fd, name, log, partial_lines=process.stdin_fd >= 0)
-            for fd, name in zip(outputs, (b"stdout", b"stderr"), strict=False)
-        ]
+        if request.get("own_terminal"):
+            process.terminal_socket = ends.outer[0]
+        else:
+            process.capture(*ends.split())
         return process
 
     def _deny_devices(self, request: dict[str, Any]) -> None:
@@ -221,14 +243,17 @@ class Forker(Serializable):
         """(pid, status descriptor, pause_pid) of the preforked process; None if it does not suit."""
         security = request.get("security") or {}
         node, pod = self.node_rootfs, sandbox.rootfs
-        if node is None or pod is None or not sandbox.separate_pids or not self.preforked.pid:
+        if node is None or pod is None or not sandbox.separate_pids:
             return None
         if security.get("privileged") or security.get("unmasked"):
+            return None
+        preforked = self.preforked.of_kind(for_image=request.get("base") == "image")
+        if not preforked.pid:
             return None
         status_r, status_w = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         files = self.cgroups.join_files(cgroups.group_of(request["container"]))
         try:
-            pid, pause_pid = self.preforked.start(
+            pid, pause_pid = preforked.start(
                 {**request, "cgroup_files": files},
                 (tag, self.next_tag()),
                 sandbox.namespaces,
@@ -259,8 +284,9 @@ class Forker(Serializable):
                 self.pid_namespaces.keep_spare()
 
     def undo_preparation(self) -> None:
-        """Undoes prepare_next(), for another version of the code that may not know it. Raises: OSError."""
+        """Undoes prepare_next() and start_guard(), for another version of the code. Raises: OSError."""
         self.preforked.end()
+        self.guard.end()
         if self.node_rootfs is not None:
             self.node_rootfs.stop_sharing()
 

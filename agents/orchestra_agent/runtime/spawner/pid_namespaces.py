@@ -1,4 +1,4 @@
-"""PID namespaces of containers. Each is kept by a pause process, its PID 1 (see pause.py)."""
+"""PID namespaces of containers. Their PID 1 is an image's program, or else a pause process (see pause.py)."""
 
 from __future__ import annotations
 

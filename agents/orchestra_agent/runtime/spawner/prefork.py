@@ -3,6 +3,9 @@
 The first half of a start is the same for nearly every container: a PID namespace, a mount namespace, /proc,
 /sys and masked files. The preforked process does that, then waits for the container's request. A container
 that needs something else, or comes too soon, is forked in the ordinary way.
+
+An image's program is PID 1 of its namespace, and any other program has a pause process before it. So there is
+a process for each of these two kinds that the node runs.
 """
 
 from __future__ import annotations
@@ -29,10 +32,49 @@ _MESSAGE_MAX = 1 << 16
 _DESCRIPTORS_MAX = 64
 
 
-class PreforkedProcess:
-    """At most one process. pid: 0 without one. pause_pid: PID 1 of its namespace."""
+class PreforkedProcesses:
+    """The preforked process for images, and the one for all other containers."""
 
     def __init__(self) -> None:
+        self._by_kind: dict[bool, PreforkedProcess] = {}
+
+    @property
+    def exist(self) -> bool:
+        """Whether a process waits for a container."""
+        return any(each.pid for each in self._by_kind.values())
+
+    def of_kind(self, *, for_image: bool) -> PreforkedProcess:
+        """Returns the process for a container, and from now on keeps one of this kind."""
+        if for_image not in self._by_kind:
+            self._by_kind[for_image] = PreforkedProcess(for_image=for_image)
+        return self._by_kind[for_image]
+
+    def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs) -> None:
+        """Forks each that is missing. Raises: OSError."""
+        for each in list(self._by_kind.values()) or [self.of_kind(for_image=False)]:
+            each.fork(pid_namespaces, node)
+
+    def join_groups(self) -> None:
+        """Tells the process that became a container that its control groups exist."""
+        for each in self._by_kind.values():
+            each.join_groups()
+
+    def reaped(self, pid: int) -> None:
+        """Notes that a child of the spawner has ended."""
+        for each in self._by_kind.values():
+            each.reaped(pid)
+
+    def end(self) -> None:
+        """Ends them all."""
+        for each in self._by_kind.values():
+            each.end()
+
+
+class PreforkedProcess:
+    """At most one process. pid: 0 without one. pause_pid: PID 1 of its namespace, 0 if it is that itself."""
+
+    def __init__(self, *, for_image: bool) -> None:
+        self._for_image = for_image
         self.pid = self.pause_pid = 0
         self._socket: socket.socket | None = None
         # The node's mounts when it was forked.
@@ -47,14 +89,15 @@ class PreforkedProcess:
         self._socket, its_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket.setblocking(False)
         try:
-            self.pause_pid, namespace = pid_namespaces.new()
+            self.pause_pid, namespace = (0, -1) if self._for_image else pid_namespaces.new()
             try:
                 with pid_namespaces.entered(namespace):
                     self.pid = os.fork()
                     if self.pid == 0:
                         _wait(its_socket, node)
             finally:
-                os.close(namespace)
+                if namespace >= 0:
+                    os.close(namespace)
         except OSError:
             self.end()
             raise
@@ -104,7 +147,8 @@ class PreforkedProcess:
             close_all(mounts)
         # If it has ended meanwhile, the container's exit reports that.
         with contextlib.suppress(ProcessLookupError):
-            PidNamespaces.set_tag(self.pause_pid, tags[1])
+            if self.pause_pid:
+                PidNamespaces.set_tag(self.pause_pid, tags[1])
         found, self.pid, self.pause_pid = (self.pid, self.pause_pid), 0, 0
         return found
 
@@ -123,16 +167,16 @@ class PreforkedProcess:
 
     def reaped(self, pid: int) -> None:
         """Notes that a child of the spawner has ended."""
-        if pid and pid == self.pause_pid:
+        if pid and pid == (self.pause_pid or self.pid):
             self._forget()
         elif pid and pid == self.pid:
             self.end()
 
     def end(self) -> None:
         """Ends the process, also one that became a container and still waits for `join_groups`."""
-        if self.pause_pid:
+        if first := self.pause_pid or self.pid:
             # The kernel kills everything in its namespace.
-            os.kill(self.pause_pid, signal.SIGKILL)
+            os.kill(first, signal.SIGKILL)
         self._forget()
 
 

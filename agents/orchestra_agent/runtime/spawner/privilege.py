@@ -39,13 +39,28 @@ def restrict(security: Mapping[str, Any], profile: bytes) -> None:
         for capability in range(_CAPABILITIES_MAX):
             if not mask >> capability & 1 and not sys.drop_from_bounding_set(capability):
                 break
-    user = _become(security)
-    if privileged and user == 0:
+    # Another user than root has no capabilities after exec. But with no_new_privs a program gets those of its
+    # file only if the process had them before.
+    keeps = privileged and security.get("of_image")
+    if keeps:
+        sys.keep_capabilities()
+        _leave_keyring()
+    if (_become(security) == 0 and privileged) or keeps:
         sys.set_capabilities(mask)
     if not security["new_privileges"]:
         sys.forbid_new_privileges()
         if profile:
             sys.filter_system_calls(profile)
+
+
+def _leave_keyring() -> None:
+    """Keeps the agent's keys from a container that has no seccomp filter."""
+    try:
+        sys.leave_session_keyring()
+    except OSError as error:
+        # Where the kernel has no keyrings, or a filter denies them to the agent, the container has none.
+        if error.errno not in (errno.ENOSYS, errno.EPERM):
+            raise
 
 
 def profile_of(security: Mapping[str, Any] | None, data: str) -> bytes:
@@ -94,7 +109,7 @@ def _become(security: Mapping[str, Any]) -> int:
             raise _not_root(user)
         return os.geteuid()
     if user is not None:
-        primary, named = _groups_of(user)
+        primary, named = _groups_of(user, security.get("image_user", "").partition(":")[0])
         group = primary if group is None else group
         if security["named_groups"]:
             groups += named
@@ -113,7 +128,9 @@ def _become(security: Mapping[str, Any]) -> int:
         os.setresgid(group, group, group)
         if user is not None:
             for fd in (0, 1, 2):
-                if not stat.S_ISCHR(os.fstat(fd).st_mode):
+                if os.isatty(fd):
+                    os.fchown(fd, user, -1)
+                elif not stat.S_ISCHR(os.fstat(fd).st_mode):
                     os.fchown(fd, user, group)
             os.setresuid(user, user, user)
     except OSError as error:
@@ -142,21 +159,23 @@ def home_of(user: int) -> str:
     return next((f[5] for f in _entries("/etc/passwd") if len(f) > 5 and f[2] == str(user) and f[5]), "/")
 
 
-def _groups_of(user: int) -> tuple[int, list[int]]:
-    """(the user's primary group, 0 for an unknown user; the groups that list the user by name)."""
-    name, primary = "", 0
-    for fields in _entries("/etc/passwd"):
-        if len(fields) > 3 and fields[2] == str(user):
-            name, primary = fields[0], int(fields[3])
-            break
-    if not name:
-        return primary, []
-    groups = (fields for fields in _entries("/etc/group") if len(fields) > 3)
-    return primary, [int(fields[2]) for fields in groups if name in fields[3].split(",")]
+def _groups_of(user: int, wanted_name: str) -> tuple[int, list[int]]:
+    """(the user's primary group, 0 for an unknown user; the groups that list the user by name).
+
+    wanted_name: which user is meant, if several have this id.
+    """
+    found = [fields for fields in _entries("/etc/passwd") if len(fields) > 3 and fields[2] == str(user)]
+    if not found:
+        return 0, []
+    name, _, _, primary, *_ = next((fields for fields in found if fields[0] == wanted_name), found[0])
+    groups = (fields for fields in _entries("/etc/group") if len(fields) > 3 and fields[2].isdecimal())
+    named = [int(fields[2]) for fields in groups if name in fields[3].split(",")]
+    return int(primary) if primary.isdecimal() else 0, named
 
 
 def _entries(path: str) -> list[list[str]]:
-    return [line.split(":") for line in _read(path).decode(errors="replace").splitlines()]
+    lines = (line.strip() for line in _read(path).decode(errors="replace").splitlines())
+    return [line.split(":") for line in lines if not line.startswith("#")]
 
 
 def _read(path: str) -> bytes:

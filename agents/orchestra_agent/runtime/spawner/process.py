@@ -36,6 +36,8 @@ class Process(Serializable):
         # Whether the container has a PID namespace of its own; that one's pause process, 0 once it has ended.
         self.own_pids = False
         self.pause_pid = 0
+        # Whether the main process is PID 1 of that namespace, which then has no pause process.
+        self.is_pid_1 = False
         self.started_ns = time.time_ns()
         # A pipe that exec closes, or that carries the error; -1 once it is read.
         self.status_fd = status_fd
@@ -51,6 +53,8 @@ class Process(Serializable):
         self.log: LogFile | None = None
         self.captures: list[Capture] = []
         self.stdin_fd = -1
+        # A socket through which the process sends a terminal that it makes itself; -1 once that is read.
+        self.terminal_socket = -1
         # For a command: the container's id, and the output that the spawner keeps.
         self.inside = ""
         self.output = bytearray()
@@ -68,6 +72,9 @@ class Process(Serializable):
         # Whether the agent has sent a signal, and which; killed: the whole container was killed.
         self.signalled = False
         self.stop_signal = 0
+        # For PID 1: whether a handler has got the stop signal, and whether the spawner has killed the process
+        # because the kernel dropped that signal.
+        self.has_handled_stop = self.killed_for_stop = False
         self.killed = False
         self.oom_killed = False
 
@@ -84,7 +91,8 @@ class Process(Serializable):
         """(exit code, signal). The code is 128 + signal for a killed process, as a shell has it."""
         status = self.wait_status or 0
         if os.WIFSIGNALED(status):
-            return 128 + os.WTERMSIG(status), os.WTERMSIG(status)
+            number = self.stop_signal if self.killed_for_stop else os.WTERMSIG(status)
+            return 128 + number, number
         return os.WEXITSTATUS(status), 0
 
     def describe(self) -> dict[str, Any]:
@@ -123,6 +131,15 @@ class Process(Serializable):
         except ValueError:
             return {"stage": "prepare", "errno": 0, "error": text.decode(errors="replace")}
         return failure
+
+    def capture(self, stdin_fd: int, outputs: list[int]) -> None:
+        """Takes the container's streams: a descriptor to write to it or -1, and its stdout and stderr."""
+        assert self.log is not None
+        self.stdin_fd = stdin_fd
+        self.captures = [
+            Capture(fd, name, self.log, partial_lines=stdin_fd >= 0)
+            for fd, name in zip(outputs, (b"stdout", b"stderr"), strict=False)
+        ]
 
     def attach(self) -> list[int]:
         """A new descriptor to write to the container, if it takes input. Starts to log partial lines."""

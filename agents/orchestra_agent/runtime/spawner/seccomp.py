@@ -70,6 +70,12 @@ _FAMILIES = {
     "x86_64": ("x86_64", "i386"), "i686": ("i386",), "aarch64": ("aarch64", "arm"),
     "armv8l": ("aarch64", "arm"), "armv7l": ("arm",), "armv6l": ("arm",),
 }  # fmt: skip
+# Calls that a second capability allows too: bpf by BPF, perf_event_open by PERFMON, syslog by SYS_ADMIN.
+_ALSO_ALLOWED = (
+    (39, {"x86_64": 321, "i386": 357, "aarch64": 280, "arm": 386}),
+    (38, {"x86_64": 298, "i386": 336, "aarch64": 241, "arm": 364}),
+    (_SYS_ADMIN, {"x86_64": 103, "i386": 103, "aarch64": 116, "arm": 103}),
+)
 _CLONE3 = 435
 _X32 = 0x40000000
 # CLONE_NEWNS | NEWCGROUP | NEWUTS | NEWIPC | NEWUSER | NEWPID | NEWNET
@@ -101,6 +107,9 @@ def _rules(architecture: str, capabilities: int) -> bytes:
         if capability < 0 or not capabilities >> capability & 1
         for number in found[architecture]
     }
+    for capability, numbers in _ALSO_ALLOWED:
+        if capabilities >> capability & 1:
+            answers.pop(numbers[architecture], None)
     answers[_ARCHITECTURES[architecture][2]] = _NO_VSOCK
     if not capabilities >> _SYS_ADMIN & 1:
         answers[_ARCHITECTURES[architecture][1]] = _NO_NAMESPACES

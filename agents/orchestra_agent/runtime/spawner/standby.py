@@ -44,7 +44,7 @@ class Standby:
         """After 10 s without a start: ends the preforked process, then releases code pages."""
         if not self._idle_at or self._idle_at > time.monotonic():
             return
-        if forker.preforked.pid:
+        if forker.preforked.exist:
             forker.preforked.end()
             self._idle_at = time.monotonic() + _REAP_S
         else:

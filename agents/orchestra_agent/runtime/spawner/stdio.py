@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
+import socket
+import struct
+import sys
 
+from orchestra_agent.runtime.spawner import syscalls
 from orchestra_agent.runtime.spawner.descriptors import close_all
 
 TYPE_CHECKING = False
@@ -15,6 +20,7 @@ if TYPE_CHECKING:
 _PIPE_BYTES = 1 << 18
 _F_SETPIPE_SZ = 1031
 # Source: ioctl_tty(2); the device number of every /dev/ptmx.
+_TIOCSCTTY, _TIOCSWINSZ = 0x540E, 0x5414
 _TIOCSPTLCK = 0x40045431
 _TIOCGPTPEER = 0x5441
 _PTMX = os.makedev(5, 2)
@@ -65,8 +71,6 @@ def _pipes(*, stdin: bool, large: bool = False) -> Stdio:
         close_all(made)
         raise
     if large:
-        import fcntl
-
         for fd in made[::2]:
             with contextlib.suppress(OSError):
                 fcntl.fcntl(fd, _F_SETPIPE_SZ, _PIPE_BYTES)
@@ -82,16 +86,12 @@ def _terminal(rows: int, columns: int, root: str) -> Stdio:
         # The container has no devpts of its own.
         master, slave = os.openpty()
     if rows and columns:
-        import termios
-
-        termios.tcsetwinsize(slave, (rows, columns))
+        fcntl.ioctl(slave, _TIOCSWINSZ, struct.pack("4H", rows, columns, 0, 0))
     return Stdio((slave, slave, slave), [master])
 
 
 def _terminal_in(root: str) -> tuple[int, int]:
     """(master, slave) of a new terminal in the container's own /dev/pts. Raises: OSError."""
-    import fcntl
-
     found = os.open(f"{root}/dev/pts/ptmx", os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         # The container may have replaced the file by anything; opening that could block or do harm.
@@ -122,9 +122,56 @@ def for_command(request: dict[str, Any], root: str) -> Stdio:
     return _pipes(stdin=asked["stdin"], large=True)
 
 
-def for_container(request: dict[str, Any]) -> Stdio:
-    """Makes the standard streams of a container, as its manifest says (tty, stdin). Raises: OSError."""
-    if request.get("tty"):
-        request["env"] = {"TERM": "xterm", **request["env"]}
+def for_container(request: dict[str, Any], *, own_terminal: bool) -> Stdio:
+    """Makes the standard streams of a container, as its manifest says (tty, stdin). Raises: OSError.
+
+    own_terminal: a terminal is to be one of the container's own /dev/pts, which does not exist yet. Until
+    `use_own_terminal` the streams are then a socket.
+    """
+    if not request.get("tty"):
+        return _pipes(stdin=request.get("stdin", False))
+    request["env"] = {"TERM": "xterm", **request["env"]}
+    if not own_terminal:
         return _terminal(0, 0, "")
-    return _pipes(stdin=request.get("stdin", False))
+    request["own_terminal"] = True
+    ours, its = (each.detach() for each in socket.socketpair())
+    return Stdio((its, its, its), [ours])
+
+
+def use(stdin: int, stdout: int, stderr: int) -> None:
+    """Makes these descriptors the standard streams of this process. stdin: -1 for /dev/null."""
+    os.dup2(stdin if stdin >= 0 else os.open("/dev/null", os.O_RDONLY), 0)
+    os.dup2(stdout, 1)
+    os.dup2(stderr, 2)
+    if stdin >= 0 and os.isatty(0):
+        # A controlling terminal turns Ctrl-C into SIGINT, and its end into SIGHUP.
+        fcntl.ioctl(0, _TIOCSCTTY, 0)
+
+
+def use_own_terminal() -> None:
+    """Makes a terminal in this process's root, which becomes its standard streams and /dev/console.
+
+    The master side goes to the spawner, through the socket that is stdout. Raises: OSError.
+    """
+    master, slave = _terminal_in("")
+    with socket.socket(fileno=os.dup(1)) as spawner:
+        spawner.sendmsg([b"+"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, master.to_bytes(4, sys.byteorder))])
+    os.close(master)
+    with contextlib.suppress(FileExistsError):
+        os.mknod("/dev/console")
+    syscalls.mount(f"/proc/self/fd/{slave}", "/dev/console", "", syscalls.MS_BIND)
+    use(slave, slave, slave)
+
+
+def receive_terminal(fd: int) -> tuple[int, list[int]]:
+    """Reads what `use_own_terminal` has sent, as Stdio.split returns it, and closes the socket."""
+    with socket.socket(fileno=fd) as container:
+        try:
+            _, masters, _, _ = socket.recv_fds(container, 1, 1)
+        except OSError:
+            masters = []
+    if not masters:
+        # The start has failed before that step.
+        return -1, []
+    os.set_inheritable(masters[0], False)
+    return Stdio((-1, -1, -1), masters).split()

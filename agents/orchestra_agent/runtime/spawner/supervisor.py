@@ -6,10 +6,11 @@ import contextlib
 import errno
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable
 
-from orchestra_agent.runtime.spawner import memory_limits, process_tags
+from orchestra_agent.runtime.spawner import memory_limits, process_tags, stdio, stop_signals
 from orchestra_agent.runtime.spawner.capture import Capture
 from orchestra_agent.runtime.spawner.connection import AgentLink
 from orchestra_agent.runtime.spawner.descriptors import close_all
@@ -28,6 +29,8 @@ RECHECK_S, _RECHECK_MAX_S = 0.005, 0.5
 _HANG_UP_MS = 2000
 # Programs that only wait. A script often ends with one.
 _IDLE_PROGRAMS = ("sleep", "tail")
+# How long PID 1 may run on after its handler has raised the stop signal again, in order to die of it.
+_RAISED_AGAIN_S = 0.5
 
 
 class Supervisor(StatePart):
@@ -60,6 +63,9 @@ class Supervisor(StatePart):
         # Ids of processes that are reaped but have not ended.
         self._ending: set[str] = set()
         self._check_at, self._recheck_s = 0.0, RECHECK_S
+        # By id, containers whose PID 1 runs on only because the kernel has dropped its stop signal: from when
+        # on it may be killed, by the monotonic clock.
+        self._unstopped: dict[str, float] = {}
         # Whether everything is being killed, so that the spawner can end.
         self.is_stopping = False
         # The memory limits that no control group holds, in bytes by the group of a pod or a container.
@@ -85,6 +91,16 @@ class Supervisor(StatePart):
         """Watches the processes that an older version of the code has started."""
         for process in self.processes.values():
             self._watch(process)
+        self.guard_containers()
+
+    def guard_containers(self) -> None:
+        """Starts the guard if a running container needs it."""
+        if any(process.is_pid_1 and not process.ended for process in self.processes.values()):
+            try:
+                self._forker.start_guard()
+            except OSError as error:
+                # An exception would end the spawner, and with it every container.
+                print(f"cannot start the guard: {error}", file=sys.stderr, flush=True)
 
     def _watch(self, process: Process) -> None:
         if process.status_fd >= 0:
@@ -103,6 +119,10 @@ class Supervisor(StatePart):
         self._poller.forget(process.status_fd)
         os.close(process.status_fd)
         process.status_fd = -1
+        if process.terminal_socket >= 0:
+            process.capture(*stdio.receive_terminal(process.terminal_socket))
+            process.terminal_socket = -1
+            self._watch(process)
         client_fds, process.client_fds = process.client_fds, []
         if process.failure is not None:
             # `container` is for an agent that did not send the request itself: an earlier one did.
@@ -131,6 +151,30 @@ class Supervisor(StatePart):
 
     # -- ends ------------------------------------------------------------------------------------
 
+    def stop(self, process: Process, number: int) -> None:
+        """Sends a container's main process its stop signal."""
+        if process.is_pid_1:
+            stop_signals.watch(process.pid)
+        os.kill(process.pid, number)
+        process.signalled, process.stop_signal = True, number
+
+    def _got_signal(self, process: Process, status: int) -> None:
+        found = stop_signals.pass_on(process.pid, status, process.stop_signal)
+        if found == stop_signals.HANDLED:
+            process.has_handled_stop = True
+        elif found == stop_signals.DROPPED:
+            self._unstopped[process.id] = time.monotonic() + _RAISED_AGAIN_S * process.has_handled_stop
+
+    def _end_unstopped(self) -> None:
+        """Kills each PID 1 that its stop signal would have ended, once no other process needs the grace."""
+        for name, due in list(self._unstopped.items()):
+            process = self.processes.get(name)
+            if process is None or process.killed or process.wait_status is not None:
+                del self._unstopped[name]
+            elif due <= time.monotonic() and not self._others_work(process):
+                process.killed_for_stop = True
+                self.kill(process)
+
     def reap(self, wake: int) -> None:
         """Reaps every child that has ended. wake: the pipe to which Python writes a byte for each signal."""
         with contextlib.suppress(BlockingIOError):
@@ -144,8 +188,10 @@ class Supervisor(StatePart):
             if pid == 0:
                 return
             self._check_at, self._recheck_s = 0.0, RECHECK_S
-            self._forker.pid_namespaces.reaped(pid)
-            self._forker.preforked.reaped(pid)
+            if os.WIFSTOPPED(status):
+                self._got_signal(self._by_pid[pid], status)
+                continue
+            self._forker.reaped(pid)
             process = self._by_pid.pop(pid, None)
             if process is not None and process.pause_pid == pid:
                 # PID 1 of a namespace ends last, after everything else in it.
@@ -160,7 +206,7 @@ class Supervisor(StatePart):
         now = time.monotonic()
         found = [process.deadline - now for process in self.processes.values() if process.deadline]
         found += self._memory.timeouts(self._memory_limits)
-        if self._ending:
+        if self._ending or self._unstopped:
             found.append(self._check_at - now)
         elif self.is_stopping:
             found.append(RECHECK_S)
@@ -178,11 +224,12 @@ class Supervisor(StatePart):
 
     def check_ending(self) -> None:
         """Finishes containers and commands whose processes are all gone, and kills what is left of others."""
-        if not self._ending or self._check_at > time.monotonic():
+        if not (self._ending or self._unstopped) or self._check_at > time.monotonic():
             return
         # Each check reads all of /proc, and a process that waits for a broken disk may never end.
         self._check_at = time.monotonic() + self._recheck_s
         self._recheck_s = min(self._recheck_s * 2, _RECHECK_MAX_S)
+        self._end_unstopped()
         for name in list(self._ending):
             process = self.processes.get(name)
             if process is None:
@@ -214,20 +261,26 @@ class Supervisor(StatePart):
         """Whether a container's other processes may run on after its main process has ended.
 
         A container ends with its main process, unless that was killed by the stop signal: then the others
-        have the rest of the grace period. In an ordinary container a shell is PID 1 and ignores SIGTERM, so
-        its server has all of that time. Here the shell is not PID 1, and dies. Programs that only wait have
-        no grace.
+        have the rest of the grace period. A shell that is PID 1 does not die of SIGTERM, so its server has
+        all of that time. After a pause process the shell dies, and its server must fare no worse.
         """
         status = process.wait_status
         if process.killed or process.stop_signal in (0, signal.SIGKILL) or status is None:
             return False
         if not os.WIFSIGNALED(status) or os.WTERMSIG(status) != process.stop_signal:
             return False
+        return self._others_work(process)
+
+    def _others_work(self, process: Process) -> bool:
+        """Whether a container has a process beside its main one that does more than wait."""
         # Commands that were started from outside, such as a terminal, do not count.
         commands = {command.pid for command in self.processes.values() if command.inside == process.id}
+        # A script that has a handler may sleep in it on purpose.
+        idle = () if process.has_handled_stop else _IDLE_PROGRAMS
         return any(
-            process_tags.session_of(pid) not in commands
-            and process_tags.program_of(pid) not in _IDLE_PROGRAMS
+            pid != process.pid
+            and process_tags.session_of(pid) not in commands
+            and process_tags.program_of(pid) not in idle
             for pid in self._members(process)
         )
 

@@ -32,6 +32,7 @@ MNT_DETACH = 0x2
 
 _PR_SET_PDEATHSIG = 1
 _PR_SET_DUMPABLE = 4
+_PR_SET_KEEPCAPS = 8
 _PR_SET_NAME = 15
 _PR_SET_SECCOMP = 22
 _PR_CAPBSET_DROP = 24
@@ -44,6 +45,8 @@ _SYS_OPEN_TREE, _SYS_MOVE_MOUNT, _SYS_MOUNT_SETATTR = 428, 429, 442
 _SYS_PIDFD_SEND_SIGNAL, _SYS_PIDFD_OPEN = 424, 434
 # By the beginning of the machine's name: for programs of 32 and of 64 bits.
 _SYS_BPF = {("x86_64", "i686"): (357, 321), ("aarch64", "arm"): (386, 280), ("riscv",): (280, 280)}
+_SYS_KEYCTL = {("x86_64", "i686"): (288, 250), ("aarch64", "arm"): (311, 219), ("riscv",): (219, 219)}
+_KEYCTL_JOIN_SESSION_KEYRING = 1
 _BPF_PROG_LOAD, _BPF_PROG_ATTACH = 5, 8
 _BPF_PROG_TYPE_CGROUP_DEVICE, _BPF_CGROUP_DEVICE, _BPF_F_ALLOW_MULTI = 15, 6, 2
 _MFD_CLOEXEC = 1
@@ -60,6 +63,7 @@ _libc.mount.argtypes = (
 )
 _libc.umount2.argtypes = (ctypes.c_char_p, ctypes.c_int)
 _libc.prctl.argtypes = (ctypes.c_int, ctypes.c_ulong, ctypes.c_ulong, ctypes.c_ulong, ctypes.c_ulong)
+_libc.ptrace.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_void_p, ctypes.c_void_p)
 _libc.pivot_root.argtypes = (ctypes.c_char_p, ctypes.c_char_p)
 _libc.sethostname.argtypes = (ctypes.c_char_p, ctypes.c_size_t)
 _libc.capget.argtypes = (ctypes.c_char_p, ctypes.c_char_p)
@@ -182,6 +186,17 @@ def forbid_tracing() -> None:
     _check(_libc.prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0), "prctl")
 
 
+def ptrace(request: int, pid: int, data: int) -> None:
+    """ptrace(2), for requests that take no address."""
+    _check(_libc.ptrace(request, pid, None, data), "ptrace")
+
+
+def leave_session_keyring() -> None:
+    """Gives this process a session keyring of its own, in place of the one with its parent's keys."""
+    join = ctypes.c_long(_KEYCTL_JOIN_SESSION_KEYRING)
+    _check(_libc.syscall(_number_of("keyctl", _SYS_KEYCTL), join, None), "keyctl")
+
+
 def set_process_name(name: str) -> None:
     """What ps shows as the command's short name. Bound: 15 bytes."""
     text = ctypes.create_string_buffer(name.encode()[:15] + b"\0")
@@ -235,6 +250,11 @@ def drop_from_bounding_set(capability: int) -> bool:
     return True
 
 
+def keep_capabilities() -> None:
+    """Lets this process keep its permitted capabilities when it changes its user, until it runs a program."""
+    _check(_libc.prctl(_PR_SET_KEEPCAPS, 1, 0, 0, 0), "prctl")
+
+
 def set_capabilities(mask: int) -> None:
     """Keeps at most these capabilities, permitted and effective. None is inheritable."""
     header = struct.pack("<Ii", _CAPABILITY_VERSION_3, 0)
@@ -271,12 +291,17 @@ def filter_devices(group: int, program: bytes) -> None:
         os.close(fd)
 
 
-def _bpf(command: int, attributes: bytes) -> int:
+def _number_of(name: str, numbers: dict[tuple[str, ...], tuple[int, int]]) -> int:
     # A 64-bit kernel may run a Python of 32 bits, which has other numbers.
     machine, is_wide = os.uname().machine, struct.calcsize("P") == 8
-    number = next((pair[is_wide] for names, pair in _SYS_BPF.items() if machine.startswith(names)), 0)
-    if not number:
-        raise OSError(errno.ENOSYS, f"bpf: its number on {machine} is unknown")
+    for names, pair in numbers.items():
+        if machine.startswith(names):
+            return pair[is_wide]
+    raise OSError(errno.ENOSYS, f"{name}: its number on {machine} is unknown")
+
+
+def _bpf(command: int, attributes: bytes) -> int:
+    number = _number_of("bpf", _SYS_BPF)
     result: int = _libc.syscall(number, ctypes.c_long(command), attributes, ctypes.c_size_t(len(attributes)))
     _check(result, "bpf")
     return result
