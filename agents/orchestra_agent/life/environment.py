@@ -31,6 +31,7 @@ class NodeFacts:
     address: follows the machine's address. cpu_millis, memory_bytes: the values of unset limits.
     base: variables of every container, such as PATH. All others override them.
     pod_addresses: of the pod that the facts are for; none for the node's.
+    of_image: the part of `base` that stays in place of HOSTNAME and of Orchestra's own variables.
     """
 
     name: str
@@ -39,6 +40,7 @@ class NodeFacts:
     memory_bytes: int
     base: Mapping[str, str]
     pod_addresses: tuple[str, ...] = ()
+    of_image: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def pod_address(self) -> str:
@@ -110,11 +112,16 @@ def told_port(container: core.Container, port: core.ContainerPort, number: int) 
     return number if any(e.name in names and e.value == str(number) for e in container.env) else 0
 
 
-def port_mismatch(ports: Sequence[HostPort], variables: Mapping[str, str]) -> str:
-    """A warning if a PORT variable of the manifest differs from the container's host port, else ""."""
+def port_mismatch(
+    ports: Sequence[HostPort], variables: Mapping[str, str], of_image: Sequence[str] = ()
+) -> str:
+    """A warning if a PORT variable of the manifest differs from the container's host port, else "".
+
+    of_image: the image's variables, as NAME=value.
+    """
     for index, port in enumerate(ports):
         for name in _port_variables(index, port.name):
-            if variables.get(name) != str(port.host_port):
+            if variables.get(name) != str(port.host_port) and f"{name}={variables.get(name)}" not in of_image:
                 return (
                     f"the manifest sets {name} to {variables.get(name)}, but on this node port "
                     f"{port.container_port} of the container is {port.host_port}, which probes and Services "
@@ -161,19 +168,12 @@ def environment_of(
     if pod.spec.enableServiceLinks or not pod.spec.HasField("enableServiceLinks"):
         variables.update(origins.services)
     variables.update(origins.masters)
-    variables["HOSTNAME"] = hostname_of(pod, origins.domain)
-    if ports is not None:
-        variables["HOST"] = node.pod_address
-    for index, port in enumerate(ports or ()):
-        if index == 0:
-            variables["PORT"] = str(port.host_port)
-            variables["HOST"] = port.host or node.address
-        if port.name:
-            variables[variable_name("PORT_", port.name)] = str(port.host_port)
-        if port.name and port.host:
-            variables[variable_name("HOST_", port.name)] = port.host
-    for name, path in volumes.items():
-        variables[variable_name("VOLUME_", name)] = path
+    own = {"HOSTNAME": hostname_of(pod, origins.domain), **_port_values(node, ports)}
+    own.update((variable_name("VOLUME_", name), path) for name, path in volumes.items())
+    variables.update((name, value) for name, value in own.items() if name not in node.of_image)
+    if any(port.host_port != port.container_port for port in ports or ()):
+        # The image's own port would not be reached.
+        variables.update(_port_values(node, ports))
     for source in container.envFrom:
         variables.update(_env_from(source, origins.configs))
     for entry in container.env:
@@ -184,6 +184,20 @@ def environment_of(
         else:
             value = expand(entry.value, variables)
         variables[entry.name] = value
+    return variables
+
+
+def _port_values(node: NodeFacts, ports: Sequence[HostPort] | None) -> dict[str, str]:
+    """HOST, PORT, and the same for each port with a name."""
+    variables = {} if ports is None else {"HOST": node.pod_address}
+    for index, port in enumerate(ports or ()):
+        if index == 0:
+            variables["PORT"] = str(port.host_port)
+            variables["HOST"] = port.host or node.address
+        if port.name:
+            variables[variable_name("PORT_", port.name)] = str(port.host_port)
+        if port.name and port.host:
+            variables[variable_name("HOST_", port.name)] = port.host
     return variables
 
 

@@ -31,6 +31,15 @@ def image_variables(image: Image, of_node: Mapping[str, str]) -> dict[str, str]:
     return {**(of_node if stands_on_node(image) else {"PATH": _PATH}), **own}
 
 
+def kept_variables(image: Image, variables: Mapping[str, str]) -> Mapping[str, str]:
+    """Returns which of an image's variables the node must not set, such as the HOSTNAME=0.0.0.0 of Next.js.
+
+    A folder that `orchestra push` has built expects the node's values, whatever its base image says.
+    """
+    is_pushed = stands_on_node(image) or image.config.labels.get(labels.BUILT_BY) == labels.PUSH
+    return {} if is_pushed else variables
+
+
 def expects_port_variables(container: core.Container, config: ImageConfig) -> bool:
     """Returns whether a container's program may be written to read the variables HOST and PORT.
 

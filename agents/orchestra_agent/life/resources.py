@@ -28,17 +28,29 @@ def limits_of_pod(pod: core.Pod, pids: int) -> Limits:
     return Limits(requests.get("cpu", 0), limits.get("cpu", 0), limits.get("memory", 0), pids)
 
 
+def _memory_request(container: core.Container) -> int:
+    return amounts_of(container.resources.requests).get("memory", 0)
+
+
 def oom_score(pod: core.Pod, container: core.Container, node_memory: int) -> int:
     """A container's oom_score_adj: the more memory it requests, the later it is killed.
 
     node_memory: the node's capacity in bytes.
     """
     kind = pod.status.qosClass or qos_class(pod.spec)
-    if kind == "Guaranteed":
+    if kind == "Guaranteed" or pod.spec.priorityClassName == "system-node-critical":
         return _GUARANTEED_SCORE
     if kind == "BestEffort":
         return _FIRST_SCORE
-    requested = amounts_of(container.resources.requests).get("memory", 0)
+    requested = _memory_request(container)
+    if container.restartPolicy == "Always" and container in pod.spec.initContainers:
+        # A sidecar is not killed before the containers that it serves.
+        requested = max(requested, min(map(_memory_request, pod.spec.containers)))
+    # The containers share what the pod requests beyond their own requests.
+    if of_pod := amounts_of(pod.spec.resources.requests).get("memory", 0):
+        alone = core.PodSpec(initContainers=pod.spec.initContainers, containers=pod.spec.containers)
+        beyond = of_pod - pod_amounts(alone).get("memory", 0)
+        requested += beyond // (len(alone.initContainers) + len(alone.containers))
     score = 1000 - 1000 * requested // max(1, node_memory)
     # Killed before every Guaranteed container, and after every BestEffort one.
     return min(max(score, 1000 + _GUARANTEED_SCORE), _FIRST_SCORE - 1)

@@ -56,12 +56,17 @@ def base_environment() -> dict[str, str]:
     return found
 
 
-def _with_base_variables(context: StartContext, security: Security) -> NodeFacts:
+def _with_base_variables(pod: core.Pod, context: StartContext, security: Security) -> NodeFacts:
     base, image = dict(context.node.base), context.images.image
     if security.user is not None or security.image_user:
         # The spawner sets the user's, from the container's /etc/passwd.
         base.pop("HOME", None)
-    return replace(context.node, base=base if image is None else image_settings.image_variables(image, base))
+    if image is None:
+        return replace(context.node, base=base)
+    base = image_settings.image_variables(image, base)
+    if security.of_image and pod.spec.hostNetwork:
+        base.setdefault("HOSTNAME", os.uname().nodename)
+    return replace(context.node, base=base, of_image=image_settings.kept_variables(image, base))
 
 
 def _root(pod: core.Pod, images: ContainerImages) -> Root:
@@ -90,7 +95,7 @@ def container_spec(
     root = _root(pod, context.images)
     security = security_of(pod, container, os.geteuid(), config.user, of_image=root.base == "image")
     check_node_has(security, context.settings.data_dir)
-    node = _with_base_variables(context, security)
+    node = _with_base_variables(pod, context, security)
     plain = environment_of(pod, container, node, ports, {}, context.origins)
     mounts = mounts_of(pod, container, context.directory, plain, context.spawner_root, context.images.volumes)
     paths = volume_paths(container, mounts, mounted=mounted)

@@ -128,7 +128,8 @@ class Runs:
         # A subPath may be on a server that does not answer.
         may_block = any(map(is_persistent, self.pod.spec.volumes))
         spec = await asyncio.to_thread(describe) if may_block else describe()
-        about_ports = port_mismatch(ports, spec.environment) if follows else ""
+        of_image = images.image.config.env if images.image is not None and not moved else ()
+        about_ports = port_mismatch(ports, spec.environment, of_image) if follows else ""
         if moved and not follows:
             about_ports = (
                 f"the container cannot have port {moved[0].container_port} on this node: probes and Services "

@@ -58,7 +58,7 @@ def _use_own_null() -> None:
         # The container may have replaced it by anything.
         is_null = os.fstat(fd).st_rdev == os.fstat(0).st_rdev
         os.close(fd)
-        fd = os.open("/dev/null", os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK) if is_null else -1
+        fd = os.open("/dev/null", os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK) if is_null else -1
     except OSError:
         fd = -1
     if fd < 0:

@@ -128,10 +128,8 @@ def _become(security: Mapping[str, Any]) -> int:
         os.setresgid(group, group, group)
         if user is not None:
             for fd in (0, 1, 2):
-                if os.isatty(fd):
+                if os.isatty(fd) or not stat.S_ISCHR(os.fstat(fd).st_mode):
                     os.fchown(fd, user, -1)
-                elif not stat.S_ISCHR(os.fstat(fd).st_mode):
-                    os.fchown(fd, user, group)
             os.setresuid(user, user, user)
     except OSError as error:
         if error.errno != errno.EINVAL:

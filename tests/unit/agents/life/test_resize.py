@@ -114,3 +114,16 @@ def test_oom_scores(kind, memory, score):
     found = pod(("1", "", memory))
     found.status.qosClass = kind
     assert oom_score(found, found.spec.containers[0], 4 << 30) == score
+
+
+def test_oom_scores_of_sidecars_critical_pods_and_pods_with_requests_of_their_own():
+    found = core.Pod()
+    main = found.spec.containers.add(name="main")
+    main.resources.requests["memory"].string = "1Gi"
+    sidecar = found.spec.initContainers.add(name="side", restartPolicy="Always")
+    first = found.spec.initContainers.add(name="first")
+    assert [oom_score(found, each, 4 << 30) for each in (main, sidecar, first)] == [750, 750, 999]
+    found.spec.resources.requests["memory"].string = "4Gi"
+    assert [oom_score(found, each, 4 << 30) for each in (main, sidecar, first)] == [500, 500, 750]
+    found.spec.priorityClassName = "system-node-critical"
+    assert oom_score(found, main, 4 << 30) == -997

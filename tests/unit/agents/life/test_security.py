@@ -9,6 +9,7 @@ from orchestra_agent.life.admission import refusal
 from orchestra_agent.life.security import (
     ALL_CAPABILITIES,
     DEFAULT_CAPABILITIES,
+    IMAGE_CAPABILITIES,
     SecurityFailure,
     capability_mask,
     security_of,
@@ -54,6 +55,33 @@ def test_default_security() -> None:
 )
 def test_capabilities(add: list[str], drop: list[str], wanted: int) -> None:
     assert security({"capabilities": {"add": add, "drop": drop}}).capabilities == wanted
+
+
+def of_image(container=None, image_user="", **spec):
+    made = pod(container, **spec)
+    return security_of(made, made.spec.containers[0], 0, image_user, of_image=True)
+
+
+def test_an_image_has_the_defaults_of_containerd():
+    wanted = Security(capabilities=0xA80425FB, new_privileges=True, seccomp="", image_user="0", of_image=True)
+    assert of_image() == wanted
+    assert not of_image({"allowPrivilegeEscalation": False}).new_privileges
+    assert of_image(securityContext={"seccompProfile": {"type": "RuntimeDefault"}}).seccomp == "default"
+    assert of_image(image_user="1000:2000").image_user == "1000"
+    assert of_image({"runAsUser": 5}, "1000:2000").image_user == ""
+
+
+@pytest.mark.parametrize(
+    ("add", "drop", "wanted"),
+    [
+        (["ALL", "CHOWN"], ["ALL"], 1),
+        (["CHOWN", "KILL"], ["ALL", "KILL"], 1),
+        (["ALL"], ["CHOWN"], ALL_CAPABILITIES & ~1),
+        (["NET_ADMN"], ["CHWON"], IMAGE_CAPABILITIES),
+    ],
+)
+def test_capabilities_of_an_image(add, drop, wanted):
+    assert of_image({"capabilities": {"add": add, "drop": drop}}).capabilities == wanted
 
 
 def test_container_context_overrides_the_pods() -> None:
