@@ -4,6 +4,7 @@ import pytest
 
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.generic.defaults import set_defaults
+from orchestra.pb import core
 from orchestra_agent.life import checkpoint, resize
 from orchestra_agent.life.machine import PodMachine
 from orchestra_agent.life.plans import BackoffPlan, plan_of
