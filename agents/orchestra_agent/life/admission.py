@@ -1,9 +1,12 @@
-"""Admission of a pod by the node: isolation and sysctls that this node can provide."""
+"""Admission of a pod by the node: the system, isolation, profiles and sysctls that this node can provide."""
 
 from orchestra.objects.pods.isolation import is_confined, needs, unmet
 from orchestra.objects.pods.network import is_network_sysctl
+from orchestra.objects.pods.restrictions import needs_apparmor
 from orchestra.pb import core
+from orchestra_agent.runtime.contract import Lacks
 
+_LACKS_ALL = Lacks()
 # Namespaced, and harmless to other pods. Source: Kubernetes, "Safe and Unsafe Sysctls".
 _SAFE = (
     "kernel.shm_rmid_forced",
@@ -21,12 +24,19 @@ _SAFE = (
 )
 
 
-def refusal(pod: core.Pod, runtime: str, user: int, *, own_network: bool = False) -> tuple[str, str] | None:
+def refusal(
+    pod: core.Pod, runtime: str, user: int, *, own_network: bool = False, lacks: Lacks = _LACKS_ALL
+) -> tuple[str, str] | None:
     """Why the pod cannot run here (reason, message), or None.
 
     runtime: the node's isolation, `namespaces` or `host`. user: the agent's user id.
     own_network: the pod gets a network namespace.
     """
+    if pod.spec.os.name not in ("", "linux"):
+        return "PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"
+    containers = (*pod.spec.initContainers, *pod.spec.containers)
+    if lacks.apparmor and any(needs_apparmor(pod, each) for each in containers):
+        return "AppArmor", f"Cannot enforce AppArmor: {lacks.apparmor}"
     missing = unmet(needs(pod), runtime, str(user) if user else "")
     if missing:
         why = "has no namespaces" if runtime == "host" else "runs as an ordinary user"

@@ -14,6 +14,7 @@ from orchestra_agent.life.configs import NotKnownYet
 from orchestra_agent.life.environment import EnvironmentFailure, Origins, port_mismatch
 from orchestra_agent.life.image_settings import expects_port_variables
 from orchestra_agent.life.plans import NS, container_of
+from orchestra_agent.life.restrictions import ignored_fields, restricted
 from orchestra_agent.life.security import SecurityFailure
 from orchestra_agent.life.service_variables import cluster_ip_variables, service_variables
 from orchestra_agent.life.status import container_id
@@ -128,6 +129,7 @@ class Runs:
         # A subPath may be on a server that does not answer.
         may_block = any(map(is_persistent, self.pod.spec.volumes))
         spec = await asyncio.to_thread(describe) if may_block else describe()
+        spec = restricted(spec, self.pod, container, context.runtime.isolation, context.runtime.lacks)
         of_image = images.image.config.env if images.image is not None and not moved else ()
         about_ports = port_mismatch(ports, spec.environment, of_image) if follows else ""
         if moved and not follows:
@@ -152,8 +154,10 @@ class Runs:
 
     def _warn(self, spec: ContainerSpec, about_ports: str, container: str) -> None:
         """Records warnings about parts of the manifest that this node ignores."""
-        groups = self._context.runtime.cgroups
-        warnings = [("PortNotTold", about_ports)]
+        runtime = self._context.runtime
+        groups = runtime.cgroups
+        ignored = ignored_fields(self.pod, self.spec(container), runtime.isolation, runtime.lacks)
+        warnings = [("PortNotTold", about_ports), *(("FieldIgnored", each) for each in ignored)]
         if self.spec(container).image and not spec.root.layers and not self._context.settings.ignores_images:
             warnings.append(("ImageIgnored", f"{self._context.why_no_images}: the node's own program runs"))
         if names := not_enforced(spec.limits, groups.missing_controllers):

@@ -185,8 +185,10 @@ class PodWorker(Actor[Message]):
 
     async def _admit(self) -> events.PodFailed | None:
         """Reserves addresses and ports. Returns the failure of a pod that cannot run here."""
-        isolation = self._context.runtime.isolation
-        rejected = refusal(self._pod, isolation, os.geteuid(), own_network=self.network.can_be_own)
+        runtime, own_network = self._context.runtime, self.network.can_be_own
+        rejected = refusal(
+            self._pod, runtime.isolation, os.geteuid(), own_network=own_network, lacks=runtime.lacks
+        )
         rejected = rejected or resize.admission_failure(self._pod, self._context.resources_for(self.uid))
         if rejected is not None:
             return events.PodFailed(*rejected)

@@ -10,6 +10,10 @@ from typing import Protocol
 
 from orchestra.base.errors import OrchestraError
 
+# The name of the AppArmor profile that RuntimeDefault stands for.
+DEFAULT_APPARMOR = "orchestra-default"
+NO_APPARMOR = "AppArmor is not enabled on the host"
+
 
 class RuntimeFailure(OrchestraError):
     """A request failed; str() says why. errno: 0 if there is none. stage: the step of a start that failed."""
@@ -69,6 +73,8 @@ class Security:
     confined: bool = False
     # Whether the root is an image's. The process then has its capabilities until exec, as under runc.
     of_image: bool = False
+    # The name of an AppArmor profile that the kernel has, "" for none.
+    apparmor: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,6 +242,13 @@ class ControlGroups:
 
 
 @dataclass(frozen=True, slots=True)
+class Lacks:
+    """Why the node cannot restrict a pod in each of these ways; "" where it can."""
+
+    apparmor: str = NO_APPARMOR
+
+
+@dataclass(frozen=True, slots=True)
 class Recovered:
     """What an earlier agent has left.
 
@@ -261,6 +274,11 @@ class Runtime(Protocol):
     @property
     def cgroups(self) -> ControlGroups:
         """What enforces limits."""
+        ...
+
+    @property
+    def lacks(self) -> Lacks:
+        """What the node cannot do to restrict a pod."""
         ...
 
     @property

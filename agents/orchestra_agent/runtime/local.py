@@ -12,6 +12,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from orchestra.base.log import get_logger
+from orchestra_agent.runtime import apparmor
 from orchestra_agent.runtime.client import (
     CLOSE_TIMEOUT_S,
     REQUEST_TIMEOUT_S,
@@ -27,6 +28,7 @@ from orchestra_agent.runtime.contract import (
     ContainerSpec,
     ControlGroups,
     Exit,
+    Lacks,
     Limits,
     Recovered,
     RunningContainer,
@@ -42,6 +44,7 @@ from orchestra_agent.services.sockets import OwnSockets
 log = get_logger("agent.runtime")
 
 _START_TIMEOUT_S = REQUEST_TIMEOUT_S
+_OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
 
 
 class LocalRuntime:
@@ -51,6 +54,7 @@ class LocalRuntime:
         self._client = client
         self._isolation = "host"
         self.stacks_layers = False
+        self.lacks = Lacks()
         self._cgroups = ControlGroups()
         self._confines = False
         # The spawner's root directory and mount namespace, if it has one of its own.
@@ -279,6 +283,8 @@ class LocalRuntime:
         self._isolation = "namespaces" if reply["isolated"] else "host"
         self._confines = reply.get("confines", False)
         self.stacks_layers = reply.get("stacks_layers", False)
+        no_apparmor = await asyncio.to_thread(apparmor.load_default)
+        self.lacks = Lacks(no_apparmor or ("" if reply.get("apparmor") else _OLD_SPAWNER))
         if reply.get("read_only"):
             log.warning(
                 "no overlayfs: containers without an image can only write to volumes, /tmp and /run",

@@ -8,11 +8,11 @@ _PROFILE = {
 }
 _UNUSED = "Accepted for compatibility with Kubernetes. It has no effect."
 _USER = {
-    "appArmorProfile": _UNUSED,
+    "appArmorProfile": "The AppArmor profile. A node without AppArmor refuses a pod that asks for one.",
     "runAsGroup": "The group ID of the processes. Default: the user's primary group.",
     "runAsNonRoot": "Whether to refuse to run the container as root.",
     "runAsUser": "The user ID of the processes. Default: the agent's user.",
-    "seLinuxOptions": _UNUSED,
+    "seLinuxOptions": "It has no effect, and gets a warning: nodes give containers no SELinux label.",
     "seccompProfile": "The seccomp profile, which filters system calls.",
     "windowsOptions": _UNUSED,
 }

@@ -10,6 +10,23 @@ from orchestra.objects.kinds import POD
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, node
 
+# Handlers that ask for no more than nodes do: their own runtime, or one that isolates alike.
+_ORDINARY = ("crun", "host", "namespaces", "orchestra", "runc", "youki")
+# Parts of the names of handlers that put a kernel or a virtual machine of its own around a pod.
+_SANDBOXES = ("firecracker", "gvisor", "kata", "krun", "runsc")
+
+
+def handler_warning(handler: str) -> str:
+    """What becomes of the pods of a class with this handler; "" if they get what it stands for."""
+    if handler in _ORDINARY:
+        return ""
+    fate = "are refused" if _is_sandbox(handler) else "run like any others"
+    return f'no node has the runtime handler "{handler}": the pods of this class {fate}'
+
+
+def _is_sandbox(handler: str) -> bool:
+    return any(name in handler for name in _SANDBOXES)
+
 
 def needs_admission(pod: core.Pod) -> bool:
     """Whether admit() has to be called for a new pod."""
@@ -19,11 +36,14 @@ def needs_admission(pod: core.Pod) -> bool:
 def admit(pod: core.Pod, found: node.RuntimeClass | None) -> None:
     """Applies a RuntimeClass to a new pod, in place. found: the class that the pod names, if it exists.
 
-    Raises: Forbidden if it does not exist or contradicts the pod.
+    Raises: Forbidden if it does not exist, contradicts the pod, or promises a sandbox that no node has.
     """
     spec = pod.spec
     if spec.runtimeClassName and found is None:
         raise _rejected(pod, f'RuntimeClass "{spec.runtimeClassName}" not found')
+    if found is not None and _is_sandbox(found.handler):
+        why = f'no node has the runtime handler "{found.handler}" of RuntimeClass "{spec.runtimeClassName}"'
+        raise _rejected(pod, why)
     if found is None or not found.HasField("overhead"):
         if spec.overhead:
             raise _rejected(pod, "Pod Overhead set without corresponding RuntimeClass defined Overhead")

@@ -1,6 +1,10 @@
 """RuntimeClass: a way to run pods, which a pod names in spec.runtimeClassName."""
 
+from collections.abc import Iterator
+
+from orchestra.base.errors import Violation
 from orchestra.objects import names
+from orchestra.objects.pods.runtime_classes import handler_warning
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
@@ -9,7 +13,8 @@ from orchestra.pb import node
 DOCS = {
     "RuntimeClass": {
         "": "A configuration of the runtime, which pods select with spec.runtimeClassName.",
-        "handler": "The configuration of the node's runtime. It cannot change.",
+        "handler": "The node's runtime. It cannot change. Nodes have only their own, which runc stands for: "
+        "pods of a sandbox such as runsc or kata are refused.",
         "overhead": "The resources of each pod beyond those of its containers.",
         "scheduling": "The nodes that support the class.",
     },
@@ -50,6 +55,10 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
     def validate_update(self, found: Findings, new: node.RuntimeClass, old: node.RuntimeClass) -> None:
         if new.handler != old.handler:
             found.immutable("handler", new.handler)
+
+    def warnings(self, obj: node.RuntimeClass) -> Iterator[Violation]:
+        if warning := handler_warning(obj.handler):
+            yield Violation("handler", warning)
 
     def row(self, obj: node.RuntimeClass, now_ns: int) -> list[str]:
         return [obj.metadata.name, obj.handler, age(obj.metadata, now_ns)]

@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 
 from orchestra.base.errors import Violation
-from orchestra.objects.validation.pod_annotations import APP_ARMOR, POD_SECCOMP, SECCOMP
+from orchestra.objects.pods.restrictions import APP_ARMOR
+from orchestra.objects.validation.pod_annotations import POD_SECCOMP, SECCOMP
 from orchestra.pb import core
 
 # Since which release each label of nodes is deprecated, and its successor.

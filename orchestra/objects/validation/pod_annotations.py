@@ -4,12 +4,12 @@ import re
 from collections.abc import Mapping
 
 from orchestra.objects import names
+from orchestra.objects.pods.restrictions import APP_ARMOR
 from orchestra.objects.validation.findings import Findings
 from orchestra.pb import core
 
 MIRROR = "kubernetes.io/config.mirror"
-# These two are followed by the name of a container.
-APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/"
+# The name of a container follows it.
 SECCOMP = "container.seccomp.security.alpha.kubernetes.io/"
 POD_SECCOMP = "seccomp.security.alpha.kubernetes.io/pod"
 _DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"

@@ -2,6 +2,7 @@
 
 from orchestra.objects import names
 from orchestra.objects.pods.network import is_network_sysctl
+from orchestra.objects.pods.restrictions import has_own_users
 from orchestra.objects.validation.findings import Findings
 from orchestra.pb import core
 
@@ -22,7 +23,7 @@ def validate_pod_security(found: Findings, spec: core.PodSpec, path: str) -> Non
     if spec.hostPID and spec.shareProcessNamespace:
         detail = "ShareProcessNamespace and HostPID cannot both be enabled"
         found.invalid(f"{at}.shareProcessNamespace", value=True, detail=detail)
-    if _has_own_users(spec):
+    if has_own_users(spec):
         _own_users(found.lenient, spec, path)
     if not context.ByteSize():
         return
@@ -41,7 +42,7 @@ def validate_container_security(
     """Checks the security context of a container of the pod `spec`."""
     _shared_fields(found, context, path)
     found.lenient.choice(path, context, "procMount", ("Default", "Unmasked"))
-    if context.procMount == "Unmasked" and not _has_own_users(spec):
+    if context.procMount == "Unmasked" and not has_own_users(spec):
         found.lenient.invalid(f"{path}.procMount", "Unmasked", "`hostUsers` must be false to use `Unmasked`")
     if not context.HasField("allowPrivilegeEscalation") or context.allowPrivilegeEscalation:
         return
@@ -52,10 +53,6 @@ def validate_container_security(
     if "CAP_SYS_ADMIN" in context.capabilities.add:
         detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN"
         found.invalid(path, value=False, detail=detail)
-
-
-def _has_own_users(spec: core.PodSpec) -> bool:
-    return spec.HasField("hostUsers") and not spec.hostUsers
 
 
 def _own_users(found: Findings, spec: core.PodSpec, path: str) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 
 from orchestra.base.errors import Violation
+from orchestra.objects.pods import restrictions
 from orchestra.objects.pods.capabilities import CAPABILITIES, capability
 from orchestra.objects.pods.dns import HOSTNAME_MAX, is_hostname, is_word
 from orchestra.objects.pods.token_volume import encoded_alike
@@ -36,6 +37,8 @@ def template_warnings(template: core.Pod | core.PodTemplateSpec, path: str) -> I
     """The warnings about a pod, or a template at `path`, in the order of its fields."""
     prefix = path and f"{path}."
     yield from annotation_warnings(template, f"{prefix}metadata.annotations")
+    for key, fate in restrictions.ignored_annotations(template):
+        yield Violation(f"{prefix}metadata.annotations[{key}]", fate)
     data = encoded_alike(template.spec)
     if len(data) > _CACHED_BYTES_MAX or _has_warnings(data):
         yield from _spec(template.spec, f"{prefix}spec")
@@ -67,8 +70,8 @@ def _spec(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     if spec.terminationGracePeriodSeconds < 0:
         message = "must be >= 0; negative values are invalid and will be treated as 1"
         yield Violation(f"{path}.terminationGracePeriodSeconds", message)
-    if spec.resourceClaims:
-        yield Violation(f"{path}.resourceClaims", "nothing allocates devices: the pod runs without them")
+    for field, fate in restrictions.ignored_in_pod(spec):
+        yield Violation(f"{path}.{field}", fate)
     if spec.HasField("hostUsers") and not spec.hostUsers:
         yield Violation(f"{path}.hostUsers", "it is ignored: the pod has the users of its node")
 
@@ -143,6 +146,8 @@ def _security(spec: core.PodSpec, container: core.Container, path: str) -> Itera
         message = "the container may not run as root, and runAsUser is 0: it cannot start"
         yield Violation(f"{path}.securityContext", message)
     effect = "it has no effect" if container.image else "the container cannot start"
+    for field, fate in restrictions.ignored_in_container(container):
+        yield Violation(f"{path}.{field}", fate)
     for which, wanted in (("add", own.capabilities.add), ("drop", own.capabilities.drop)):
         for index, name in enumerate(wanted):
             if capability(name) not in (*CAPABILITIES, "ALL"):
@@ -160,7 +165,7 @@ def _placement(spec: core.PodSpec, path: str) -> Iterator[Violation]:
     """Only rules that must hold: the scheduler's own spreading does what most preferences ask for."""
     yield from node_label_warnings(spec, path)
     if spec.os.name == "windows":
-        yield Violation(f"{path}.os.name", "it is ignored: every node runs Linux")
+        yield Violation(f"{path}.os.name", "every node runs Linux, and refuses the pod")
     ignored = "the scheduler ignores this rule. It prefers nodes with fewer pods of the same owner"
     for field in ("podAffinity", "podAntiAffinity"):
         if getattr(spec.affinity, field).requiredDuringSchedulingIgnoredDuringExecution:

@@ -16,6 +16,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 
 from orchestra_agent.runtime.spawner import (
+    apparmor,
     cgroups,
     confined_rootfs,
     privilege,
@@ -126,6 +127,9 @@ def run(
         begin(own_root, request.get("security"))
         process_tags.set_tag(tag)
         streams.use(*stdio)
+        if profile := (request.get("security") or {}).get("apparmor"):
+            stage = "appArmorProfile"
+            apparmor.confine_next_program(profile)
         stage = "namespaces"
         for fd, kind in namespaces:
             syscalls.setns(fd, kind)

@@ -335,6 +335,7 @@ class Spawner(state.Serializable):
             "ok": True,
             "isolated": self.is_isolated,
             "confines": self.is_isolated,
+            "apparmor": True,
             "read_only": node.why_no_overlay if node is not None else "",
             "stacks_layers": node is not None and bool(node.image_options),
             "groups": groups.version,

@@ -112,4 +112,7 @@ class PodRuntimeClass(InformedPlugin):
         pod = request.obj
         if runtime_classes.needs_admission(pod):
             name = pod.spec.runtimeClassName
-            runtime_classes.admit(pod, await self._facts.one(request, RUNTIME_CLASS, name) if name else None)
+            found = await self._facts.one(request, RUNTIME_CLASS, name) if name else None
+            runtime_classes.admit(pod, found)
+            if found is not None and (warning := runtime_classes.handler_warning(found.handler)):
+                request.how.warn(f"spec.runtimeClassName: {warning}")

@@ -1,8 +1,9 @@
 import pytest
 
 from orchestra.base.errors import Forbidden
+from orchestra.objects.generic.validation import warnings_of
 from orchestra.objects.pods.runtime_classes import admit, needs_admission
-from orchestra.pb import core
+from orchestra.pb import core, node
 from tests.unit.cli.written import obj
 
 CLASS = obj("""
@@ -83,3 +84,18 @@ def test_an_overhead_without_a_class_is_refused() -> None:
     assert needs_admission(wanted)
     with pytest.raises(Forbidden, match="without corresponding RuntimeClass"):
         admit(wanted, None)
+
+
+@pytest.mark.parametrize(
+    ("handler", "fate"),
+    [("runc", ""), ("nvidia", "run like any others"), ("runsc", "are refused"), ("kata-qemu", "are refused")],
+)
+def test_a_handler_that_no_node_has_is_not_passed_over(handler: str, fate: str) -> None:
+    found = node.RuntimeClass(metadata={"name": "fast"}, handler=handler)
+    said = f'handler: no node has the runtime handler "{handler}": the pods of this class {fate}'
+    assert list(map(str, warnings_of(found))) == [said] * bool(fate)
+    if fate == "are refused":
+        with pytest.raises(Forbidden, match=f'handler "{handler}" of RuntimeClass "fast"'):
+            admit(pod(), found)
+    else:
+        admit(pod(), found)

@@ -1,0 +1,21 @@
+"""Confines a container's program by an AppArmor profile. Source: aa_change_onexec(2)."""
+
+import errno
+import os
+
+# Since Linux 5.8 each security module has a folder of its own.
+_FILES = ("/proc/self/attr/apparmor/exec", "/proc/self/attr/exec")
+
+
+def confine_next_program(profile: str) -> None:
+    """The kernel applies the profile at this process's next exec.
+
+    Call it before the root changes: a container could cover these files. Raises: OSError.
+    """
+    fd = os.open(next(filter(os.path.exists, _FILES), _FILES[0]), os.O_WRONLY | os.O_CLOEXEC)
+    try:
+        os.write(fd, f"exec {profile}".encode())
+    except FileNotFoundError:
+        raise OSError(errno.ENOENT, f"apparmor profile not found {profile}: load it on the node") from None
+    finally:
+        os.close(fd)

@@ -1,0 +1,75 @@
+"""Reads the fields that restrict a pod: its user namespace, its AppArmor profiles, and what no node acts on.
+
+Masters warn the writer of a field that has no effect, and nodes repeat that in an event of the pod.
+"""
+
+from collections.abc import Iterator
+
+from orchestra.pb import core
+
+# The deprecated annotation of an AppArmor profile. The name of a container follows it.
+APP_ARMOR = "container.apparmor.security.beta.kubernetes.io/"
+_ANNOTATED_TYPES = {"runtime/default": "RuntimeDefault", "unconfined": "Unconfined"}
+_BANDWIDTHS = ("kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth")
+_NO_SELINUX = "it is ignored: nodes give containers no SELinux label"
+
+
+def has_own_users(spec: core.PodSpec) -> bool:
+    """Whether the pod asks for a user namespace."""
+    return spec.HasField("hostUsers") and not spec.hostUsers
+
+
+def apparmor_of(pod: core.Pod, container: core.Container) -> core.AppArmorProfile:
+    """The container's own profile, else that of its annotation, else the pod's. Its type is "" for none."""
+    if container.securityContext.HasField("appArmorProfile"):
+        return container.securityContext.appArmorProfile
+    annotated = pod.metadata.annotations.get(APP_ARMOR + container.name, "")
+    if annotated.startswith("localhost/"):
+        return core.AppArmorProfile(type="Localhost", localhostProfile=annotated.removeprefix("localhost/"))
+    if annotated in _ANNOTATED_TYPES:
+        return core.AppArmorProfile(type=_ANNOTATED_TYPES[annotated])
+    return pod.spec.securityContext.appArmorProfile
+
+
+def needs_apparmor(pod: core.Pod, container: core.Container) -> bool:
+    """Whether the manifest asks that AppArmor confines the container."""
+    return apparmor_of(pod, container).type not in ("", "Unconfined")
+
+
+def ignored_annotations(template: core.Pod | core.PodTemplateSpec) -> Iterator[tuple[str, str]]:
+    """(key, what becomes of it) for each annotation that restricts a pod elsewhere, and not here."""
+    for key in _BANDWIDTHS:
+        if key in template.metadata.annotations:
+            yield key, "it is ignored: nodes do not limit a pod's traffic"
+
+
+def ignored_in_pod(spec: core.PodSpec) -> Iterator[tuple[str, str]]:
+    """(path in the spec, what becomes of it) for each field of the pod that has no effect."""
+    if _has_label(spec.securityContext.seLinuxOptions):
+        yield "securityContext.seLinuxOptions", _NO_SELINUX
+    if spec.resourceClaims:
+        yield "resourceClaims", "nothing allocates devices: the pod runs without them"
+    if spec.HasField("schedulingGroup"):
+        yield "schedulingGroup", "it is ignored: the scheduler places each pod on its own"
+    if spec.evictionResponders:
+        yield "evictionResponders", "it is ignored: an eviction asks no program"
+
+
+def ignored_in_container(container: core.Container) -> Iterator[tuple[str, str]]:
+    """(path in the container, what becomes of it) for each of its fields that has no effect."""
+    own = container.securityContext
+    if _has_label(own.seLinuxOptions):
+        yield "securityContext.seLinuxOptions", _NO_SELINUX
+    if own.privileged:
+        for field, restricts in (
+            ("appArmorProfile", own.appArmorProfile.type == "RuntimeDefault"),
+            ("capabilities.drop", bool(own.capabilities.drop)),
+            ("seccompProfile", own.seccompProfile.type not in ("", "Unconfined")),
+        ):
+            if restricts:
+                yield f"securityContext.{field}", "it is ignored: the container is privileged"
+
+
+def _has_label(options: core.SELinuxOptions) -> bool:
+    """Many charts set `seLinuxOptions: {}`, which asks for nothing."""
+    return bool(options.user or options.role or options.type or options.level)
