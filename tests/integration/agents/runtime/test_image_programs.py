@@ -13,6 +13,7 @@ from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from tests.images import busybox, layer
 from tests.integration.machine import SLEEP, Machine, comm, exists
+from tests.integration.test_spawner_renewal import newer_version
 from tests.needs import needs_root, require
 from tests.waiting import until
 
@@ -144,14 +145,23 @@ async def test_a_signal_from_inside_reaches_a_handler_and_no_other_ends_pid_1(ma
     assert (await machine.exit()).code == 137
 
 
-async def test_a_program_that_has_changed_its_user_ends_with_the_spawner(tmp_path, root):
+@pytest.mark.parametrize("upgraded", [False, True])
+async def test_a_program_that_has_changed_its_user_ends_with_the_spawner(
+    tmp_path, root, monkeypatch, upgraded
+):
     runtime = await LocalRuntime.open(tmp_path, "namespaces")
     await runtime.recover()
     machine = Machine(runtime, tmp_path)
     await machine.pod("p")
     pid = await machine.start("p", ["su", "app", "-c", "exec sleep 1000"], root=root, security=USUAL)
     await until(lambda: comm(pid) == "sleep")
-    os.kill(runtime.spawner_pid, signal.SIGKILL)
+    spawner = runtime.spawner_pid
+    if upgraded:
+        await runtime.close(stop=False)
+        newer_version(monkeypatch, tmp_path / "newer")
+        machine.runtime = await LocalRuntime.open(tmp_path, "namespaces")
+        assert (await machine.runtime.exec_sync("p/main/1", ["true"], 100)).code == 0
+    os.kill(spawner, signal.SIGKILL)
     try:
         await until(lambda: not machine.processes())
     finally:
