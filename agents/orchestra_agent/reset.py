@@ -28,6 +28,7 @@ _FOLDERS: Final = (
     "kept",
     "manifests",
     "spawner",
+    "mount-points",
     "identity",
     "identity.damaged",
 )

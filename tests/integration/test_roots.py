@@ -36,7 +36,7 @@ request = dict(
 )
 child.run(
     request, tag=1, namespaces=namespaces.make_shared({"hostname": "p"}), node=node, pod=pod, enter=-1,
-    stdio=(0, 1, 2), status=os.dup(1), begin=lambda node, _: child.rootfs.stage(node, {}),
+    stdio=(0, 1, 2), status=os.dup(1), begin=child.rootfs.stage,
 )
 """
 
@@ -99,3 +99,11 @@ def test_live_files_follow_an_installation_and_an_upgrade(start):
         (folder / "new").rename(folder / "program")
         (folder / "new").write_text("installed\n")
         assert container.communicate("\n")[0] == "upgraded\ninstalled\n"
+
+
+def test_without_overlayfs_an_image_keeps_what_it_has_in_run(start, tmp_path):
+    (tmp_path / "image/run/server").mkdir(mode=0o750)
+    (tmp_path / "image/run/server/seed").write_text("kept\n")
+    script = "cd /run/server; stat -c %a .; cat seed; echo changed >seed"
+    assert start("root", "image", "no", script).communicate()[0].split() == ["750", "kept"]
+    assert (tmp_path / "image/run/server/seed").read_text() == "kept\n"

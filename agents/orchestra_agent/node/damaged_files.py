@@ -19,7 +19,7 @@ SUFFIX: Final = ".damaged"
 # Damaged files per folder; the oldest are deleted.
 _KEPT_MAX: Final = 8
 # Made by the agent and its spawner. Users own `manifests`, and agent.lock is already held.
-_FOLDERS: Final = ("images", "kept", "layer-trial", "pods", "spawner")
+_FOLDERS: Final = ("images", "kept", "layer-trial", "mount-points", "pods", "spawner")
 _FILES: Final = ("spawner.log", "spawner.tag", "spawner.tag.copy")
 _SOCKETS: Final = ("spawner.sock",)
 

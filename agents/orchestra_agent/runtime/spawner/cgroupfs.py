@@ -16,6 +16,10 @@ DEVICES = "devices"
 LIMITING = frozenset(("memory", "cpu", "pids"))
 # systemd sets one of them to "1" on a group that it delegates.
 _DELEGATED = ("user.delegate", "trusted.delegate")
+# Of version 2. They limit nothing here, but programs read their files, and container engines need them.
+_SHOWN = ("cpuset", "io")
+# A killed process leaves its group a moment after it has been reaped.
+REMOVE_S = 0.5
 _REMOVE_PAUSE_S = 0.001
 
 
@@ -60,12 +64,24 @@ def write_if_exists(path: str, text: str) -> None:
 
 def make(path: str) -> None:
     """Makes a group and its parents, where they are missing. Raises: OSError."""
-    os.makedirs(path, exist_ok=True)
+    try:
+        os.mkdir(path)
+    except (FileExistsError, FileNotFoundError):
+        os.makedirs(path, exist_ok=True)
 
 
 def remove(path: str, seconds: float) -> None:
     """Removes a group and its children. A group that still has processes is left after `seconds`."""
-    until = time.monotonic() + seconds
+    # Nearly all have no children, and listing a group's files takes longer than removing it.
+    try:
+        os.rmdir(path)
+    except FileNotFoundError:
+        return
+    except OSError:
+        _remove_tree(path, time.monotonic() + seconds)
+
+
+def _remove_tree(path: str, until: float) -> None:
     for folder, _, _ in os.walk(path, topdown=False):
         while True:
             try:
@@ -77,8 +93,11 @@ def remove(path: str, seconds: float) -> None:
             break
 
 
-def mounts(proc: str) -> Iterator[tuple[str, str, str]]:
-    """(controller, mount point, the group mounted there) of each hierarchy. controller: "" for version 2."""
+def mounts(proc: str, *, every: bool = False) -> Iterator[tuple[str, str, str]]:
+    """(controller, mount point, the group mounted there) of each hierarchy. controller: "" for version 2.
+
+    every: also the hierarchies that Orchestra has no use for, by each of their options.
+    """
     for line in read(f"{proc}/mountinfo").splitlines():
         before, _, after = line.partition(" - ")
         fields, (kind, _, options) = before.split(), after.split(maxsplit=2)
@@ -86,18 +105,18 @@ def mounts(proc: str) -> Iterator[tuple[str, str, str]]:
             yield "", fields[4], fields[3]
         elif kind == "cgroup":
             for name in options.split(","):
-                if name in CONTROLLERS or name == DEVICES:
+                if every or name in CONTROLLERS or name == DEVICES:
                     yield name, fields[4], fields[3]
 
 
-def own_groups(proc: str) -> dict[str, tuple[str, str]]:
+def own_groups(proc: str, *, every: bool = False) -> dict[str, tuple[str, str]]:
     """By controller (version 2: ""): the mount point, and the directory of the group this process is in."""
     own: dict[str, str] = {}
     for line in read(f"{proc}/cgroup").splitlines():
         _, names, path = line.split(":", 2)
         own.update(dict.fromkeys(names.split(","), path))
     found: dict[str, tuple[str, str]] = {}
-    for name, point, top in mounts(proc):
+    for name, point, top in mounts(proc, every=every):
         if name in own and name not in found:
             path = own[name]
             inside = path.removeprefix(top.rstrip("/")) if path.startswith(top) else path
@@ -120,9 +139,11 @@ def preferred_versions(v2: Collection[str], v1: Collection[str]) -> list[int]:
 def enable_controllers(group: str) -> None:
     """Gives a group's children its controllers. Raises: OSError while the group itself has processes."""
     control = f"{group}/cgroup.subtree_control"
-    enabled = read(control).split()
-    for key in sorted(LIMITING):
-        if key in read(f"{group}/cgroup.controllers").split() and key not in enabled:
+    disabled = set(read(f"{group}/cgroup.controllers").split()) - set(read(control).split())
+    for key in sorted(LIMITING & disabled):
+        write(control, f"+{key}")
+    for key in disabled.intersection(_SHOWN):
+        with contextlib.suppress(OSError):
             write(control, f"+{key}")
 
 

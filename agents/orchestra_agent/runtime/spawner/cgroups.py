@@ -14,26 +14,21 @@ Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
 import os
-import signal
-import sys
 from collections.abc import Iterable, Mapping, Sequence
 
-from orchestra_agent.runtime.spawner import cgroupfs, device_rules, syscalls
+from orchestra_agent.runtime.spawner import cgroup_fork, cgroupfs, device_rules, syscalls
+from orchestra_agent.runtime.spawner.cgroup_view import Hierarchies
 from orchestra_agent.runtime.spawner.state import Serializable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import ClassVar, Self
 
-_SYS_CLONE3, _CLONE_INTO_CGROUP = 435, 1 << 33
 _PERIOD_US = 100_000
 _QUOTA_US_MIN = 1000
 _SHARES_MIN, _SHARES_MAX = 2, 262_144
-# A killed process leaves its group a moment after it has been reaped.
-_REMOVE_S = 0.5
 
 
 def node_group(node_tag: int) -> str:
@@ -64,6 +59,7 @@ class Cgroups(Serializable):
 
     STATE_NAME = "Groups"
     STATE_FIELDS: ClassVar = {"missing": "why_not", "can_fork_into": "bears", "_node_groups": "_places"}
+    PARTS = ("hierarchies",)
 
     def __init__(self) -> None:
         self.version = 0
@@ -75,6 +71,7 @@ class Cgroups(Serializable):
         self._node_groups: dict[str, str] = {}
         # The same for the devices controller of version 1, "" without it.
         self._devices = ""
+        self.hierarchies = Hierarchies()
 
     @classmethod
     def empty(cls) -> Self:
@@ -143,15 +140,16 @@ class Cgroups(Serializable):
                 continue
             self._node_groups[""] = group
             self.version = 2
-            self.can_fork_into = _can_fork_into(group)
+            self.can_fork_into = cgroup_fork.can_fork_into(group)
             self._controllers = cgroupfs.read(f"{group}/cgroup.subtree_control").split()
             missing = ", ".join(self.missing_controllers)
             self.missing = f"no {missing} controller" if missing else ""
             return
 
-    def find_devices_controller(self, node_tag: int) -> None:
-        """Finds where `deny_devices` makes its groups, if version 1 has the controller."""
-        own = cgroupfs.own_groups("/proc/self")
+    def find_other_hierarchies(self, node_tag: int) -> None:
+        """Finds the hierarchies without limits: for `deny_devices` in version 1, and for images to see."""
+        own = cgroupfs.own_groups("/proc/self", every=True)
+        self.hierarchies.find(own, self._node_groups, node_group(node_tag))
         if self.version != 2 and not self._devices and cgroupfs.DEVICES in own:
             self._devices = f"{own[cgroupfs.DEVICES][1]}/{node_group(node_tag)}"
 
@@ -256,7 +254,20 @@ class Cgroups(Serializable):
         # thread, through `tasks`, does not.
         name = "cgroup.procs" if self.version == 2 else "tasks"
         devices = [self._devices] if self._devices and os.path.isdir(f"{self._devices}/{group}") else []
-        return [f"{node}/{group}/{name}" for node in (*self._node_groups.values(), *devices)]
+        usual = (f"{node}/{group}/{name}" for node in (*self._node_groups.values(), *devices))
+        return list(dict.fromkeys((*usual, *self.hierarchies.join_files(group))))
+
+    def group_of_commands(self, group: str, pid: int) -> str:
+        """The group for a command in a container: in version 2 that of its main process, `pid`.
+
+        An init system moves into a child of its group, and gives the children controllers. From then on the
+        group itself takes no process.
+        """
+        if self.version == 2:
+            for line in cgroupfs.read(f"/proc/{pid}/cgroup").splitlines():
+                if line.startswith("0::") and (below := line.partition(f"/{group}/")[2]):
+                    return f"{group}/{below}"
+        return group
 
     def fork(self, group: str) -> tuple[int, list[str]]:
         """Forks: (pid or 0 in the child, files through which the child has still to join the group).
@@ -266,7 +277,7 @@ class Cgroups(Serializable):
         """
         if self.can_fork_into:
             with contextlib.suppress(OSError):
-                return _fork_into(self._path("", group)), []
+                return cgroup_fork.fork_into(self._path("", group)), [*self.hierarchies.join_files(group)]
         files = self.join_files(group)
         return os.fork(), files
 
@@ -293,10 +304,14 @@ class Cgroups(Serializable):
         return True
 
     def thaw(self, group: str) -> None:
-        """Ends the pause of a volume's copy, because in version 1 a frozen process does not die."""
+        """Thaws a container, because in version 1 a frozen process does not die.
+
+        A volume's copy freezes its group, and a container engine in it freezes groups below that.
+        """
         if freezer := self._node_groups.get("freezer"):
-            with contextlib.suppress(OSError):
-                cgroupfs.write(f"{freezer}/{group}/freezer.state", "THAWED")
+            for folder, _, _ in os.walk(f"{freezer}/{group}"):
+                with contextlib.suppress(OSError):
+                    cgroupfs.write(f"{folder}/freezer.state", "THAWED")
 
     def oom_kills(self, group: str) -> int:
         """How many of a group's processes the OOM killer has ended."""
@@ -330,45 +345,10 @@ class Cgroups(Serializable):
 
         wait: for processes that are still exiting, at most 0.5 s. Otherwise such a group goes with its pod's.
         """
-        for node in filter(None, (*self._node_groups.values(), self._devices)):
-            cgroupfs.remove(f"{node}/{group}" if group else node, _REMOVE_S if wait else 0)
-
-
-def _fork_into(group: str) -> int:
-    """os.fork with the child in a group of version 2: clone3(2), CLONE_INTO_CGROUP.
-
-    Raises: OSError where the kernel is older than 5.7, or refuses.
-    """
-    fd = os.open(group, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        # struct clone_args: flags first, the exit signal fifth, the group last.
-        words = (_CLONE_INTO_CGROUP, 0, 0, 0, signal.SIGCHLD, 0, 0, 0, 0, 0, fd)
-        arguments = b"".join(int(word).to_bytes(8, sys.byteorder) for word in words)
-        # PyDLL keeps the interpreter's lock, as CDLL does not: the child could never take it again.
-        pid: int = ctypes.PyDLL(None, use_errno=True).syscall(_SYS_CLONE3, arguments, len(arguments))
-        if pid < 0:
-            raise OSError(ctypes.get_errno(), "clone3")
-        return pid
-    finally:
-        os.close(fd)
-
-
-def _can_fork_into(group: str) -> bool:
-    """Tries _fork_into: some kernels kill a process that starts beside a killed group.
-
-    It tries a child of the group, because a group whose children have controllers cannot have processes.
-    """
-    trial = f"{group}/trial"
-    try:
-        cgroupfs.make(trial)
-        pid = _fork_into(trial)
-        if pid == 0:
-            os._exit(0)
-        return os.waitpid(pid, 0)[1] == 0
-    except OSError:
-        return False
-    finally:
-        cgroupfs.remove(trial, _REMOVE_S)
+        seconds = cgroupfs.REMOVE_S if wait else 0
+        for node in filter(None, {*self._node_groups.values(), self._devices}):
+            cgroupfs.remove(f"{node}/{group}" if group else node, seconds)
+        self.hierarchies.remove(group, seconds)
 
 
 def join(files: Iterable[str], oom_score: int) -> None:
@@ -383,8 +363,8 @@ def join(files: Iterable[str], oom_score: int) -> None:
 def clear(node_tag: int, proc: str = "/proc/self") -> None:
     """Removes the groups of a dead spawner, wherever it was started. Its processes have ended."""
     name = node_group(node_tag)
-    for point in {point for _, point, _ in cgroupfs.mounts(proc)}:
+    for point in {point for _, point, _ in cgroupfs.mounts(proc, every=True)}:
         for folder, children, _ in os.walk(point):
             if name in children:
-                cgroupfs.remove(f"{folder}/{name}", _REMOVE_S)
+                cgroupfs.remove(f"{folder}/{name}", cgroupfs.REMOVE_S)
                 children.remove(name)

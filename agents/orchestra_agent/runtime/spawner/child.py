@@ -18,7 +18,6 @@ from collections.abc import Callable, Mapping, Sequence
 from orchestra_agent.runtime.spawner import (
     apparmor,
     cgroups,
-    confined_rootfs,
     privilege,
     process_tags,
     rootfs,
@@ -90,10 +89,10 @@ def _enter_directory(directory: str, *, may_be_denied: bool) -> bool:
     return True
 
 
-def begin(node: NodeRootfs | None, security: Mapping[str, Any] | None) -> None:
+def begin(node: NodeRootfs | None, request: Mapping[str, Any]) -> None:
     """The first steps, which need not know the pod. node: None for a process without a root of its own.
 
-    Raises: OSError.
+    Of the request only `base` and `security` count. Raises: OSError.
     """
     _reset_signals()
     os.setsid()
@@ -101,7 +100,7 @@ def begin(node: NodeRootfs | None, security: Mapping[str, Any] | None) -> None:
     os.umask(0o022)
     syscalls.set_parent_death_signal(signal.SIGKILL)
     if node is not None:
-        rootfs.stage(node, security or {})
+        rootfs.stage(node, request)
 
 
 def run(
@@ -114,7 +113,7 @@ def run(
     enter: int,
     stdio: tuple[int, int, int],
     status: int,
-    begin: Callable[[NodeRootfs | None, Mapping[str, Any] | None], None] = begin,
+    begin: Callable[[NodeRootfs | None, Mapping[str, Any]], None] = begin,
 ) -> None:
     """Becomes the container's program, and never returns. An error is written to `status` as JSON.
 
@@ -124,7 +123,7 @@ def run(
     stage = "prepare"
     try:
         own_root = node if enter < 0 and pod is not None else None
-        begin(own_root, request.get("security"))
+        begin(own_root, request)
         process_tags.set_tag(tag)
         streams.use(*stdio)
         if profile := (request.get("security") or {}).get("apparmor"):
@@ -138,8 +137,10 @@ def run(
             volumes = rootfs.build(own_root, pod, request)
         # Before the root changes: the container sees /sys/fs/cgroup read-only.
         cgroups.join(request["cgroup_files"], request.get("oom_score", 0))
-        if own_root is not None and (request.get("security") or {}).get("confined"):
-            confined_rootfs.mount_sys(own_root, cgroups.group_of(request["container"]))
+        if own_root is not None:
+            rootfs.show_control_groups(own_root, request)
+        elif request.get("cgroup_namespace", -1) >= 0:
+            syscalls.setns(request["cgroup_namespace"], syscalls.CLONE_NEWCGROUP)
         # A late import would run a file of the container with all privileges.
         sys.meta_path.clear()
         if enter >= 0:

@@ -1,7 +1,7 @@
-"""The parts of a root that differ for a container that Pod Security confines.
+"""The parts of a root that differ for a container without an image that Pod Security confines.
 
-Without an image its root is empty but for the paths that the agent names, read-only. With or without one, its
-/sys has none of the file systems that the node mounts there, and of the control groups only its own.
+Its root is empty but for the paths that the agent names, read-only. Its /sys has none of the file systems
+that the node mounts there, and of the control groups only its own, as an image's has.
 """
 
 from __future__ import annotations
@@ -15,9 +15,8 @@ from orchestra_agent.runtime.spawner import cgroupfs, syscalls
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs, mask
 from orchestra_agent.runtime.spawner.syscalls import (
     MS_BIND,
+    MS_HARMLESS,
     MS_NODEV,
-    MS_NOEXEC,
-    MS_NOSUID,
     MS_RDONLY,
     MS_REC,
     mount,
@@ -29,7 +28,6 @@ _EMPTY = (
     ("/var/log", 0o755), ("/home", 0o755), ("/root", 0o700),
 )  # fmt: skip
 _GROUPS = "/sys/fs/cgroup"
-_HARMLESS = MS_NOSUID | MS_NODEV | MS_NOEXEC
 
 
 def show_programs(node: NodeRootfs, paths: Sequence[str]) -> None:
@@ -98,7 +96,7 @@ def _as_nobody() -> Iterator[None]:
 def mount_sys(node: NodeRootfs, group: str) -> None:
     """Mounts /sys, once this process is in its network namespace and its control group. Raises: OSError."""
     at = node.mount_point
-    mount("sysfs", f"{at}/sys", "sysfs", MS_RDONLY | _HARMLESS)
+    mount("sysfs", f"{at}/sys", "sysfs", MS_RDONLY | MS_HARMLESS)
     for path in node.masked:
         if path.startswith("/sys/"):
             mask(at + path)
@@ -112,7 +110,7 @@ def mount_sys(node: NodeRootfs, group: str) -> None:
     if _GROUPS in own:
         mount(own[_GROUPS], at + _GROUPS, "", MS_BIND)
     else:
-        mount("orchestra", at + _GROUPS, "tmpfs", _HARMLESS, "mode=755")
+        mount("orchestra", at + _GROUPS, "tmpfs", MS_HARMLESS, "mode=755")
         for point, path in own.items():
             name = os.path.basename(point)
             os.mkdir(f"{at}{_GROUPS}/{name}")

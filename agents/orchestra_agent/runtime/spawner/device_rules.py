@@ -87,11 +87,15 @@ def _rules_for(path: str, disk_access: str) -> Iterator[Rule]:
 def write_list(group: str, rules: Sequence[Rule]) -> None:
     """Denies all other devices to a group of version 1. Raises: OSError."""
     cgroupfs.write(f"{group}/devices.deny", "a")
-    for kind, *numbers, access in rules:
-        device = ":".join("*" if number == ANY else str(number) for number in numbers)
-        # An agent in a container cannot allow what is denied to itself.
-        with contextlib.suppress(PermissionError):
-            cgroupfs.write(f"{group}/devices.allow", f"{kind} {device} {access}")
+    fd = os.open(f"{group}/devices.allow", os.O_WRONLY | os.O_CLOEXEC)
+    try:
+        for kind, *numbers, access in rules:
+            device = ":".join("*" if number == ANY else str(number) for number in numbers)
+            # An agent in a container cannot allow what is denied to itself.
+            with contextlib.suppress(PermissionError):
+                os.write(fd, f"{kind} {device} {access}".encode())
+    finally:
+        os.close(fd)
 
 
 def attach_program(group: str, rules: Sequence[Rule]) -> None:

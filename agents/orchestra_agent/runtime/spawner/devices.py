@@ -15,6 +15,8 @@ _LINKS = {
     "fd": "/proc/self/fd", "stdin": "/proc/self/fd/0", "stdout": "/proc/self/fd/1",
     "stderr": "/proc/self/fd/2", "ptmx": "pts/ptmx", "core": "/proc/kcore",
 }  # fmt: skip
+# The options of a devpts.
+TERMINALS = "newinstance,ptmxmode=0666,mode=0620"
 _DIRECTORIES = ("pts", "shm", "mqueue")
 
 
@@ -37,6 +39,11 @@ def make_devices(dev: str) -> None:
 def mount_dev(root: str) -> None:
     """Fills a container's /dev by bind mounts, which need no right to make devices. Raises: OSError."""
     syscalls.mount("orchestra", f"{root}/dev", "tmpfs", syscalls.MS_NOSUID, "mode=755,size=64k")
+    bind_devices(root)
+
+
+def bind_devices(root: str) -> None:
+    """Shows the node's harmless devices in an empty /dev below `root`. Raises: OSError."""
     for name in DEVICES:
         bind_device(root, f"/dev/{name}", f"/dev/{name}")
         # These are the node's files, whose modes must not change. Reading and writing still work.
@@ -48,6 +55,35 @@ def node_devices() -> list[str]:
     """Every device in the node's /dev, but for names that are each container's own."""
     own = {*DEVICES, *_LINKS, *_DIRECTORIES, "console"}
     return [entry.path for entry in os.scandir("/dev") if entry.name not in own and not entry.is_symlink()]
+
+
+def copy_node_devices(root: str, folder: str = "/dev") -> None:
+    """Gives the /dev below `root` every further device that the node has now. Raises: OSError.
+
+    The files are its own, so that a change of their owners or modes stays in the container.
+    """
+    for entry in os.scandir(folder):
+        target = root + entry.path
+        try:
+            found = entry.stat(follow_symlinks=False)
+        except FileNotFoundError:
+            # It was unplugged.
+            continue
+        if stat.S_ISDIR(found.st_mode):
+            # /dev/pts, /dev/shm and /dev/mqueue are mounts, and so is a folder that the manifest names.
+            if not os.path.ismount(target) and os.access(entry.path, os.R_OK | os.X_OK):
+                copy_node_devices(root, entry.path)
+        elif stat.S_IFMT(found.st_mode) in (stat.S_IFCHR, stat.S_IFBLK):
+            if entry.name == "console" or os.path.lexists(target):
+                continue
+            os.makedirs(root + folder, exist_ok=True)
+            try:
+                os.mknod(target, found.st_mode, found.st_rdev)
+            except PermissionError:
+                bind_device(root, entry.path, entry.path)
+            else:
+                os.chown(target, found.st_uid, found.st_gid)
+                os.chmod(target, stat.S_IMODE(found.st_mode))
 
 
 def bind_device(root: str, path: str, name: str) -> None:

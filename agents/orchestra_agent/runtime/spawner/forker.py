@@ -10,6 +10,7 @@ import signal
 import time
 
 from orchestra_agent.runtime.spawner import (
+    cgroup_view,
     cgroups,
     child,
     device_rules,
@@ -64,7 +65,7 @@ class Forker(Serializable):
     def open(self) -> Self:
         """Makes the node's control group, and opens the spawner's PID namespace."""
         self.cgroups = cgroups.Cgroups.of(self._node_tag)
-        self.cgroups.find_devices_controller(self._node_tag)
+        self.cgroups.find_other_hierarchies(self._node_tag)
         self.pid_namespaces.open()
         return self
 
@@ -76,7 +77,7 @@ class Forker(Serializable):
             self.pid_namespaces.hide_network()
         if not self.cgroups.version:
             self.cgroups = cgroups.Cgroups.of(self._node_tag)
-        self.cgroups.find_devices_controller(self._node_tag)
+        self.cgroups.find_other_hierarchies(self._node_tag)
 
     def start_guard(self) -> None:
         """Makes sure that a container without a pause process ends with the spawner. Raises: OSError."""
@@ -180,6 +181,11 @@ class Forker(Serializable):
             if self.node_rootfs is not None:
                 self.node_rootfs.read_mounts()
                 self._deny_devices(request)
+                if request.get("base") == "image":
+                    group = cgroups.group_of(request["container"])
+                    request["cgroup_view"] = self.cgroups.hierarchies.prepare(
+                        group, request, sandbox.host_pids
+                    )
             if is_pid_1:
                 self.start_guard()
             request["filter"] = privilege.profile_of(request.get("security"), self.data)
@@ -302,6 +308,7 @@ class Forker(Serializable):
             "security": main.security,
             "filter": main.filter,
             "oom_score": main.oom_score,
+            "group": self.cgroups.group_of_commands(main.group, main.pid),
         }
         ends = stdio.for_command(request, f"/proc/{main.pid}/root")
         entered: list[int] = []
@@ -311,6 +318,9 @@ class Forker(Serializable):
             else:
                 for name in ("mnt", "pid"):
                     entered.append(os.open(f"/proc/{main.pid}/ns/{name}", os.O_RDONLY | os.O_CLOEXEC))
+                if (namespace := cgroup_view.namespace_of(main.pid)) >= 0:
+                    entered.append(namespace)
+                    request["cgroup_namespace"] = namespace
                 with self.pid_namespaces.entered(entered[1]):
                     pid, status = self._fork(sandbox, request, main.tag, ends.inner, entered[0])
         except OSError:
@@ -339,7 +349,9 @@ class Forker(Serializable):
         """(pid, status descriptor) of a process that runs child.run. Raises: OSError."""
         status_r, status_w = os.pipe2(os.O_CLOEXEC)
         try:
-            pid, cgroup_files = self.cgroups.fork(cgroups.group_of(request["container"]))
+            pid, cgroup_files = self.cgroups.fork(
+                request.get("group") or cgroups.group_of(request["container"])
+            )
             if pid == 0:
                 child.run(
                     {**request, "cgroup_files": cgroup_files},

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import stat
 from collections.abc import Sequence
 
 from orchestra_agent.runtime.spawner import syscalls, volume_mounts
@@ -15,29 +17,77 @@ from orchestra_agent.runtime.spawner.volume_mounts import VolumeMount
 _APP = "/app"
 
 
-def mount_root(node: NodeRootfs, names: str, layers: Sequence[str], upper: str) -> None:
-    """Mounts an image at `node.mount_point`, below the pod's own layer `names`.
+def mount_image(node: NodeRootfs, layers: Sequence[str], upper: str) -> None:
+    """Mounts an image at `node.mount_point`, with directories for /proc, /sys and /dev.
 
     Without overlayfs `layers` is at most one directory, which the container cannot write to. Raises: OSError.
     """
     at = node.mount_point
+    if not node.image_options:
+        _mount_without_overlay(at, layers)
+        return
+    make_upper(upper)
+    mount_overlay(at, [*_top_first(layers), node.mount_points], upper, node.image_options, "overlay")
+    for path in SYSTEM:
+        _make_directory(at + path)
+
+
+def mount_empty(node: NodeRootfs, names: str, upper: str) -> None:
+    """Mounts a root at `node.mount_point` that has only /dev and the pod's layer `names`. Raises: OSError."""
+    at = node.mount_point
     if node.image_options:
         make_upper(upper)
-        # The node's directories hide links of the same names, so that later mounts stay in the root.
-        mount_overlay(at, [names, node.image_layer, *_top_first(layers)], upper, node.image_options)
+        mount_overlay(at, [names, node.image_layer], upper, node.image_options)
     else:
-        if layers:
-            volume_mounts.mirror_read_only(layers[0], at)
-        else:
-            syscalls.mount("orchestra", at, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
-        for path, mode in (*PRIVATE, *((path, 0) for path in SYSTEM)):
-            if os.path.islink(at + path):
-                os.unlink(at + path)
-            os.makedirs(at + path, exist_ok=True)
-            if mode:
-                syscalls.mount("orchestra", at + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
+        _mount_without_overlay(at, ())
     if not node.image_options or not node.has_layer:
         mount_dev(at)
+
+
+def _make_directory(path: str) -> None:
+    """Makes a directory in place of a link or a file, so that a mount there stays in the root."""
+    with contextlib.suppress(FileNotFoundError):
+        if stat.S_ISDIR(os.lstat(path).st_mode):
+            return
+        os.unlink(path)
+    os.mkdir(path)
+
+
+def _mount_without_overlay(at: str, layers: Sequence[str]) -> None:
+    """Mounts the image read-only, with writable copies of its /tmp and /run."""
+    if layers:
+        volume_mounts.mirror_read_only(layers[0], at)
+    else:
+        syscalls.mount("orchestra", at, "tmpfs", MS_NOSUID | MS_NODEV, "mode=755,size=16m")
+    for path in SYSTEM:
+        _make_directory(at + path)
+    for path, mode in PRIVATE:
+        _make_directory(at + path)
+        syscalls.mount("orchestra", at + path, "tmpfs", MS_NOSUID | MS_NODEV, f"mode={mode:o}")
+        if layers and not os.path.islink(layers[0] + path) and os.path.isdir(layers[0] + path):
+            _copy(layers[0] + path, at + path)
+
+
+def _copy(source: str, target: str) -> None:
+    """Copies directories, files and links with their owners and modes. It follows no link."""
+    found = os.lstat(source)
+    if stat.S_ISDIR(found.st_mode):
+        os.makedirs(target, exist_ok=True)
+        for name in os.listdir(source):
+            _copy(f"{source}/{name}", f"{target}/{name}")
+    elif stat.S_ISLNK(found.st_mode):
+        os.symlink(os.readlink(source), target)
+    elif stat.S_ISREG(found.st_mode):
+        with open(source, "rb") as file, open(target, "xb") as copy:
+            while piece := file.read(1 << 16):
+                copy.write(piece)
+    else:
+        return
+    with contextlib.suppress(OSError):
+        # A user namespace may have no such owner.
+        os.lchown(target, found.st_uid, found.st_gid)
+    if not stat.S_ISLNK(found.st_mode):
+        os.chmod(target, stat.S_IMODE(found.st_mode))
 
 
 def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bool) -> VolumeMount:

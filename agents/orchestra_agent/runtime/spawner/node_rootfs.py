@@ -29,6 +29,11 @@ if TYPE_CHECKING:
 PRIVATE = (("/tmp", 0o1777), ("/run", 0o755))
 # File systems of the kernel, mounted for each container.
 SYSTEM = ("/proc", "/sys", "/dev")
+# Files of the pod, mounted in each image.
+ETC_FILES = ("/etc/hosts", "/etc/hostname", "/etc/resolv.conf")
+# In the agent's data directory: the layer below each image.
+MOUNT_POINTS = "mount-points"
+_PROCESSORS = "/sys/devices/system/cpu"
 # Files of /proc and /sys that tell about the whole machine, or change it.
 # Source: the default configuration of OCI runtimes.
 _MASKED = (
@@ -82,6 +87,9 @@ class NodeRootfs(Serializable):
         # The same for images, which an ordinary user can put below an overlay, unlike the host's `/`.
         self.image_layer = self.image_options = ""
         self.image_upper_in_memory = False
+        # The layer below each image, and what is masked there besides `masked`.
+        self.mount_points = ""
+        self.masked_in_images: list[str] = []
 
     @classmethod
     def empty(cls) -> Self:
@@ -120,7 +128,16 @@ class NodeRootfs(Serializable):
         return self
 
     def prepare_images(self) -> None:
-        """Makes the layer with /dev and the mount points that lies over each image, once. Raises: OSError."""
+        """Makes the layers for roots that are not made of the node's `/`, once. Raises: OSError."""
+        try:
+            # On the images' disk: with layers of two file systems, files and folders have different st_dev.
+            self.mount_points = _make_mount_points(f"{self.data}/{MOUNT_POINTS}")
+        except OSError:
+            # The disk is full, and the spawner's containers have to run on.
+            self.mount_points = _make_mount_points(f"{self.directory}/{MOUNT_POINTS}")
+        names = os.listdir(_PROCESSORS) if os.path.isdir(_PROCESSORS) else ()
+        throttles = (f"{_PROCESSORS}/{name}/thermal_throttle" for name in names)
+        self.masked_in_images = list(filter(os.path.isdir, throttles))
         if self.image_layer:
             return
         layer = f"{self.directory}/image"
@@ -212,6 +229,16 @@ class NodeRootfs(Serializable):
             finally:
                 remove_upper(upper)
         return "", why
+
+
+def _make_mount_points(layer: str) -> str:
+    """Makes a layer with the mount points that an image may lack, so that no start has to make them."""
+    for path in (*SYSTEM, "/etc"):
+        os.makedirs(layer + path, exist_ok=True)
+        os.chmod(layer + path, 0o755)
+    for path in ETC_FILES:
+        os.close(os.open(layer + path, os.O_CREAT | os.O_RDONLY | os.O_CLOEXEC, 0o644))
+    return layer
 
 
 def _is_below(path: str, directories: list[str]) -> bool:

@@ -51,7 +51,7 @@ def remove_upper(directory: str) -> None:
         os.rmdir(folder)
 
 
-def mount_overlay(at: str, lower: list[str], upper: str, options: str) -> None:
+def mount_overlay(at: str, lower: list[str], upper: str, options: str, name: str = "orchestra") -> None:
     """Mounts an overlay of the directories `lower`, the highest first, with a writable layer on top.
 
     `upper` must have been made by `make_upper`. The directories go to the kernel by descriptor: a comma or
@@ -62,7 +62,7 @@ def mount_overlay(at: str, lower: list[str], upper: str, options: str) -> None:
         fds.extend(os.open(path, os.O_PATH | os.O_CLOEXEC) for path in (upper, *lower))
         own, *layers = (f"/proc/self/fd/{fd}" for fd in fds)
         data = f"lowerdir={':'.join(layers)},upperdir={own}/upper,workdir={own}/work"
-        syscalls.mount("orchestra", at, "overlay", 0, f"{data},{options}" if options else data)
+        syscalls.mount(name, at, "overlay", 0, f"{data},{options}" if options else data)
     finally:
         for fd in fds:
             os.close(fd)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Mapping
 
@@ -18,8 +19,9 @@ if TYPE_CHECKING:
 class PodRootfs(Serializable):
     """A tmpfs of one pod at `path`.
 
-    names/: an overlay layer with files such as /etc/hosts. shm/: the pod's /dev/shm. layers/: its containers'
-    writable layers, where the disk cannot hold them. files: the paths of the files, as a container sees them.
+    names/: files such as /etc/hosts, a layer over the node's files, and mounted one by one in an image.
+    shm/: the pod's /dev/shm. layers/: its containers' writable layers, where the disk cannot hold them.
+    files: the paths of the files, as a container sees them.
     """
 
     STATE_NAME = "Shared"
@@ -59,6 +61,22 @@ class PodRootfs(Serializable):
             with open(fd, "wb") as file:
                 file.write(text.encode())
         return self
+
+    def files_of_images(self) -> dict[str, str]:
+        """The files that the containers of images share, by their path there. Raises: OSError.
+
+        An image has no names of its own, so in the node's network it gets copies of the node's.
+        """
+        found = {path: f"{self.path}/names{path}" for path in self.files}
+        for path in () if self.own_network else {"/etc/hostname", "/etc/hosts"} - found.keys():
+            found[path] = f"{self.path}/{os.path.basename(path)}"
+            with contextlib.suppress(FileExistsError), open(found[path], "xb") as copy:
+                if path == "/etc/hostname":
+                    copy.write(os.fsencode(f"{os.uname().nodename}\n"))
+                elif os.path.exists(path):
+                    with open(path, "rb") as source:
+                        copy.write(source.read())
+        return found
 
     def open_file(self, path: str) -> int:
         """A descriptor to read and write one of `files`. Raises: OSError."""

@@ -94,7 +94,7 @@ class PreforkedProcess:
                 with pid_namespaces.entered(namespace):
                     self.pid = os.fork()
                     if self.pid == 0:
-                        _wait(its_socket, node)
+                        _wait(its_socket, node, for_image=self._for_image)
             finally:
                 if namespace >= 0:
                     os.close(namespace)
@@ -180,14 +180,14 @@ class PreforkedProcess:
         self._forget()
 
 
-def _wait(spawner: socket.socket, node: NodeRootfs) -> None:
+def _wait(spawner: socket.socket, node: NodeRootfs, *, for_image: bool) -> None:
     """Waits for a container's request and becomes that container. Never returns."""
     try:
         # Copies of other containers' pipes would keep them open.
         close_all(fd for fd in open_descriptors() if fd != spawner.fileno())
         failed: list[OSError] = []
         try:
-            child.begin(node, None)
+            child.begin(node, {"base": "image" if for_image else "node"})
         except OSError as error:
             failed.append(error)
         _touch_pages()

@@ -1,8 +1,8 @@
 """A container's root file system, made in its own mount namespace between fork and exec.
 
 Its base is an image, or the node's files with the host's other file systems (read-only). On top come /proc of
-its own PID namespace, /sys, /dev/pts, the pod's /dev/shm, and the volumes. Order of calls: `stage`,
-`build`, `enter`, `make_read_only`.
+its own PID namespace, /sys, /dev/pts, the pod's /dev/shm, and the volumes; `image_mounts` has these for an
+image. Order of calls: `stage`, `build`, `show_control_groups`, `enter`, `make_read_only`.
 """
 
 from __future__ import annotations
@@ -11,18 +11,22 @@ import os
 from collections.abc import Mapping, Sequence
 
 from orchestra_agent.runtime.spawner import (
+    cgroup_view,
+    cgroups,
     confined_rootfs,
     device_rules,
+    image_mounts,
     image_rootfs,
     syscalls,
     volume_mounts,
 )
-from orchestra_agent.runtime.spawner.devices import bind_device, mount_dev, node_devices
+from orchestra_agent.runtime.spawner.devices import TERMINALS, bind_device, mount_dev, node_devices
 from orchestra_agent.runtime.spawner.node_rootfs import PRIVATE, NodeRootfs, mask
 from orchestra_agent.runtime.spawner.overlay import make_upper, mount_overlay
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.syscalls import (
     MS_BIND,
+    MS_HARMLESS,
     MS_MOVE,
     MS_NODEV,
     MS_NOEXEC,
@@ -39,30 +43,31 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-_HARMLESS = MS_NOSUID | MS_NODEV | MS_NOEXEC
 # Below NodeRootfs.directory: mounts that `stage` makes and `build` moves into the root.
 _STAGE = "stage"
 _STAGED = ("/proc", "/sys", "/dev/pts")
 
 
-def stage(node: NodeRootfs, security: Mapping[str, Any]) -> None:
+def stage(node: NodeRootfs, request: Mapping[str, Any]) -> None:
     """Enters a new mount namespace, and mounts what does not depend on the pod. Raises: OSError."""
     syscalls.unshare(syscalls.CLONE_NEWNS)
     # Mounts of pods still appear here; mounts made here stay here.
     mount("", node.directory, "", MS_SLAVE | MS_REC)
-    at = f"{node.directory}/{_STAGE}"
+    at, security = f"{node.directory}/{_STAGE}", request.get("security") or {}
     for path in _STAGED:
         os.makedirs(at + path, exist_ok=True)
-    mount("proc", f"{at}/proc", "proc", _HARMLESS)
-    mount("/sys" if security.get("privileged") else node.sysfs, f"{at}/sys", "", MS_BIND | MS_REC)
-    terminals = "newinstance,ptmxmode=0666,mode=0620"
-    mount("devpts", f"{at}/dev/pts", "devpts", MS_NOSUID | MS_NOEXEC, terminals)
-    _stage_host_mounts(node)
+    mount("proc", f"{at}/proc", "proc", MS_HARMLESS)
+    if _is_image(request):
+        image_mounts.stage(node)
+    else:
+        mount("/sys" if security.get("privileged") else node.sysfs, f"{at}/sys", "", MS_BIND | MS_REC)
+        mount("devpts", f"{at}/dev/pts", "devpts", MS_NOSUID | MS_NOEXEC, TERMINALS)
+        _stage_host_mounts(node)
     if security.get("unmasked"):
         return
     for path in node.read_only:
         mount(at + path, at + path, "", MS_BIND | MS_REC)
-        mount("", at + path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | _HARMLESS)
+        mount("", at + path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | MS_HARMLESS)
     for path in node.masked:
         if path.startswith("/proc/"):
             mask(at + path)
@@ -71,19 +76,36 @@ def stage(node: NodeRootfs, security: Mapping[str, Any]) -> None:
 def build(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[tuple[int, VolumeMount]]:
     """Mounts the root at `node.mount_point`; the opened volumes, for `enter`. Raises: OSError."""
     at = node.mount_point
+    if _is_image(request):
+        image_rootfs.mount_image(node, request["layers"], _upper(pod, request, node.image_upper_in_memory))
+        mount(f"{node.directory}/{_STAGE}/proc", f"{at}/proc", "", MS_MOVE)
+        wanted = image_mounts.mount_all(node, pod, request)
+    else:
+        wanted = _build_on_node(node, pod, request)
+    if os.isatty(0):
+        # The terminal belongs to another devpts than the container's: ttyname(3) finds it as /dev/console.
+        bind_device(at, os.ttyname(0), "/dev/console")
+    for item in request.get("mounts", ()):
+        wanted.append(each := VolumeMount(*item))
+        if request.get("no_devices_in_volumes"):
+            each.has_devices = device_rules.gives_devices(each.source, each.volume)
+    # Opened now, because their paths are those of the host's root.
+    return volume_mounts.open_sources(wanted)
+
+
+def _build_on_node(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[VolumeMount]:
+    """Mounts a root of the node's files or programs. Returns what is to be mounted among the volumes."""
+    at = node.mount_point
     security = request.get("security") or {}
     names, layers, wanted = f"{pod.path}/names", request.get("layers", ()), []
-    if _is_image(request):
-        image_rootfs.mount_root(node, names, layers, _upper(pod, request, node.image_upper_in_memory))
+    if request.get("base") == "programs":
+        image_rootfs.mount_empty(node, names, _upper(pod, request, node.image_upper_in_memory))
+        confined_rootfs.show_programs(node, request["shown"])
     else:
-        if request.get("base") == "programs":
-            image_rootfs.mount_root(node, names, (), _upper(pod, request, node.image_upper_in_memory))
-            confined_rootfs.show_programs(node, request["shown"])
-        else:
-            _mount_node_files(node, pod, request)
-        if layers:
-            upper = _upper(pod, request, node.image_upper_in_memory)
-            wanted.append(image_rootfs.mount_app(node, layers, upper, bool(security.get("read_only"))))
+        _mount_node_files(node, pod, request)
+    if layers:
+        upper = _upper(pod, request, node.image_upper_in_memory)
+        wanted.append(image_rootfs.mount_app(node, layers, upper, bool(security.get("read_only"))))
     for path in _STAGED:
         # A confined container gets its own /sys later.
         if path != "/sys" or not security.get("confined"):
@@ -91,21 +113,21 @@ def build(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[
     if pod.own_network and not security.get("confined"):
         _show_own_devices(node, at)
     mount("/dev/shm" if pod.host_ipc else f"{pod.path}/shm", f"{at}/dev/shm", "", MS_BIND)
-    mount("mqueue", f"{at}/dev/mqueue", "mqueue", _HARMLESS)
+    mount("mqueue", f"{at}/dev/mqueue", "mqueue", MS_HARMLESS)
     devices = node_devices() if security.get("privileged") else security.get("devices", ())
     for path in devices:
         bind_device(at, path, path)
-    if os.isatty(0):
-        # The terminal belongs to another devpts than the container's: ttyname(3) finds it as /dev/console.
-        bind_device(at, os.ttyname(0), "/dev/console")
     if not _is_overlay(node, request):
         wanted += [VolumeMount(names + path, path, False, names) for path in pod.files]
-    for item in request.get("mounts", ()):
-        wanted.append(each := VolumeMount(*item))
-        if request.get("no_devices_in_volumes"):
-            each.has_devices = device_rules.gives_devices(each.source, each.volume)
-    # Opened now, because their paths are those of the host's root.
-    return volume_mounts.open_sources(wanted)
+    return wanted
+
+
+def show_control_groups(node: NodeRootfs, request: Mapping[str, Any]) -> None:
+    """Mounts what has to wait until this process is in its control groups. Raises: OSError."""
+    if _is_image(request):
+        cgroup_view.show(node.mount_point, request.get("cgroup_view", ([], False)))
+    elif (request.get("security") or {}).get("confined"):
+        confined_rootfs.mount_sys(node, cgroups.group_of(request["container"]))
 
 
 def _is_image(request: Mapping[str, Any]) -> bool:
@@ -170,7 +192,7 @@ def make_read_only(node: NodeRootfs, request: Mapping[str, Any]) -> None:
 def _show_own_devices(node: NodeRootfs, at: str) -> None:
     """A sysfs lists the network devices of the namespace that has mounted it."""
     staged = f"{node.directory}/{_STAGE}/sys"
-    mount("sysfs", staged, "sysfs", MS_RDONLY | _HARMLESS)
+    mount("sysfs", staged, "sysfs", MS_RDONLY | MS_HARMLESS)
     for path in ("/class/net", "/devices/virtual/net"):
         mount(staged + path, f"{at}/sys{path}", "", MS_BIND)
 

@@ -1,21 +1,18 @@
 """Memory limits and devices on nodes that lack control groups, or have another version of them."""
 
-import contextlib
 import os
 import stat
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from orchestra_agent.life.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
-from orchestra_agent.runtime import local
 from orchestra_agent.runtime.contract import Limits, RuntimeFailure, Security, VolumeMount
-from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner import cgroupfs, device_rules, syscalls
+from orchestra_agent.runtime.spawner import cgroupfs, device_rules
+from tests.integration.agents.runtime.nodes import node_without
 from tests.integration.machine import SLEEP, Machine
 from tests.needs import needs_root
 
@@ -23,35 +20,6 @@ pytestmark = needs_root
 
 MIB = 1 << 20
 MAY_MKNOD = DEFAULT_CAPABILITIES | capability_mask(["MKNOD"])
-
-
-@contextlib.asynccontextmanager
-async def node_without(controllers: set[str] | None, folder: Path) -> AsyncIterator[Machine]:
-    """A runtime whose spawner finds these hierarchies unmounted; None stands for all."""
-    start_spawner = local.start_spawner
-
-    def start_apart(*words):
-        # This thread is not used again, so that no other code finds itself in its namespace.
-        def apart():
-            syscalls.unshare(syscalls.CLONE_NEWNS)
-            syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
-            for point in {point for name, point, _ in cgroupfs.mounts("/proc/self") if name in hidden}:
-                syscalls.unmount(point)
-            return start_spawner(*words)
-
-        with ThreadPoolExecutor(1) as thread:
-            return thread.submit(apart).result()
-
-    hidden = {name for name, _, _ in cgroupfs.mounts("/proc/self")} if controllers is None else controllers
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(local, "start_spawner", start_apart)
-        runtime = await LocalRuntime.open(folder, "namespaces")
-    await runtime.recover()
-    machine = Machine(runtime, folder)
-    try:
-        yield machine
-    finally:
-        await machine.close()
 
 
 # -- memory ----------------------------------------------------------------------------------------
