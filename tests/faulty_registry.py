@@ -9,6 +9,7 @@ from aiohttp import web
 
 from orchestra.images.oci import media_types
 from orchestra.images.oci.digests import digest_of
+from tests.images import ARCHITECTURE
 
 
 def gzipped(data):
@@ -38,7 +39,8 @@ class FaultyRegistry:
 
     def push(self, name, layers, config=None, compress=gzipped):
         """name: REPOSITORY:TAG. Returns the manifest's descriptor."""
-        described = {"os": "linux", "config": config, "rootfs": {"diff_ids": list(map(digest_of, layers))}}
+        rootfs = {"type": "layers", "diff_ids": list(map(digest_of, layers))}
+        described = {"os": "linux", "architecture": ARCHITECTURE, "config": config, "rootfs": rootfs}
         return self.tag(
             name,
             media_types.DOCKER_MANIFEST,
@@ -64,7 +66,11 @@ class FaultyRegistry:
         if data is None:
             return refusal(404, "manifest unknown")
         if "/manifests/" in path:
-            return web.Response(body=data, headers={"Docker-Content-Digest": digest_of(data)})
+            headers = {
+                "Docker-Content-Digest": digest_of(data),
+                "Content-Type": json.loads(data)["mediaType"],
+            }
+            return web.Response(body=data, headers=headers)
         at = (self.knows_ranges and request.http_range.start) or 0
         answer = web.StreamResponse(
             status=206 if at else 200, headers={"Content-Length": str(len(data) - at)}

@@ -5,12 +5,15 @@ from typing import Final, NamedTuple
 # Names of uname(2) and of Debian that differ from Go's.
 _ALIASES: Final = {
     "x86_64": ("amd64", ""),
+    "x86-64": ("amd64", ""),
     "aarch64": ("arm64", ""),
     "armv8l": ("arm", "v8"),
     "armv7l": ("arm", "v7"),
     "armhf": ("arm", "v7"),
+    "armel": ("arm", "v6"),
     "armv6l": ("arm", "v6"),
     "armv5tel": ("arm", "v5"),
+    "armv5tejl": ("arm", "v5"),
     "i386": ("386", ""),
     "i686": ("386", ""),
     "loongarch64": ("loong64", ""),
@@ -30,11 +33,12 @@ class Platform(NamedTuple):
 
     def normalized(self) -> "Platform":
         """Returns the platform in its canonical spelling: arm64/v8 becomes arm64, and arm becomes arm/v7."""
-        architecture, implied = _ALIASES.get(self.architecture, (self.architecture, ""))
-        variant = f"v{self.variant}" if self.variant.isdigit() else self.variant or implied
+        system, architecture, variant = map(str.lower, self)
+        architecture, implied = _ALIASES.get(architecture, (architecture, ""))
+        variant = f"v{variant}" if variant.isdigit() else variant or implied
         if (architecture, variant) in (("amd64", "v1"), ("arm64", "v8"), ("arm64", "v8.0")):
             variant = ""
-        return Platform(self.os, architecture, variant or ("v7" if architecture == "arm" else ""))
+        return Platform(system or "linux", architecture, variant or ("v7" if architecture == "arm" else ""))
 
     def runs(self) -> list["Platform"]:
         """Returns the platforms whose programs run on this one, normalized, the best first."""

@@ -22,7 +22,16 @@ from orchestra.images.workplace import Workplace
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.images.puller.limits import Refused
 from orchestra_agent.images.puller.plans import check_manifest, plan_of
-from tests.unit.agents.images.archives import archive, directory, entry, hard_link, symlink, unpacked
+from tests.unit.agents.images.archives import (
+    archive,
+    directory,
+    entry,
+    hard_link,
+    patched,
+    sparse,
+    symlink,
+    unpacked,
+)
 from tests.unit.images.building.sources import docker_archive
 
 _DIGEST = "sha256:" + "a" * 64
@@ -47,6 +56,13 @@ _ENTRIES = (
 )
 LAYERS = [archive(*_ENTRIES), archive(*_ENTRIES, entry(".wh.f"), format=tarfile.GNU_FORMAT)]
 LAYERS.append(gzip.compress(LAYERS[0], mtime=0))
+LAYERS += [archive(sparse("a", 9000, {1: b"b", 5000: b"c"}, form)) for form in ("0.0", "0.1", "1.0")]
+LAYERS.append(
+    patched(entry("a", b"b"), {156: b"S", 257: b"ustar  \0", 386: b"%011o\0" * 2 % (5, 1), 483: b"7"})
+)
+LAYERS.append(
+    archive(directory("a"), symlink("b", "/a/../a"), entry("b/c"), entry("b/../b/.wh.d"), entry("a"))
+)
 ARCHIVES = [docker_archive()[:4096], archive(entry("index.json", DOCUMENTS[1])), *LAYERS]
 
 

@@ -31,11 +31,14 @@ from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.images.layout import FACTS, FILES, Layout, entries
 from orchestra_agent.images.puller import stacks
 from orchestra_agent.images.puller.layers import LAYERS_AT_ONCE, Layers
+from orchestra_agent.images.puller.limits import MOUNTED_LAYERS_MAX
 from orchestra_agent.images.puller.plans import Plan, check_manifest, plan_of
 from orchestra_agent.images.puller.sources import Source, masters_source, registry_sources
 from orchestra_agent.images.puller_process import LINE_BYTES_MAX, Message
 from orchestra_agent.volumes.removal import remove_tree
 
+# The folder of a record that stands for the lowest layers of an image that has too many to mount.
+_LOWEST: Final = "lowest"
 _PROGRESS_S: Final = 0.25
 _RESOLVE_TIMEOUT_S: Final = 120
 
@@ -154,10 +157,14 @@ class Jobs:
         await self._build(self._layout.records / plan.key, partial(self._describe, plan))
 
     def _describe(self, plan: Plan, top: Path) -> None:
-        stack = stacks.visible([self._layout.layers / layer.key for layer in plan.layers])
-        layers = [layer.files for layer in stack]
+        stack = [stacks.read_layer(self._layout.layers / layer.key) for layer in plan.layers]
+        layers, record = [layer.files for layer in stack], self._layout.records / plan.key
+        if len(layers) > MOUNTED_LAYERS_MAX:
+            lowest = len(layers) - MOUNTED_LAYERS_MAX + 1
+            stacks.flatten(list(map(str, layers[:lowest])), top.with_name(_LOWEST), self._room.check)
+            layers[:lowest] = [record / _LOWEST]
         if stacks.restore_parents(stack, top):
-            layers.append(self._layout.records / plan.key / FILES)
+            layers.append(record / FILES)
         facts = {
             "id": plan.id,
             "parts": plan.parts,

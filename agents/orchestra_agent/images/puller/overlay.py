@@ -54,8 +54,8 @@ def _explained(error: OSError) -> Exception:
 
 
 def is_whiteout(status: os.stat_result) -> bool:
-    """Returns whether a file is a whiteout. Any character device is, since layers have no other devices."""
-    return stat.S_ISCHR(status.st_mode)
+    """Returns whether a file is a whiteout: the character device with the number 0."""
+    return stat.S_ISCHR(status.st_mode) and not status.st_rdev
 
 
 def is_opaque(path: str) -> bool:

@@ -1,14 +1,18 @@
 """Combines an image's layers as overlayfs does, in order to repair directories' modes or to flatten them."""
 
+import itertools
 import json
 import os
 import stat
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from orchestra_agent.images.layout import FACTS, FILES
 from orchestra_agent.images.puller import overlay
+from orchestra_agent.images.puller.attributes import read_attributes, write_attributes
+from orchestra_agent.images.puller.limits import Refused
+from orchestra_agent.images.puller.paths import follow
 
 
 class Unpacked(NamedTuple):
@@ -18,49 +22,55 @@ class Unpacked(NamedTuple):
     size_bytes: int
     # The directories that the layer's archive has files in, but does not list itself.
     implied: frozenset[str]
+    with_whiteouts: frozenset[str]
 
 
-def visible(folders: Sequence[Path]) -> list[Unpacked]:
-    """Returns the layers that no higher layer hides as a whole, the base first."""
-    stack: list[Unpacked] = []
-    for folder in folders:
-        facts = json.loads((folder / FACTS).read_bytes())
-        if facts["is_opaque"]:
-            stack.clear()
-        stack.append(Unpacked(folder / FILES, facts["size_bytes"], frozenset(facts["implied"])))
-    return stack
+def read_layer(folder: Path) -> Unpacked:
+    """Reads what is known about the layer in this folder, which 0.4.0 may have unpacked. Raises: OSError."""
+    facts = json.loads((folder / FACTS).read_bytes())
+    directories = (frozenset(facts.get(key, ())) for key in ("implied", "with_whiteouts"))
+    return Unpacked(folder / FILES, facts["size_bytes"], *directories)
+
+
+class _Found(NamedTuple):
+    """What one layer has at a path, if its own links are followed."""
+
+    layer: Unpacked
+    # The path without links.
+    path: str
+    is_directory: bool
+
+    @property
+    def full(self) -> str:
+        return f"{self.layer.files}/{self.path}"
 
 
 def restore_parents(stack: Sequence[Unpacked], top: Path) -> bool:
-    """Makes an extra layer at `top` that restores the owners and modes of directories, if one is needed.
+    """Makes an extra layer at `top` that makes directories look as under containerd, if one is needed.
 
-    overlayfs shows a directory's owner and mode from the highest layer, even if that layer only implies the
-    directory: a layer with just tmp/x would close /tmp. The layer itself cannot be mended, since images share
-    it. Returns whether the extra layer was made.
+    overlayfs shows a directory's owner, mode and attributes from the highest layer, even if that layer only
+    implies the directory: a layer with just tmp/x would close /tmp. It also lists the whiteouts of a
+    directory that only one layer has. The layer itself cannot be mended, since images share it. Returns
+    whether the extra layer was made.
     """
-    # For each directory, `merged` has the layers with files in it, the highest first, and `wanted` has the
-    # status that it should show.
+    # For each directory, `found` has what any layer has there and `merged` the layers whose files it shows,
+    # both the highest first. `models` has the directory that it should look like.
     merged = {"": list(reversed(stack))}
-    wanted: dict[str, os.stat_result] = {}
+    found = {"": [_Found(layer, "", True) for layer in merged[""]]}
+    models: dict[str, str] = {}
     spoiled = []
-    for path in sorted(_with_parents([path for layer in stack[1:] for path in layer.implied])):
-        found, is_hidden = [], False
-        merged[path] = []
-        for layer in merged[os.path.dirname(path)]:
-            try:
-                status = os.lstat(f"{layer.files}/{path}")
-            except FileNotFoundError:
-                continue
-            if not stat.S_ISDIR(status.st_mode):
-                break
-            found.append((status, path not in layer.implied))
-            if not is_hidden:
-                merged[path].append(layer)
-                is_hidden = overlay.is_opaque(f"{layer.files}/{path}")
-        if found:
-            shown = found[0][0]
-            wanted[path] = next((status for status, is_listed in found if is_listed), shown)
-            if _access(wanted[path]) != _access(shown):
+    doubtful = itertools.chain(
+        *(each.implied for each in stack[1:]), *(each.with_whiteouts for each in stack)
+    )
+    for path in sorted(_with_parents(doubtful)):
+        parent, name = os.path.split(path)
+        found[path] = [each for above in found[parent] if (each := _look_up(above, name))]
+        layers = merged[path] = _merging(merged[parent], path)
+        if layers:
+            shown = f"{layers[0].files}/{path}"
+            models[path] = _model(found[path], layers[0])
+            lists_whiteouts = len(layers) == 1 and path in layers[0].with_whiteouts
+            if lists_whiteouts or (models[path] != shown and _access(models[path]) != _access(shown)):
                 spoiled.append(path)
     if stack and not spoiled:
         return False
@@ -70,8 +80,46 @@ def restore_parents(stack: Sequence[Unpacked], top: Path) -> bool:
     for path in paths:
         (top / path).mkdir()
     for path in reversed(paths):
-        _copy_status(wanted[path], top / path)
+        _copy_status(models[path], top / path)
     return True
+
+
+def _look_up(above: _Found, name: str) -> _Found | None:
+    if not above.is_directory:
+        return None
+    root, path = f"{above.layer.files}/", os.path.join(above.path, name)
+    try:
+        if stat.S_ISLNK(mode := os.lstat(root + path).st_mode):
+            path = os.fsdecode(follow(os.fsencode(root), os.fsencode(path), (), lambda: None))
+            mode = os.lstat(root + path).st_mode
+    except (FileNotFoundError, NotADirectoryError, Refused):
+        return None
+    return _Found(above.layer, path, stat.S_ISDIR(mode))
+
+
+def _merging(layers: Sequence[Unpacked], path: str) -> list[Unpacked]:
+    """Returns the layers whose files a directory shows, given those of its parent."""
+    merged = []
+    for layer in layers:
+        try:
+            if not stat.S_ISDIR(os.lstat(f"{layer.files}/{path}").st_mode):
+                break
+        except FileNotFoundError:
+            continue
+        merged.append(layer)
+        if overlay.is_opaque(f"{layer.files}/{path}"):
+            break
+    return merged
+
+
+def _model(found: Sequence[_Found], highest: Unpacked) -> str:
+    """Returns the directory from which containerd takes the status: the nearest one that a layer lists."""
+    model, *lower = itertools.dropwhile(lambda each: each.layer is not highest, found)
+    for each in lower:
+        if model.path not in model.layer.implied or not each.is_directory:
+            break
+        model = each
+    return model.full
 
 
 def flatten(layers: Sequence[str], target: Path, check: Callable[[], None] = lambda: None) -> None:
@@ -97,10 +145,10 @@ def flatten(layers: Sequence[str], target: Path, check: Callable[[], None] = lam
             flatten(what, target / name, check)
         else:
             os.link(what, f"{target}/{name}", follow_symlinks=False)
-    _copy_status(os.lstat(layers[-1]), target)
+    _copy_status(layers[-1], target)
 
 
-def _with_parents(paths: Sequence[str]) -> set[str]:
+def _with_parents(paths: Iterable[str]) -> set[str]:
     """Returns the paths together with all their parent directories, except the root."""
     found: set[str] = set()
     for path in paths:
@@ -110,12 +158,15 @@ def _with_parents(paths: Sequence[str]) -> set[str]:
     return found
 
 
-def _access(status: os.stat_result) -> tuple[int, int, int]:
-    return status.st_mode, status.st_uid, status.st_gid
+def _access(directory: str) -> tuple[int, int, int, dict[bytes, bytes]]:
+    status = os.lstat(directory)
+    return status.st_mode, status.st_uid, status.st_gid, read_attributes(os.fsencode(directory))
 
 
-def _copy_status(status: os.stat_result, directory: Path) -> None:
+def _copy_status(model: str, directory: Path) -> None:
+    status = os.lstat(model)
     if overlay.keeps_owners():
         os.chown(directory, status.st_uid, status.st_gid)
+    write_attributes(os.fsencode(directory), read_attributes(os.fsencode(model)))
     directory.chmod(stat.S_IMODE(status.st_mode))
     os.utime(directory, ns=(status.st_mtime_ns, status.st_mtime_ns))

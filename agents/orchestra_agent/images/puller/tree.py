@@ -1,43 +1,43 @@
-"""Writes the entries of a layer into a new directory, and nowhere else.
+"""Writes the entries of a layer into a new directory as containerd does for overlayfs, and nowhere else.
 
 Nobody else writes there. So the tree knows which paths are real directories, and it creates an entry only
-in one of them, with calls that follow no link.
+in one of them, with calls that follow no link. It resolves the links in a path itself. As under containerd,
+those are the links of this layer alone: a directory of the same name hides the link of a lower layer.
 """
 
+import contextlib
 import errno
 import os
+import stat
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
 from orchestra_agent.images.puller import overlay, tar
+from orchestra_agent.images.puller.attributes import write_attributes
 from orchestra_agent.images.puller.compression import PIECE_BYTES
-from orchestra_agent.images.puller.limits import DEPTH_MAX, DIRECTORY_MEMORY_MAX, PATH_BYTES_MAX, Refused
+from orchestra_agent.images.puller.limits import DIRECTORY_MEMORY_MAX, Refused
+from orchestra_agent.images.puller.paths import clean, follow
 from orchestra_agent.images.puller.tar import Entry
 
+Contents = Iterator[tuple[int, memoryview]]
 # Source: the OCI image specification, layer.md.
 _WHITEOUT: Final = b".wh."
 _OPAQUE: Final = b".wh..wh..opq"
 _ZEROS: Final = bytes(PIECE_BYTES)
 _HOLE_BYTES_MIN: Final = 1 << 14
-_ID_MAX: Final = (1 << 32) - 2
-# About what a directory takes in memory, beside its path.
-_DIRECTORY_BYTES: Final = 300
+_NODES: Final = {tar.FIFO: stat.S_IFIFO, tar.CHARACTER_DEVICE: stat.S_IFCHR, tar.BLOCK_DEVICE: stat.S_IFBLK}
+# About what a path takes in memory, beside its bytes.
+_PATH_OVERHEAD_BYTES: Final = 300
 _IMPLIED: Final = Entry(b"", tar.DIRECTORY, 0o755, 0, 0, 0, 0, b"", {})
-_ARCHIVES_FAULT: Final = (
-    errno.ENAMETOOLONG,
-    errno.EINVAL,
-    errno.ENOTEMPTY,
-    errno.EMLINK,
-    errno.ERANGE,
-    errno.E2BIG,
-)
+_ARCHIVES_FAULT: Final = (errno.ENAMETOOLONG, errno.EINVAL, errno.EMLINK, errno.ERANGE, errno.E2BIG)
 
 
 class Tree:
     """The directory into which one layer is unpacked.
 
-    `count` is called for each directory that the archive implies and does not list.
+    `count` is called for each directory that the archive implies and does not list, and for each link that a
+    path leads through.
     """
 
     def __init__(self, root: Path, count: Callable[[], None]) -> None:
@@ -47,16 +47,16 @@ class Tree:
         self._keeps_owners = overlay.keeps_owners()
         # Parents come before their children.
         self._directories = {b"": _IMPLIED}
+        self._with_whiteouts: set[bytes] = set()
+        # The devices that this process may not make. Hard links to them are left out too.
+        self._left_out: set[bytes] = set()
         self._memory = 0
-        # Whether the layer hides all lower layers. It is kept here, because overlayfs ignores the opaque mark
-        # on a root.
-        self.is_opaque = False
 
-    def add(self, entry: Entry, contents: Iterator[memoryview]) -> None:
+    def add(self, entry: Entry, contents: Contents) -> None:
         """Writes one entry of the archive into the tree. Raises: Refused, OSError, ImageFailure."""
         try:
             try:
-                self._add(_clean(entry.path), entry, contents)
+                self._add(clean(entry.path), entry, contents)
             except OSError as error:
                 if error.errno not in _ARCHIVES_FAULT:
                     raise
@@ -64,44 +64,50 @@ class Tree:
         except Refused as error:
             raise Refused(f"{_shown(entry.path)}: {error}") from None
 
-    def finish(self) -> list[str]:
-        """Gives the directories their modes, last of all because a mode may forbid writing.
+    def finish(self) -> dict[str, list[str]]:
+        """Gives the directories their times and modes, last of all because a mode may forbid writing.
 
-        Returns the directories that the archive only implied.
+        Returns the facts that `stacks.Unpacked` has about directories.
         """
         for path, entry in reversed(self._directories.items()):
             # An ordinary user has to read them for a flattened copy.
-            mode = entry.mode if self._keeps_owners else entry.mode | 0o500
-            self._describe(self._root + path, entry._replace(mode=mode))
-        return [os.fsdecode(path) for path, entry in self._directories.items() if entry is _IMPLIED]
+            os.chmod(self._root + path, entry.mode if self._keeps_owners else entry.mode | 0o500)
+            os.utime(self._root + path, ns=_times(entry))
+        return {
+            "implied": [os.fsdecode(path) for path, entry in self._directories.items() if entry is _IMPLIED],
+            "with_whiteouts": list(map(os.fsdecode, self._with_whiteouts)),
+        }
 
-    def _add(self, path: bytes, entry: Entry, contents: Iterator[memoryview]) -> None:
-        if not (0 <= entry.uid <= _ID_MAX and 0 <= entry.gid <= _ID_MAX):
-            raise Refused("its owner is out of range")
-        if not 0 <= entry.mtime_ns < 1 << 63:
-            entry = entry._replace(mtime_ns=0)
+    def _add(self, given: bytes, entry: Entry, contents: Contents) -> None:
+        # As under containerd, a layer says nothing about the root itself.
+        if not given:
+            return
+        path = self._resolve(given)
         parent, _, name = path.rpartition(b"/")
         # umoci also lists the deleted files of a directory that the layer has replaced or deleted.
         if name.startswith(_WHITEOUT) and self._is_replaced(parent):
             return
         self._imply(parent)
         if name == _OPAQUE:
-            self._make_opaque(parent)
-        elif name.startswith(_WHITEOUT) and not name.startswith(2 * _WHITEOUT):
-            self._white_out(parent, name.removeprefix(_WHITEOUT))
-        elif entry.kind == tar.DIRECTORY:
-            if path not in self._directories:
-                self._make_directory(path, is_listed=True)
-            self._directories[path] = entry._replace(path=b"", target=b"", xattrs=_IMPLIED.xattrs)
-        elif not path:
-            raise Refused("the root has to be a directory")
+            # overlayfs ignores the mark on a root.
+            if parent:
+                overlay.make_opaque(self._root + parent)
+        elif name.startswith(_WHITEOUT):
+            self._white_out(parent, name.removeprefix(_WHITEOUT), is_direct=path == given)
         else:
             try:
                 self._create(path, entry, contents)
             except FileExistsError:
                 # The later entry wins.
-                (os.rmdir if self._directories.pop(path, None) else os.unlink)(self._root + path)
+                self._remove(path)
                 self._create(path, entry, contents)
+
+    def _resolve(self, path: bytes) -> bytes:
+        """Follows the links in all but the last part of a clean path."""
+        parent, _, name = path.rpartition(b"/")
+        if parent in self._directories:
+            return path
+        return clean(follow(self._root, parent, self._directories, self._count) + b"/" + name)
 
     def _is_replaced(self, path: bytes) -> bool:
         """Whether the layer has something else than a directory at this path, or above it."""
@@ -112,120 +118,145 @@ class Tree:
         return os.path.lexists(self._root + path)
 
     def _imply(self, path: bytes) -> None:
-        if path not in self._directories:
-            self._imply(path.rpartition(b"/")[0])
-            self._count()
-            self._make_directory(path, is_listed=False)
-
-    def _make_directory(self, path: bytes, *, is_listed: bool) -> None:
-        self._memory += _DIRECTORY_BYTES + len(path)
-        if self._memory > DIRECTORY_MEMORY_MAX:
-            raise Refused("the layer has too many directories")
+        if path in self._directories:
+            return
+        self._imply(path.rpartition(b"/")[0])
+        self._count()
         full = self._root + path
         try:
-            os.mkdir(full, 0o700)
+            self._make_directory(path)
         except FileExistsError:
-            if not is_listed and not overlay.is_whiteout(os.lstat(full)):
-                raise Refused(f"it leads through {_shown(path)}, which is a link or a file") from None
+            if not overlay.is_whiteout(os.lstat(full)):
+                raise Refused(f"it leads through {_shown(path)}, which is no directory") from None
             os.unlink(full)
-            os.mkdir(full, 0o700)
-            self._make_opaque(path)
+            self._make_directory(path)
+            overlay.make_opaque(full)
+        # It passes on no set-gid bit that it has inherited.
+        os.chmod(full, _IMPLIED.mode)
+
+    def _make_directory(self, path: bytes) -> None:
+        os.mkdir(self._root + path, 0o700)
+        self._charge(path)
         self._directories[path] = _IMPLIED
 
-    def _make_opaque(self, path: bytes) -> None:
-        if path:
-            overlay.make_opaque(self._root + path)
-        else:
-            self.is_opaque = True
+    def _charge(self, path: bytes) -> None:
+        self._memory += _PATH_OVERHEAD_BYTES + len(path)
+        if self._memory > DIRECTORY_MEMORY_MAX:
+            raise Refused("the layer has too many directories or devices")
 
-    def _white_out(self, parent: bytes, name: bytes) -> None:
+    def _remove(self, path: bytes) -> None:
+        if self._directories.pop(path, None) is None:
+            os.unlink(self._root + path)
+            return
+        for name in os.listdir(self._root + path):
+            self._remove(path + b"/" + name)
+        self._with_whiteouts.discard(path)
+        os.rmdir(self._root + path)
+
+    def _white_out(self, parent: bytes, name: bytes, *, is_direct: bool) -> None:
         """Hides a name of the lower layers. What this layer itself has under the name stays."""
         if name in (b"", b".", b".."):
             raise Refused("the whiteout names no file")
         path = os.path.join(parent, name)
-        if path in self._directories:
-            self._make_opaque(path)
-        elif not os.path.lexists(self._root + path):
+        if not os.path.lexists(self._root + path):
             overlay.make_whiteout(self._root + path)
+            self._with_whiteouts.add(parent)
+        # Behind a link, umoci means the directory that the link has replaced.
+        elif is_direct and path in self._directories:
+            overlay.make_opaque(self._root + path)
 
-    def _create(self, path: bytes, entry: Entry, contents: Iterator[memoryview]) -> None:
+    def _create(self, path: bytes, entry: Entry, contents: Contents) -> None:
+        """Raises FileExistsError, before it reads any contents, if something is in the way."""
         full = self._root + path
         if entry.kind == tar.FILE:
             fd = os.open(full, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
             try:
-                _write(fd, contents)
+                _write(fd, contents, entry.size)
                 self._describe(fd, entry)
             finally:
                 os.close(fd)
+        elif entry.kind == tar.DIRECTORY:
+            if path not in self._directories:
+                self._make_directory(path)
+            # What is made in it inherits its default ACL, as under containerd.
+            self._describe(full, entry._replace(mode=entry.mode | 0o700))
+            self._directories[path] = entry._replace(path=b"", target=b"", xattrs=_IMPLIED.xattrs)
         elif entry.kind == tar.SYMLINK:
             if not entry.target or b"\0" in entry.target:
                 raise Refused("the link has no valid target")
             os.symlink(entry.target, full)
-            if self._keeps_owners:
-                os.lchown(full, entry.uid, entry.gid)
-            os.utime(full, ns=(entry.mtime_ns, entry.mtime_ns), follow_symlinks=False)
+            self._describe(full, entry)
         elif entry.kind == tar.HARD_LINK:
-            self._link(path, _clean(entry.target))
-        elif entry.kind == tar.FIFO:
-            os.mkfifo(full, 0o600)
-            self._describe(full, entry._replace(xattrs={}))
-        elif entry.kind not in (tar.CHARACTER_DEVICE, tar.BLOCK_DEVICE):
+            self._link(path, entry)
+        elif entry.kind in _NODES:
+            self._make_node(path, entry)
+        else:
             raise Refused(f"entries of type {chr(entry.kind)!r} are not supported")
-        # Devices in /dev are skipped: base images have some there, but each container gets its own /dev.
-        elif not path.startswith(b"dev/"):
-            raise Refused("it is a device outside /dev")
 
-    def _link(self, path: bytes, target: bytes) -> None:
-        is_inside = target.rpartition(b"/")[0] in self._directories and target not in self._directories
-        if is_inside and os.path.lexists(self._root + target):
+    def _make_node(self, path: bytes, entry: Entry) -> None:
+        """Makes a FIFO or a device. The spawner sees to it that a container opens no device of the node."""
+        major, minor = entry.device
+        try:
+            # Linux has 12 bits for the major number, and 20 for the minor one.
+            os.mknod(self._root + path, _NODES[entry.kind], os.makedev(major & 0xFFF, minor & 0xFFFFF))
+        except PermissionError:
+            if entry.kind == tar.FIFO:
+                raise
+            # containerd leaves devices out too when it runs in a user namespace.
+            self._charge(path)
+            self._left_out.add(path)
+        else:
+            self._describe(self._root + path, entry)
+
+    def _link(self, path: bytes, entry: Entry) -> None:
+        target = self._resolve(clean(entry.target))
+        kind = 0
+        if target.rpartition(b"/")[0] in self._directories and target not in self._directories:
+            with contextlib.suppress(FileNotFoundError):
+                kind = stat.S_IFMT(os.lstat(self._root + target).st_mode)
+        if kind:
             if path != target:
                 os.link(self._root + target, self._root + path, follow_symlinks=False)
-        elif not (path.startswith(b"dev/") and target.startswith(b"dev/")):
-            raise Refused(f"it is a hard link to {_shown(target)}, which is no file of this layer")
+            self._describe(
+                self._root + path, entry._replace(kind=tar.SYMLINK) if stat.S_ISLNK(kind) else entry
+            )
+        elif target not in self._left_out:
+            raise Refused(f"it is a hard link to {_shown(entry.target)}, which is no file of this layer")
 
     def _describe(self, file: int | bytes, entry: Entry) -> None:
+        """Gives a file the entry's owner, attributes, mode and times. It follows no link."""
+        is_open = isinstance(file, int)
         # The owner is set first, because a change of owner clears setuid bits and capabilities.
         if self._keeps_owners:
-            os.chown(file, entry.uid, entry.gid)
-        for name, value in entry.xattrs.items():
-            is_plain = (
-                name.startswith(b"user.") and not name.startswith(b"user.overlay.") and b"\0" not in name
-            )
-            if is_plain or (name == b"security.capability" and self._keeps_owners):
-                try:
-                    os.setxattr(file, name, value)
-                except OSError as error:
-                    # A user attribute that the file system has no place for is dropped: programs run without
-                    # it.
-                    if not is_plain or error.errno not in (errno.EOPNOTSUPP, errno.ENOSPC):
-                        raise
-        os.chmod(file, entry.mode)
-        os.utime(file, ns=(entry.mtime_ns, entry.mtime_ns))
+            os.chown(file, _id(entry.uid), _id(entry.gid), follow_symlinks=is_open)
+        write_attributes(file, entry.xattrs)
+        if entry.kind != tar.SYMLINK:
+            os.chmod(file, entry.mode)
+        os.utime(file, ns=_times(entry), follow_symlinks=is_open)
 
 
-def _write(fd: int, contents: Iterator[memoryview]) -> None:
+def _id(number: int) -> int:
+    """Cuts a user's or a group's number to the kernel's 32 bits, of which the highest value means none."""
+    return (number + 1) % (1 << 32) - 1
+
+
+def _times(entry: Entry) -> tuple[int, int]:
+    """Returns the times of access and of modification. One that the kernel cannot hold becomes 1970."""
+    accessed, modified = max(entry.atime_ns, entry.mtime_ns), entry.mtime_ns
+    return accessed if 0 <= accessed < 1 << 63 else 0, modified if 0 <= modified < 1 << 63 else 0
+
+
+def _write(fd: int, contents: Contents, size: int) -> None:
     """Writes a file's contents, and leaves holes for long runs of zeros."""
-    at = written = 0
-    for part in contents:
+    written = 0
+    for at, part in contents:
         if len(part) >= _HOLE_BYTES_MIN and _ZEROS.startswith(part):
-            at += len(part)
             continue
-        while part:
-            count = os.pwrite(fd, part, at)
-            part = part[count:]
-            at = written = at + count
-    if written < at:
-        os.ftruncate(fd, at)
-
-
-def _clean(path: bytes) -> bytes:
-    """Returns an entry's path relative to the layer's root, even if it was absolute. Raises: Refused."""
-    if len(path) > PATH_BYTES_MAX or path.count(b"/") > DEPTH_MAX:
-        raise Refused(f"a path may have {PATH_BYTES_MAX} bytes and {DEPTH_MAX} levels")
-    parts = [part for part in path.split(b"/") if part and part != b"."]
-    if b".." in parts or b"\0" in path:
-        raise Refused("a path may not have '..' or NUL in it")
-    return b"/".join(parts)
+        written, end = at, at + len(part)
+        while written < end:
+            written += os.pwrite(fd, part[written - at :], written)
+    if written < size:
+        os.ftruncate(fd, size)
 
 
 def _shown(path: bytes) -> str:

@@ -8,7 +8,7 @@ from orchestra.base.room import Room
 from orchestra.images.oci.digests import Digester
 from orchestra_agent.images.layout import FACTS, FILES
 from orchestra_agent.images.puller.compression import decompressed
-from orchestra_agent.images.puller.limits import Refused, check_bytes, check_entries
+from orchestra_agent.images.puller.limits import Refused, check_bytes, check_entries, check_length
 from orchestra_agent.images.puller.plans import Layer
 from orchestra_agent.images.puller.tar import TarReader
 from orchestra_agent.images.puller.tree import Tree
@@ -36,7 +36,7 @@ def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path, thresholds: Sequ
     Raises: Refused, OSError, ImageFailure.
     """
     blob, archive = _Meter(layer.blob.digest), _Meter(layer.diff_id)
-    entries = size_bytes = 0
+    entries = size_bytes = length = 0
     room = Room(folder, thresholds)
 
     def count() -> None:
@@ -52,9 +52,11 @@ def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path, thresholds: Sequ
     pieces = archive.over(decompressed(blob.over(chunks)), check)
     reader, tree = TarReader(pieces, count), Tree(folder / FILES, count)
     for entry in reader:
-        size_bytes += entry.size
+        size_bytes += entry.disk_bytes
+        length += entry.size
         check_bytes(size_bytes, layer.blob.size)
-        tree.add(entry, reader.contents())
+        check_length(length)
+        tree.add(entry, reader.contents(entry))
     # The digests also cover what follows the last entry.
     for _ in pieces:
         pass
@@ -63,4 +65,5 @@ def unpack(chunks: Iterator[bytes], layer: Layer, folder: Path, thresholds: Sequ
     if archive.digester.digest() != layer.diff_id:
         raise Refused("it does not match the diff id in the image's config")
     with (folder / FACTS).open("w") as file:
-        json.dump({"size_bytes": size_bytes, "implied": tree.finish(), "is_opaque": tree.is_opaque}, file)
+        # An agent of 0.4.0 that finds the layer after a downgrade needs `is_opaque`.
+        json.dump({"size_bytes": size_bytes, "is_opaque": False, **tree.finish()}, file)

@@ -34,13 +34,36 @@ def shell(line, folder):
 @pytest.mark.parametrize("format", [tarfile.USTAR_FORMAT, tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
 @pytest.mark.parametrize("compress", [bytes, gzip.compress, zstd.compress])
 def test_every_format_gives_the_same_files(tmp_path, format, compress):
-    entries = entry(LONG, CONTENTS), entry("/a", b"1", mtime=7), hard_link("./b", "a"), symlink("c", "/a")
+    entries = entry(LONG, CONTENTS), entry("/a", b"1"), hard_link("./b", "a", mtime=7), symlink("c", "/a")
     data = archive(*entries, format=format) + bytes(10240)
     root = unpacked(tmp_path / "l", data, compress(data[:700]) + compress(data[700:]), chunk_bytes=333)
     assert (root / LONG).read_bytes() == CONTENTS
     assert (root / "a").samefile(root / "b")
     assert (root / "a").stat().st_mtime == 7
     assert os.readlink(root / "c") == "/a"
+
+
+@pytest.mark.parametrize(
+    "options", ["-Hgnu", "-Holdgnu", *(f"-Hpax --sparse-version={v}" for v in (0.0, 0.1, 1.0))]
+)
+def test_sparse_files_of_gnu_tar_keep_their_holes(tmp_path, options):
+    name = "n" * 120
+    with (tmp_path / name).open("wb") as file:
+        for at in range(40):
+            os.pwrite(file.fileno(), b"%d" % at, at << 16)
+        file.truncate(3 << 20)
+    (tmp_path / "next").write_text("1")
+    data = subprocess.check_output(["tar", "-cS", *options.split(), name, "next"], cwd=tmp_path)
+    assert len(data) < 1 << 20
+    root = unpacked(tmp_path / "l", data, chunk_bytes=1000)
+    assert sorted(os.listdir(root)) == ["next", name]
+    assert (root / name).read_bytes() == (tmp_path / name).read_bytes()
+    assert (root / name).stat().st_blocks * 512 < 1 << 20
+
+
+def test_a_layer_that_an_earlier_version_has_unpacked_is_read(tmp_path):
+    (tmp_path / "facts.json").write_text('{"size_bytes": 1, "implied": ["", "a"], "is_opaque": false}')
+    assert stacks.read_layer(tmp_path) == (tmp_path / "fs", 1, {"", "a"}, set())
 
 
 @needs_root
@@ -69,7 +92,7 @@ def test_root_keeps_owners_modes_times_and_capabilities_and_no_mark_of_overlayfs
     ]
     assert os.getxattr(root / "d/ping", "security.capability") == capability
     assert not marks.keys() & {*os.listxattr(root / "d"), *os.listxattr(root / "d/ping")}
-    assert os.listdir(root / "dev") == []
+    assert (root / "dev/null").stat().st_rdev == os.makedev(1, 3)
 
 
 @needs_root
@@ -86,13 +109,12 @@ def test_the_kernel_and_a_flat_copy_show_what_the_layers_mean(tmp_path):
     ]
     upper += [*map(entry, (".wh.again", "again/new", "later/new", ".wh.later")), symlink("to-link", "/tmp")]
     layers = [
-        [entry("hidden")],
-        [entry(".wh..wh..opq"), *base],
+        base,
         upper,
         [entry("kept", b"2"), entry(".wh.kept")],
     ]
     folders = [unpacked(tmp_path / str(at), archive(*each)).parent for at, each in enumerate(layers)]
-    stack = stacks.visible(folders)
+    stack = list(map(stacks.read_layer, folders))
     assert not stacks.restore_parents(stack[:1], tmp_path / "top")
     assert stacks.restore_parents(stack, tmp_path / "top")
     lower = [*(str(each.files) for each in stack), str(tmp_path / "top")]
@@ -104,7 +126,7 @@ def test_the_kernel_and_a_flat_copy_show_what_the_layers_mean(tmp_path):
     assert shown == shell(LISTING, tmp_path / "flat")
     files = {line.split()[0] for line in shown if " f " in line}
     assert files == {"tmp/x", "home/u/x", "o/p/new", "to-dir/a", "again/new", "later/new", "kept"}
-    assert {"tmp d 1777 0 ", "home d 711 0 ", "home/u d 700 5 ", "o/p d 755 0 ", "kept has 1"} <= set(shown)
+    assert {"tmp d 1777 0 ", "home d 711 0 ", "home/u d 700 5 ", "o/p d 700 0 ", "kept has 1"} <= set(shown)
 
 
 _AS_USER = """
@@ -117,6 +139,7 @@ if os.geteuid() == 0:
 here = pathlib.Path(sys.argv[1])
 entries = directory("d", 0), directory("d/e", 0o555), entry("d/e/f", b"1", mode=0, uid=7)
 root = unpacked(here / "l", archive(*entries, entry("d/.wh..wh..opq"), entry("d/.wh.g")))
+assert os.listdir(unpacked(here / "l/2", archive(device("null", "c", 1, 3), hard_link("twin", "null")))) == []
 assert os.getxattr(root / "d", "user.overlay.opaque") == b"y"
 assert (root / "d/g").is_char_device()
 flatten([str(root)], here / "l/flat")

@@ -54,6 +54,9 @@ def index(offered):
         ("armv7l", "arm64 arm/v5 arm/v7 arm/v6", "arm/v7"),
         ("armv7l", "arm/v5 arm/v6 arm/v8", "arm/v6"),
         ("armv7l", "arm/v6 arm", "arm"),
+        ("armv6l", "armhf armel", "armel"),
+        ("aarch64", "arm/7 AArch64/V8", "AArch64/V8"),
+        ("aarch64", "arm64/v9 arm/v6 arm/7", "arm/7"),
         ("armv6l", "arm arm/v7 arm/v5", "arm/v5"),
     ],
 )
