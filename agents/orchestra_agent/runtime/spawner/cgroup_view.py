@@ -41,7 +41,7 @@ class _Hierarchy:
         self.is_unified = is_unified
         # Whether every container has a group here.
         self.is_used = False
-        # Whether a container that is not privileged has one.
+        # Whether it has the devices controller of version 1.
         self.has_devices = False
 
 
@@ -68,11 +68,14 @@ class Hierarchies(StatePart):
         unified = [each for each in self._all if each.is_unified and (each.is_used or each.point == _PLACE)]
         self._shown = unified or [each for each in self._all if not each.is_unified]
 
-    def prepare(self, group: str, request: Mapping[str, Any], host_pids: bool) -> View:
-        """Makes the further groups that a container needs, and returns what `show` is to mount for it."""
+    def prepare(self, group: str, request: Mapping[str, Any], host_pids: bool, devices: str) -> View:
+        """Makes the further groups that a container needs, and returns what `show` is to mount for it.
+
+        devices: the directory of its group in the devices controller, "" without one.
+        """
         security = request.get("security") or {}
         is_privileged, is_confined = bool(security.get("privileged")), bool(security.get("confined"))
-        if is_privileged or security.get("capabilities", 0) & _CAP_SYS_ADMIN:
+        if _may_manage(security):
             # systemd also mounts hierarchies that it is not shown, and takes over the group that it is in.
             self._make(group, self._all)
         elif is_confined:
@@ -84,7 +87,9 @@ class Hierarchies(StatePart):
         mounts, is_in_all = [], group in self.in_all_hierarchies
         for each in self._shown:
             name, own = "" if is_unified else os.path.basename(each.point), f"{each.of_node}/{group}"
-            if each.is_used or ((is_in_all or each.has_devices) and os.path.isdir(own)):
+            if each.has_devices and devices:
+                mounts.append((name, devices, False))
+            elif each.is_used or (is_in_all and os.path.isdir(own)):
                 mounts.append((name, own, is_privileged))
             elif not is_confined:
                 mounts.append((name, each.of_agent, False))
@@ -118,6 +123,16 @@ class Hierarchies(StatePart):
             for each in self._all:
                 if not each.is_used:
                     cgroupfs.remove(f"{each.of_node}/{group}", seconds)
+
+
+def _may_manage(security: Mapping[str, Any]) -> bool:
+    """Whether a container can write to its groups, or can mount them so that it can."""
+    return bool(security.get("privileged") or security.get("capabilities", 0) & _CAP_SYS_ADMIN)
+
+
+def may_share_groups(security: Mapping[str, Any]) -> bool:
+    """Whether an image's container needs groups of its own only for limits and usage."""
+    return not _may_manage(security) and not security.get("confined")
 
 
 def _mounts_nodes_groups(request: Mapping[str, Any]) -> bool:

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 _PERIOD_US = 100_000
 _QUOTA_US_MIN = 1000
+# The group in the devices controller that containers with the default rules may share. No pod has this name.
+_DEFAULT_DEVICES = "default.rules"
 _SHARES_MIN, _SHARES_MAX = 2, 262_144
 
 
@@ -71,6 +73,8 @@ class Cgroups(Serializable):
         self._node_groups: dict[str, str] = {}
         # The same for the devices controller of version 1, "" without it.
         self._devices = ""
+        # The containers that are in _DEFAULT_DEVICES there.
+        self._share_devices: set[str] = set()
         self.hierarchies = Hierarchies()
 
     @classmethod
@@ -153,12 +157,20 @@ class Cgroups(Serializable):
         if self.version != 2 and not self._devices and cgroupfs.DEVICES in own:
             self._devices = f"{own[cgroupfs.DEVICES][1]}/{node_group(node_tag)}"
 
-    def deny_devices(self, group: str, rules: Sequence[device_rules.Rule]) -> bool:
-        """Lets a container's group, which need not exist yet, use no other devices. Whether that was done."""
+    def deny_devices(
+        self, group: str, rules: Sequence[device_rules.Rule], *, may_share: bool = False
+    ) -> bool:
+        """Lets a container's group, which need not exist yet, use no other devices. Whether that was done.
+
+        may_share: whether it may be in one group with other containers in version 1, which saves making one.
+        """
         try:
             if self.version == 2:
                 self.make(group, {})
                 device_rules.attach_program(self._path("", group), rules)
+            elif self._devices and may_share and tuple(rules) == device_rules.DEFAULT:
+                device_rules.make_once(f"{self._devices}/{_DEFAULT_DEVICES}", rules)
+                self._share_devices.add(group)
             elif self._devices:
                 cgroupfs.make(f"{self._devices}/{group}")
                 device_rules.write_list(f"{self._devices}/{group}", rules)
@@ -166,6 +178,12 @@ class Cgroups(Serializable):
             # The agent is not root, or the kernel has no such programs.
             return False
         return self.version == 2 or bool(self._devices)
+
+    def devices_group(self, group: str) -> str:
+        """The directory of a container's group in the devices controller of version 1, "" without one."""
+        if group in self._share_devices:
+            return f"{self._devices}/{_DEFAULT_DEVICES}"
+        return path if self._devices and os.path.isdir(path := f"{self._devices}/{group}") else ""
 
     @property
     def missing_controllers(self) -> list[str]:
@@ -253,8 +271,8 @@ class Cgroups(Serializable):
         # In version 1 moving a whole process waits for every processor, which takes milliseconds; moving one
         # thread, through `tasks`, does not.
         name = "cgroup.procs" if self.version == 2 else "tasks"
-        devices = [self._devices] if self._devices and os.path.isdir(f"{self._devices}/{group}") else []
-        usual = (f"{node}/{group}/{name}" for node in (*self._node_groups.values(), *devices))
+        groups = [f"{node}/{group}" for node in self._node_groups.values()]
+        usual = (f"{path}/{name}" for path in (*groups, self.devices_group(group)) if path)
         return list(dict.fromkeys((*usual, *self.hierarchies.join_files(group))))
 
     def group_of_commands(self, group: str, pid: int) -> str:
@@ -348,6 +366,7 @@ class Cgroups(Serializable):
         seconds = cgroupfs.REMOVE_S if wait else 0
         for node in filter(None, {*self._node_groups.values(), self._devices}):
             cgroupfs.remove(f"{node}/{group}" if group else node, seconds)
+        self._share_devices.discard(group)
         self.hierarchies.remove(group, seconds)
 
 

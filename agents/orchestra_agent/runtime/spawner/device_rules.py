@@ -98,6 +98,15 @@ def write_list(group: str, rules: Sequence[Rule]) -> None:
         os.close(fd)
 
 
+def make_once(group: str, rules: Sequence[Rule]) -> None:
+    """Makes a group of version 1 with these rules, unless it has rules already. Raises: OSError."""
+    listed = cgroupfs.read(f"{group}/devices.list")
+    # The list of a group that allows everything is `a *:* rwm`.
+    if not listed or listed.startswith("a"):
+        cgroupfs.make(group)
+        write_list(group, rules)
+
+
 def attach_program(group: str, rules: Sequence[Rule]) -> None:
     """Denies all other devices to a group of version 2. Raises: OSError."""
     fd = os.open(group, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

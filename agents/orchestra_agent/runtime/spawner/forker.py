@@ -181,11 +181,11 @@ class Forker(Serializable):
             if self.node_rootfs is not None:
                 self.node_rootfs.read_mounts()
                 self._deny_devices(request)
-                if request.get("base") == "image":
-                    group = cgroups.group_of(request["container"])
-                    request["cgroup_view"] = self.cgroups.hierarchies.prepare(
-                        group, request, sandbox.host_pids
-                    )
+            if is_image:
+                group = cgroups.group_of(request["container"])
+                request["cgroup_view"] = self.cgroups.hierarchies.prepare(
+                    group, request, sandbox.host_pids, self.cgroups.devices_group(group)
+                )
             if is_pid_1:
                 self.start_guard()
             request["filter"] = privilege.profile_of(request.get("security"), self.data)
@@ -235,12 +235,12 @@ class Forker(Serializable):
         security = request.get("security")
         if not security or security["privileged"]:
             return
-        if not self.cgroups.deny_devices(
-            cgroups.group_of(request["container"]), device_rules.rules_of(request)
-        ):
-            # Then it has only the devices that are mounted for it: images have none.
+        group, rules = cgroups.group_of(request["container"]), device_rules.rules_of(request)
+        may_share = request.get("base") == "image" and cgroup_view.may_share_groups(security)
+        if not self.cgroups.deny_devices(group, rules, may_share=may_share):
+            # Then it has only the devices that are mounted for it.
             security["capabilities"] &= ~_CAP_MKNOD
-            # A pod may have made some in a volume while that was on another node.
+            # An image may have some, and a pod may have made some in a volume on another node.
             request["no_devices_in_volumes"] = syscalls.is_host_root()
 
     def _start_preforked(

@@ -5,12 +5,14 @@ node's Python. Through that link root in the container could then change the fil
 Source: CVE-2019-5736.
 """
 
+import functools
 import os
 import sys
 
 from orchestra_agent.runtime.spawner import namespaces, syscalls
 
 
+@functools.cache
 def path() -> str:
     """The interpreter's file, where the mount is."""
     return os.path.realpath(sys.executable)

@@ -78,6 +78,8 @@ def build(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[
     at = node.mount_point
     if _is_image(request):
         image_rootfs.mount_image(node, request["layers"], _upper(pod, request, node.image_upper_in_memory))
+        if request.get("no_devices_in_volumes"):
+            syscalls.restrict_mounts(at, at, MS_NODEV)
         mount(f"{node.directory}/{_STAGE}/proc", f"{at}/proc", "", MS_MOVE)
         wanted = image_mounts.mount_all(node, pod, request)
     else:
@@ -106,6 +108,7 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any])
     if layers:
         upper = _upper(pod, request, node.image_upper_in_memory)
         wanted.append(image_rootfs.mount_app(node, layers, upper, bool(security.get("read_only"))))
+        wanted[-1].has_devices = not request.get("no_devices_in_volumes")
     for path in _STAGED:
         # A confined container gets its own /sys later.
         if path != "/sys" or not security.get("confined"):
@@ -185,8 +188,10 @@ def make_read_only(node: NodeRootfs, request: Mapping[str, Any]) -> None:
         is_one_mount = _is_overlay(node, request) and (node.has_layer or _is_apart(request))
         volumes = {item[1].rstrip("/") for item in request.get("mounts", ())}
         mounted = [path for path, _ in PRIVATE if not is_one_mount and path not in volumes]
+        # A remount clears the flags that it does not name.
+        kept = MS_NODEV if _is_image(request) and request.get("no_devices_in_volumes") else 0
         for path in ("/", *mounted):
-            mount("", path, "", MS_BIND | MS_REMOUNT | MS_RDONLY)
+            mount("", path, "", MS_BIND | MS_REMOUNT | MS_RDONLY | kept)
 
 
 def _show_own_devices(node: NodeRootfs, at: str) -> None:

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.life.security import ALL_CAPABILITIES, DEFAULT_CAPABILITIES, capability_mask
-from orchestra_agent.runtime.contract import Limits, RuntimeFailure, Security, VolumeMount
+from orchestra_agent.runtime.contract import Limits, Root, RuntimeFailure, Security, VolumeMount
 from orchestra_agent.runtime.spawner import cgroupfs, device_rules
+from tests.images import busybox
 from tests.integration.agents.runtime.nodes import node_without
 from tests.integration.machine import SLEEP, Machine
 from tests.needs import needs_root
@@ -127,6 +128,39 @@ async def test_a_container_opens_only_the_devices_that_it_is_given(hidden, disk:
             assert machine.said("p", name).split() == expected.split(), name
         await machine.start("p", SLEEP, security=plain)
         assert (await machine.runtime.exec_sync("p/main/1", tries("/tmp/disk", disk), 100)).output == ""
+
+
+@pytest.fixture
+def root(disk: str, tmp_path: Path) -> Root:
+    """An image that has a file for the disk."""
+    (tmp_path / "image").mkdir()
+    subprocess.run(["tar", "-xC", tmp_path / "image"], input=busybox(), check=True)
+    os.mknod(tmp_path / "image/disk", stat.S_IFBLK | 0o666, os.stat(disk).st_rdev)
+    return Root("image", (str(tmp_path / "image"),))
+
+
+@pytest.mark.parametrize("hidden", [set(), None], ids=["all", "none"])
+async def test_an_image_opens_no_disk_that_it_has_or_makes(
+    hidden, disk: str, root: Root, tmp_path: Path
+) -> None:
+    cases = {
+        "plain": (Security(capabilities=MAY_MKNOD), ""),
+        "given": (Security(capabilities=MAY_MKNOD, devices=(disk,)), "read write"),
+        "read-only": (Security(capabilities=MAY_MKNOD, read_only=True), ""),
+        "confined": (Security(capabilities=MAY_MKNOD, confined=True), ""),
+        "admin": (Security(capabilities=MAY_MKNOD | capability_mask(["SYS_ADMIN"])), ""),
+    }
+    async with node_without(hidden, tmp_path) as machine:
+        await machine.pod("p")
+        for name, (security, expected) in cases.items():
+            attempts = [tries(disk)] if expected else [tries("/disk"), tries("/dev/made", disk)]
+            script = "; ".join(f"({argv[2]})" for argv in attempts) + "; rm -f /dev/made"
+            await machine.start(
+                "p", ["sh", "-c", f"{script}; echo up; sleep 1000"], name, security=security, root=root
+            )
+            assert (await machine.until_said("p", "up", name)).split() == [*expected.split(), "up"], name
+            command = await machine.runtime.exec_sync(f"p/{name}/1", ["sh", "-c", script], 100)
+            assert command.output.split() == expected.split(), name
 
 
 def test_the_program_for_version_2_follows_the_rules(disk: str, tmp_path: Path) -> None:
