@@ -42,6 +42,7 @@ DEBIAN = {
         "runc": "runc",
         "busybox": "busybox-static",
     },
+    "builders": {"buildah": "buildah", "podman": "podman"},
     "kubelet": {"containerd": "containerd", "/usr/lib/cni/ptp": "containernetworking-plugins"},
     "programs": {
         "redis-server": "redis-server",

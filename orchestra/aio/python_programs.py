@@ -9,6 +9,8 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 
+# The names that wheels for these minor versions of glibc 2 had before PEP 600.
+LEGACY_SYSTEMS = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
 # pip's --platform chooses the wheels, but pip still evaluates markers for its own machine, and has no option
 # for them. On Windows it would leave out what only Linux needs, and fail for what only Windows has.
 _PIP_FOR_ANOTHER = """
@@ -57,6 +59,18 @@ def linux_markers(machine: str, version: str) -> dict[str, str]:
         "python_version": version,
         "sys_platform": "linux",
     }
+
+
+def wheel_systems(machine: str, libc: str, version: tuple[int, ...]) -> list[str]:
+    """Returns the platform tags of the wheels that run on a processor with glibc or musl, the best first."""
+    major, newest = version
+    family = "musllinux" if libc == "musl" else "manylinux"
+    names = []
+    for minor in range(newest, -1, -1):
+        names.append(f"{family}_{major}_{minor}")
+        if family == "manylinux" and minor in LEGACY_SYSTEMS:
+            names.append(LEGACY_SYSTEMS[minor])
+    return [f"{name}_{machine}" for name in (*names, "linux")]
 
 
 async def pip(

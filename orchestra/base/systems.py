@@ -47,6 +47,17 @@ def processor() -> str:
     return {"amd64": "x86_64", "arm64": "aarch64", "x86": "i686"}.get(name, name)
 
 
+def own_libc() -> str:
+    """Returns this computer's C library, such as "glibc-2.36" or "musl-1.2"; "" if it has neither."""
+    if not IS_LINUX:
+        return ""
+    try:
+        return ".".join((os.confstr("CS_GNU_LIBC_VERSION") or "").replace(" ", "-").split(".")[:2])
+    except (OSError, ValueError):
+        # musl does not tell its version. Every system with Python 3.11 has 1.2, the newest that wheels name.
+        return "musl-1.2" * (os.path.isdir("/lib") and any("ld-musl-" in each for each in os.listdir("/lib")))
+
+
 def socket_failure(error: OSError) -> str:
     """Returns the usual words for an error of a socket, without what asyncio adds to them."""
     number = getattr(error, "winerror", None) or error.errno or 0

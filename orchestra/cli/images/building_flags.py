@@ -9,12 +9,19 @@ from orchestra.cli.session import Session
 BASE = Flag("base", "The image to build on (default: none, the program uses the node's python3, sh or libc).")
 INCLUDE = Flag("include", "A path in the folder to send although it is ignored, such as .env.", shape="array")
 PYTHON = Flag(
-    "python", "The nodes' version of Python, such as 3.12 (default: the base's, or this command's)."
+    "python", "The nodes' version of Python, such as 3.12 (default: the base's, or what each node reports)."
+)
+BUILDER = Flag(
+    "builder",
+    "What builds the folder's Dockerfile; none sends the folder without reading it (default: "
+    "$ORCHESTRA_BUILDER, or the first that works).",
+    default="auto",
+    choices=("auto", "docker", "podman", "buildah", "none"),
 )
 PLATFORM = Flag(
     "platform",
-    "What to build for, such as linux/arm64,linux/amd64 (default: all nodes if the contents run anywhere; "
-    "else the binary's platform, or this machine's).",
+    "What to build for, such as linux/arm64,linux/amd64 (default: the binary's platform, or else those of "
+    "the cluster's nodes).",
     shape="list",
 )
 

@@ -1,24 +1,34 @@
 """What `push`, `up --watch` and `image save|load` share. It imports aiohttp: import it late."""
 
+import os
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from orchestra.base.errors import OrchestraError, Unavailable, UsageError
-from orchestra.cli.images.building_flags import registries_file
+from orchestra.base.errors import Forbidden, OrchestraError, Unavailable, UsageError
+from orchestra.cli.images.building_flags import BUILDER, registries_file
 from orchestra.cli.images.masters_images import masters_registry
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
 from orchestra.images.building import transfers
-from orchestra.images.building.build import Recipe
+from orchestra.images.building.build import NO_BUILDER, Recipe
+from orchestra.images.building.dockerfiles import dockerfile_in
 from orchestra.images.building.images import Image
+from orchestra.images.building.nodes import Cluster, Node, platforms_for
 from orchestra.images.distribution.client import Registry
 from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci import labels
 from orchestra.images.oci.platforms import Platform
 from orchestra.images.oci.references import DOCKER_HUB, Reference, parse_reference
+from orchestra.images.oci.targets import Target
 from orchestra.images.workplace import Workplace, workplace
+
+if TYPE_CHECKING:
+    from orchestra.client import Client
+    from orchestra.pb import core
 
 
 def name_with_masters(reference: Reference) -> Reference:
@@ -44,6 +54,20 @@ def platforms_of(words: Sequence[str]) -> list[Platform]:
     return sorted(found)
 
 
+def nodes_of(objects: Sequence["core.Node"]) -> list[Node]:
+    """Returns what nodes say about themselves. One that no agent has registered is left out."""
+    from orchestra.objects.pods.isolation import NAMESPACES, RUNTIME_LABEL
+
+    found = []
+    for each in objects:
+        own = each.metadata.labels
+        name = f"{each.status.nodeInfo.architecture}/{own.get(labels.VARIANT, '')}"
+        if parts := re.fullmatch(r"([a-z0-9]+)/(v\d)?", name):
+            target = Target.labelled(Platform("linux", *parts.groups("")).normalized(), own)
+            found.append(Node(each.metadata.name, target, own.get(RUNTIME_LABEL, NAMESPACES) == NAMESPACES))
+    return found
+
+
 @dataclass
 class Shipping:
     """The registries that one command talks to. Methods raise OrchestraError and OSError."""
@@ -52,6 +76,34 @@ class Shipping:
     masters: Registry
     place: Workplace
     _stack: AsyncExitStack
+    # The client of the masters of `up`, in place of the command's.
+    _client: "Client | None" = None
+
+    async def cluster(self) -> Cluster:
+        """Returns the nodes that the cluster has now."""
+        from orchestra.objects.kinds import NODE
+
+        try:
+            return Cluster(nodes_of((await (self._client or self.session.client).list(NODE)).items))
+        except Forbidden:
+            return Cluster(why_none="you may not list the cluster's nodes")
+
+    def _builder(self, source: Path) -> str:
+        """Returns the builder that the user has chosen, or "".
+
+        The variable serves many folders, so it names a builder only for one that is to be built by its file.
+        """
+        options, name = self.session.options, os.environ.get("ORCHESTRA_BUILDER") or "auto"
+        if BUILDER.name in self.session.given:
+            name = options.builder
+        elif name not in BUILDER.choices:
+            raise UsageError(f"$ORCHESTRA_BUILDER is {name!r}: write one of {', '.join(BUILDER.choices)}")
+        elif name != NO_BUILDER and (
+            not dockerfile_in(source)
+            or any((options.base, options.python, options.include, self.session.trailing))
+        ):
+            return ""
+        return "" if name == "auto" else name
 
     async def recipe(self, source: Path, platforms: Sequence[Platform] = ()) -> Recipe:
         """Returns how the flags say that `source` is built."""
@@ -59,9 +111,11 @@ class Shipping:
         if options.python and not re.fullmatch(r"3\.\d+", options.python):
             raise UsageError(f"--python: write {options.python!r} as 3.12")
         recipe = Recipe(source, self.session.trailing or (), options.include, platforms, options.python)
+        recipe = recipe._replace(builder=self._builder(source), find_cluster=self.cluster)
         if not options.base:
             return recipe
-        name, base = await self.find(parse_reference(options.base), platforms)
+        wanted = platforms or platforms_for((await self.cluster()).nodes, ())
+        name, base = await self.find(parse_reference(options.base), wanted, may_lack=not platforms)
         return recipe._replace(base=base, base_is_from_masters=not name.host)
 
     async def send(self, image: Image, name: Reference) -> str:
@@ -76,7 +130,9 @@ class Shipping:
             return f"the masters already have all {size_text(sent.total)}"
         return f"sent {size_text(sent.size)} of {size_text(sent.total)}"
 
-    async def find(self, name: Reference, platforms: Sequence[Platform]) -> tuple[Reference, Image]:
+    async def find(
+        self, name: Reference, platforms: Sequence[Platform], *, may_lack: bool = False
+    ) -> tuple[Reference, Image]:
         """Looks where a node would. The name that it returns has no host if the masters have the image."""
         from orchestra.images.distribution.logins import own_logins
         from orchestra.images.distribution.registries import load_registries
@@ -85,7 +141,7 @@ class Shipping:
         if not name.host:
             try:
                 return name, await transfers.find(
-                    self.masters, name.repository, name.version, platforms, self.place
+                    self.masters, name.repository, name.version, platforms, self.place, may_lack=may_lack
                 )
             except RegistryError as error:
                 if not error.status and not self.session.settings.server_named:
@@ -100,7 +156,7 @@ class Shipping:
                 await self._stack.enter_async_context(registry)
                 try:
                     image = await transfers.find(
-                        registry, each.repository, name.version, platforms, self.place
+                        registry, each.repository, name.version, platforms, self.place, may_lack=may_lack
                     )
                 except RegistryError as error:
                     errors.append(str(error))
@@ -113,12 +169,12 @@ class Shipping:
 
 @asynccontextmanager
 async def shipping(
-    session: Session, say: Callable[[str], None], own_server: str = ""
+    session: Session, say: Callable[[str], None], own_server: str = "", own_client: "Client | None" = None
 ) -> AsyncIterator[Shipping]:
     """Opens the masters' registry and a workplace for one command. It raises OrchestraError.
 
-    `own_server` names the masters of `up`, in place of the command's server.
+    `own_server` and `own_client` reach the masters of `up`, in place of the command's server.
     """
     with workplace(say) as place:
         async with masters_registry(session, own_server) as masters, AsyncExitStack() as stack:
-            yield Shipping(session, masters, place, stack)
+            yield Shipping(session, masters, place, stack, own_client)

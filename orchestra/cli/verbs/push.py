@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import REGISTRIES, Flag
-from orchestra.cli.images.building_flags import BASE, INCLUDE, PLATFORM, PYTHON
+from orchestra.cli.images.building_flags import BASE, BUILDER, INCLUDE, PLATFORM, PYTHON
 from orchestra.cli.session import Session
 from orchestra.images.oci.references import Reference, parse_reference
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from orchestra.cli.images.shipping import Shipping
     from orchestra.images.building.images import Image
 
-_BUILDING = (BASE, INCLUDE, PLATFORM, PYTHON)
+_BUILDING = (BASE, BUILDER, INCLUDE, PLATFORM, PYTHON)
 
 
 async def run(session: Session) -> int:
@@ -30,7 +30,8 @@ async def run(session: Session) -> int:
         raise OrchestraError(f"there is no file or folder {source}")
     from orchestra.cli.images.shipping import platforms_of, shipping
     from orchestra.images.building.archives import is_layout
-    from orchestra.images.building.build import build
+    from orchestra.images.building.build import build_and_check
+    from orchestra.images.building.nodes import warnings_of
     from orchestra.images.building.programs import is_program
 
     say = session.hint if session.options.quiet else session.say
@@ -38,17 +39,19 @@ async def run(session: Session) -> int:
     async with shipping(session, session.warn) as ship:
         if is_folder or (source.is_file() and (source.suffix == ".whl" or is_program(source))):
             recipe = await ship.recipe(source, platforms_of(session.options.platform))
-            image, command = await build(recipe, ship.place)
-            nodes = ", ".join(str(each.descriptor.platform) for each in image.images) or "any node"
-            base = session.options.base or "the node's own programs"
-            say(f"{name} runs `{shlex.join(command)}` on {nodes}, with {base}")
+            image, command, targets, made_with, warnings = await build_and_check(recipe, ship.place)
+            nodes = ", ".join(map(str, targets)) or "any node"
+            base = made_with or session.options.base or "the node's own programs"
+            say(f"{name} runs {f'`{shlex.join(command)}` ' * bool(command)}on {nodes}, with {base}")
         else:
             image = await _of_archive(ship, source, name)
+            warnings = await warnings_of(image, (await ship.cluster()).nodes)
         say(f"{name} pushed: {await ship.send(image, name)}")
     exact = name._replace(digest=image.descriptor.digest)
     workload = workload_name(name.repository)
     if session.options.quiet:
         session.say(str(exact))
+    session.warn_all(warnings)
     say(f"to run it:     orchestra create deployment {workload} --image={name} --port=8080")
     say(f"in a manifest: image: {exact}")
     return 0
@@ -93,6 +96,9 @@ COMMANDS = (
         ),
         examples="""
     # A folder with a Procfile or a main.py, and perhaps a requirements.txt
+    orchestra push ./app web:2
+
+    # A folder with a Dockerfile: docker, podman or buildah builds it for the nodes' platforms
     orchestra push ./app web:2
 
     # On a base image, with a command

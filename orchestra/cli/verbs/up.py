@@ -26,7 +26,7 @@ from orchestra.cli.flags import (
     REGISTRIES,
     Flag,
 )
-from orchestra.cli.images.building_flags import BASE, INCLUDE, PYTHON, registries_file
+from orchestra.cli.images.building_flags import BASE, BUILDER, INCLUDE, PYTHON, registries_file
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.service_addresses import address_lines
 from orchestra.client.contexts import load_config
@@ -129,17 +129,17 @@ def _check_watch(session: Session) -> None:
     options = session.options
     if not options.watch:
         if session.trailing or any(
-            each in session.given for each in ("base", "include", "python", "app-port")
+            each in session.given for each in ("base", "builder", "include", "python", "app-port")
         ):
-            raise UsageError("a command, --base, --include, --python and --app-port go with --watch FOLDER")
+            raise UsageError(
+                "a command, --base, --builder, --include, --python and --app-port go with --watch FOLDER"
+            )
         return
     folder = Path(options.watch).resolve()
     if not folder.is_dir():
         raise UsageError(f"--watch: {options.watch} is not a folder")
-    if not options.agents or options.images == "ignore" or options.runtime == "host":
-        raise UsageError(
-            "--watch needs a node that runs images: not --agents=0, --images=ignore or --runtime=host"
-        )
+    if not options.agents or options.images == "ignore":
+        raise UsageError("--watch needs a node that runs images: not --agents=0 or --images=ignore")
     if options.data_dir and Path(options.data_dir).resolve().is_relative_to(folder):
         raise UsageError("--data-dir has the cluster's keys and logs: put it outside of the watched folder")
     if not 0 < options.app_port < 65536:
@@ -229,8 +229,8 @@ async def _watch(session: Session, cluster: LocalCluster, progress: _Progress) -
     options, folder = session.options, Path(session.options.watch).resolve()
     app = App(folder, workload_name(folder.name), options.include, options.app_port)
     output = Output(progress.say, session.write, lambda error: progress.say("\n".join(sentences(error))))
-    ship = partial(shipping, session, progress.say, cluster.server)
     async with Client(cluster.server, credentials=Credentials()) as client:
+        ship = partial(shipping, session, progress.say, cluster.server, client)
         await WatchedFolder(app, cluster, client, ship, output).run()
 
 
@@ -336,6 +336,7 @@ COMMANDS = (
             Flag("watch", "A folder to run, and to run anew when a file in it is saved."),
             Flag("app-port", "The port on which the watched program listens.", shape="int", default=8080),
             BASE,
+            BUILDER,
             INCLUDE,
             PYTHON,
             Flag("runtime", "How pods are isolated.", default="auto", choices=("auto", "host", "namespaces")),

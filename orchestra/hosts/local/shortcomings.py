@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 _DECIDED_SECONDS: Final = 10.0
 # What follows when a condition of a node is not True.
 _CONSEQUENCES: Final = {
-    "PodsIsolated": "Images are ignored, volumes are not mounted, and pods see all files of this user",
+    "PodsIsolated": (
+        "Images are ignored but for pushed folders, volumes are not mounted, and pods see all files of "
+        "this user"
+    ),
     POD_NETWORK: "Cluster IPs and DNS do not work, and a program has to listen on $PORT or on a free port",
     "LimitsEnforced": "",
 }

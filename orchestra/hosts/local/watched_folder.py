@@ -18,7 +18,7 @@ from orchestra.client import Client
 from orchestra.client.waiting.unready import unready_reason
 from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.images.building.build import Recipe, build
+from orchestra.images.building.build import Recipe, build_and_check
 from orchestra.images.building.folders import UNASKED
 from orchestra.images.building.images import Image
 from orchestra.images.oci.references import Reference
@@ -140,11 +140,13 @@ class WatchedFolder:
 
     async def _run_version(self, ship: Shipper, recipe: Recipe) -> None:
         with workplace(self._say) as place:
-            image, command = await build(recipe, place)
+            image, command, _, _, warnings = await build_and_check(recipe, place)
             exact = f"{self._name}@{image.descriptor.digest}"
             if exact == self._image:
                 return
             sent = await ship.send(image, Reference("", self._name, "latest"))
+        for warning in warnings:
+            self._say(warning)
         self._say(f"{self._name}: {sent}, starting `{shlex.join(command)}`")
         port = {"name": "http", "containerPort": self._port}
         labels = {"app": self._name}

@@ -1,30 +1,44 @@
-"""Makes an image of a folder, a wheel or a program."""
+"""Makes an image of a folder, a wheel or a program, for the kinds of nodes that a cluster has."""
 
 import asyncio
 import posixpath
+import re
 import stat
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from orchestra.base.systems import link_target, processor
+from orchestra.base.systems import link_target
 from orchestra.images.building import packages, programs
+from orchestra.images.building.dockerfiles import DockerfileBuild, dockerfile_in, find_builder
 from orchestra.images.building.folders import Entry, entries_of, executable
 from orchestra.images.building.images import Blob, BuildError, Image, encoded, image_of, index_of
 from orchestra.images.building.layers import Layer, layer_of, split
+from orchestra.images.building.nodes import (
+    Cluster,
+    FindCluster,
+    built_as,
+    names_of,
+    no_cluster,
+    platforms_for,
+    targets_for,
+    warnings_of,
+)
 from orchestra.images.oci import labels, media_types
-from orchestra.images.oci.documents import load_object, member, members, string_map
-from orchestra.images.oci.manifests import MANIFEST_BYTES_MAX, Index
-from orchestra.images.oci.platforms import Platform, platform_of
+from orchestra.images.oci.documents import member, members, string_map
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.platforms import Platform
+from orchestra.images.oci.targets import NO_PYTHON, Target, numbers
 from orchestra.images.workplace import Workplace
 
+NO_BUILDER: Final = "none"
 _APP: Final = "app"
 _PACKAGES: Final = "app/.packages"
-_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # The platform of an image that runs anywhere. Its config has to name an architecture, but nodes choose by the
-# index only, and such an image has no index.
+# index only.
 _ANYWHERE: Final = Platform("linux", "unknown")
+_FOR_NODES: Final = {labels.BUILT_FOR: labels.NODES}
 
 
 class Recipe(NamedTuple):
@@ -39,6 +53,9 @@ class Recipe(NamedTuple):
     python: str = ""
     base: Image | None = None
     base_is_from_masters: bool = False
+    # The program that builds the folder's Dockerfile, or NO_BUILDER to leave that file alone.
+    builder: str = ""
+    find_cluster: FindCluster = no_cluster
 
 
 class Built(NamedTuple):
@@ -48,57 +65,227 @@ class Built(NamedTuple):
     command: Sequence[str]
 
 
+class Report(NamedTuple):
+    """A finished image, and what its user should know about it."""
+
+    image: Image
+    command: Sequence[str]
+    # The kinds of nodes that it is for; none if it runs on any.
+    targets: Sequence[Target]
+    # What it has besides the program, in words; "" if that is the recipe's base, or the node's files.
+    made_with: str = ""
+    # These name the nodes that cannot run it.
+    warnings: Sequence[str] = ()
+
+
+class _Contents(NamedTuple):
+    """What the images for all kinds of nodes share."""
+
+    layers: Sequence[Layer]
+    # It is empty if only the base or the installed wheel can tell.
+    command: Sequence[str]
+    # The file that pip is to install.
+    requirements: Path | None
+    # What the command needs, if it is a binary.
+    binary: Target | None
+
+
+class _Variant(NamedTuple):
+    """The image for one kind of node."""
+
+    image: Image
+    command: Sequence[str]
+    built_for: Target
+    # The least that it needs of a node; None if it runs on any.
+    needs: Target | None
+    # Whether its packages need that very version of the node's Python.
+    binds_python: bool
+
+
 async def build(recipe: Recipe, place: Workplace) -> Built:
-    """Builds the image that a recipe describes, for each of its platforms.
+    """Builds the image that a recipe describes. Raises: OrchestraError, OSError."""
+    report = await build_and_check(recipe, place)
+    return Built(report.image, report.command)
+
+
+async def build_and_check(recipe: Recipe, place: Workplace) -> Report:
+    """Builds the image that a recipe describes, and finds the nodes that cannot run it.
 
     Raises: OrchestraError, OSError.
     """
+    if dockerfile := _dockerfile(recipe, place):
+        return await _of_dockerfile(dockerfile, recipe, place)
+    contents = await _shared(recipe, place)
+    binary, is_script = contents.binary, not (contents.binary or contents.requirements or recipe.base)
+    cluster = Cluster() if is_script else await recipe.find_cluster()
+    # A command that names its Python does not run with the node's python3.
+    named = re.fullmatch(r"(?:.*/)?python(3\.\d+)", "".join(contents.command[:1]))
+    python = recipe.python or (named[1] if named else "")
+    variants = await _variants(recipe._replace(python=python), contents, cluster, place)
+    is_for_nodes = not (recipe.platforms or binary)
+    image = _joined(variants, _FOR_NODES if is_for_nodes else {})
+    also = binary if recipe.base is None else None
+    if recipe.python and not named and any(each.binds_python for each in variants):
+        also = Target(_ANYWHERE, recipe.python)
+    warnings = await warnings_of(image, cluster.nodes, also)
+    lacking = [each for each in cluster.nodes if each.target.python == NO_PYTHON]
+    if lacking and contents.requirements and not (recipe.base or python or warnings):
+        warnings.append(f"warning: there is no python3 on {names_of(lacking)}: install it, or use --base")
+    guessed = {"platform": is_for_nodes and image.images, "python": not python and variants[0].binds_python}
+    if not cluster.nodes and (flags := [f"--{name}" for name, is_guessed in guessed.items() if is_guessed]):
+        place.say(f"{cluster.why_none}, so this machine stands in for them: see {' and '.join(flags)}")
+    targets = list(dict.fromkeys(each.built_for for each in variants)) if image.images else []
+    return Report(image, variants[0].command, targets, "", warnings)
+
+
+def _dockerfile(recipe: Recipe, place: Workplace) -> Path | None:
+    """Returns the Dockerfile to build, if there is one and the recipe describes no other image."""
+    file = dockerfile_in(recipe.source) if recipe.builder != NO_BUILDER else None
+    flags = {"--base": recipe.base, "--python": recipe.python, "--include": recipe.included}
+    other = next((name for name, value in {**flags, "a command": recipe.command}.items() if value), "")
+    if recipe.builder not in ("", NO_BUILDER) and (other or not file):
+        why = f"{other} does not go with it" if file else f"{recipe.source} has none"
+        raise BuildError(f"--builder={recipe.builder} builds a Dockerfile, and {why}")
+    if file and other:
+        place.say(f"{file} is not read, because {other} is given: the folder is sent as it is")
+    return None if other else file
+
+
+async def _of_dockerfile(file: Path, recipe: Recipe, place: Workplace) -> Report:
+    builder = await find_builder(file, recipe.builder)
+    cluster = await recipe.find_cluster()
+    if not cluster.nodes and not recipe.platforms:
+        place.say(f"{cluster.why_none}, so this machine stands in for them: see --platform")
+    platforms, job = platforms_for(cluster.nodes, recipe.platforms), DockerfileBuild(file, builder, place)
+    images = [await job.image_for(each) for each in platforms]
+    image = index_of(images, {} if recipe.platforms else _FOR_NODES)
+    command = _command_of(member(await images[0].config(), "config", dict))
+    warnings = await warnings_of(image, cluster.nodes)
+    return Report(image, command, list(map(Target, platforms)), f"what its {file.name} says", warnings)
+
+
+async def _shared(recipe: Recipe, place: Workplace) -> _Contents:
     began = time.time_ns()
     entries, command, requirements = await asyncio.to_thread(_contents, recipe, place)
     # The program, and the script that it may run.
     named = [posixpath.normpath(posixpath.join(f"/{_APP}", word))[1:] for word in command[:2]]
     program = next((Path(each.source) for each in entries if each.name in named[:1]), None)
-    needed = programs.platform_of_program(program) if program and program.is_file() else None
-    if needed and (others := [each for each in recipe.platforms if needed not in each.runs()]):
-        raise BuildError(f"{program} is built for {needed}, and does not run on {others[0]}")
+    binary = None
+    if program and program.is_file() and (needed := programs.platform_of_program(program)):
+        if others := [each for each in recipe.platforms if needed not in each.runs()]:
+            raise BuildError(f"{program} is built for {needed}, and does not run on {others[0]}")
+        binary = Target(needed, libc=programs.libc_of_program(program))
     for each in entries:
         is_named = each.name in named and stat.S_ISREG(each.status.st_mode)
-        if is_named and programs.fails_for_its_line_ends(Path(each.source), is_started=each.name == named[0]):
+        if is_named and (
+            flaw := programs.flaw_of_script(Path(each.source), is_started=each.name == named[0])
+        ):
+            place.say(f"warning: {each.source} {flaw}")
+    layers = await asyncio.gather(*(layer_of(each, place, began) for each in split(entries)))
+    return _Contents(layers, command, requirements, binary)
+
+
+async def _variants(
+    recipe: Recipe, contents: _Contents, cluster: Cluster, place: Workplace
+) -> list[_Variant]:
+    """Builds for each kind of node. A kind that the user has not named may fail, unless all do."""
+    platforms = platforms_for(cluster.nodes, recipe.platforms)
+    if contents.binary and not recipe.platforms:
+        own = contents.binary.platform
+        fitting = [each for each in platforms if each.architecture == own.architecture]
+        platforms = fitting if fitting and (recipe.base or contents.requirements) else [own]
+    variants, failures, seen = [], [], set()
+    for kind in targets_for(cluster.nodes, platforms, recipe.python):
+        try:
+            base, layers = await _base(recipe, kind)
+            target = _target_on(base, kind, recipe, contents)
+            if target not in seen:
+                seen.add(target)
+                variants.append(await _variant(recipe, contents, target, base, layers, place))
+        except (packages.NoPackages, _NoBase) as error:
+            if recipe.platforms:
+                raise
+            failures.append(str(error))
+    if not variants:
+        whom = f"the image can be built for no node ({names_of(cluster.nodes)}):\n" * bool(cluster.nodes)
+        raise BuildError(whom + "\n".join(failures))
+    for failure in failures:
+        place.say(failure)
+    bound = {each.built_for.platform for each in variants if each.binds_python}
+    guessed = [
+        each for each in cluster.nodes if not each.target.python and built_as(each.target.platform) in bound
+    ]
+    if guessed and not recipe.python:
+        place.say(
+            f"warning: the Python of {names_of(guessed)} is unknown, and {packages.OWN_PYTHON} is assumed: "
+            "upgrade Orchestra there, or name the version with --python"
+        )
+    return variants
+
+
+def _target_on(base: Mapping[str, Any], kind: Target, recipe: Recipe, contents: _Contents) -> Target:
+    """Returns what the packages are installed for: the node's programs, or else those of its base."""
+    if not contents.requirements:
+        return Target(kind.platform)
+    settings = member(base, "config", dict)
+    if not _stands_on_node(settings):
+        own = ".".join(_variables_of(settings).get("PYTHON_VERSION", "").split(".")[:2])
+        return Target(kind.platform, recipe.python or own)
+    return kind._replace(python="") if kind.python == NO_PYTHON else kind
+
+
+async def _variant(
+    recipe: Recipe,
+    contents: _Contents,
+    target: Target,
+    base: Mapping[str, Any],
+    layers: list[Layer],
+    place: Workplace,
+) -> _Variant:
+    settings, command = member(base, "config", dict), contents.command
+    variables, bare = _variables_of(settings), Target(target.platform)
+    is_bound = contents.binary or recipe.platforms or base["architecture"] != _ANYWHERE.architecture
+    built_for, needs, binds_python = bare, bare if is_bound else None, False
+    if contents.requirements:
+        known = target._replace(python=target.python or packages.OWN_PYTHON)
+        folder = await packages.installed(contents.requirements, known, place)
+        compiled = packages.compiled_packages(folder, known)
+        if _stands_on_node(settings):
+            built_for, binds_python = known._replace(libc=compiled.libc), compiled.binds_python
+            if compiled.names:
+                # Who names a version may run the program with another Python than the node's python3.
+                needs = built_for._replace(python=known.python * (binds_python and not recipe.python))
+        elif compiled.binds_python and not target.python:
             place.say(
-                f"warning: {each.source} has the line ends of Windows, with which it fails on Linux: "
-                "save it with LF (for git, write `* text=auto eol=lf` into .gitattributes)"
+                f"compiled for Python {known.python}: {', '.join(compiled.names)}; "
+                "if the base has another one, name it with --python"
             )
-    own = await asyncio.gather(*(layer_of(each, place, began) for each in split(entries)))
-    images = []
-    for platform in recipe.platforms or [needed or platform_of(processor())]:
-        base, layers = await _base(recipe, platform)
-        settings = member(base, "config", dict)
-        variables = dict(each.partition("=")[::2] for each in members(settings, "Env", str))
-        is_bound = bool(needed or recipe.platforms) or base["architecture"] != _ANYWHERE.architecture
-        if requirements:
-            python = recipe.python or variables.get("PYTHON_VERSION", "").rpartition(".")[0]
-            folder = await packages.installed(requirements, platform, python or packages.OWN_PYTHON, place)
-            if (compiled := packages.compiled_packages(folder)) and not python:
-                place.say(
-                    f"compiled for Python {packages.OWN_PYTHON}: {', '.join(compiled)}; "
-                    "if the nodes have another one, name it with --python"
-                )
-            is_bound = is_bound or bool(compiled)
-            layers.append(await layer_of(entries_of(folder, _PACKAGES, ignores=False), place, time.time_ns()))
-            variables["PATH"] = f"/{_PACKAGES}/bin:{variables.get('PATH', _PATH)}"
-            variables["PYTHONPATH"] = f"/{_PACKAGES}:{variables.get('PYTHONPATH', '')}".rstrip(":")
-            if not command and requirements == recipe.source:
-                command = packages.command_of_wheel(requirements, folder)
-        runs = command or [*members(settings, "Entrypoint", str), *members(settings, "Cmd", str)]
-        if not runs:
-            raise programs.no_command(recipe.source)
-        layers += own
-        config = _config(settings, variables, command, layers, platform if is_bound else _ANYWHERE)
-        image = image_of(config, [each.blob for each in layers])
-        if not is_bound:
-            return Built(image, runs)
-        images.append(image._replace(descriptor=image.descriptor._replace(platform=platform)))
-    return Built(index_of(images), runs)
+        layers.append(await layer_of(entries_of(folder, _PACKAGES, ignores=False), place, time.time_ns()))
+        variables["PATH"] = f"/{_PACKAGES}/bin:{variables.get('PATH', labels.DEFAULT_PATH)}"
+        variables["PYTHONPATH"] = f"/{_PACKAGES}:{variables.get('PYTHONPATH', '')}".rstrip(":")
+        if not command and contents.requirements == recipe.source:
+            command = packages.command_of_wheel(contents.requirements, folder)
+    if not (runs := command or _command_of(settings)):
+        raise programs.no_command(recipe.source)
+    layers += contents.layers
+    image = image_of(_config(settings, variables, command, layers, needs), [each.blob for each in layers])
+    entry = built_for._replace(python="") if recipe.python else built_for
+    return _Variant(image.listed_for(entry), runs, built_for, needs, binds_python)
+
+
+def _joined(variants: Sequence[_Variant], annotations: Mapping[str, str]) -> Image:
+    """Returns one image that runs anywhere, or an index in which each node finds its own.
+
+    An image that needs less than it was built for is listed again at the end, for the nodes that join later.
+    """
+    if len({each.image.data for each in variants}) == 1 and not variants[0].needs:
+        return variants[0].image.listed_for(None)
+    by_age = sorted(variants, key=lambda each: numbers(each.built_for.python))
+    entries = [*(each.image for each in variants), *(each.image.listed_for(each.needs) for each in by_age)]
+    distinct: dict[Target | None, Image] = {}
+    for each in entries:
+        distinct.setdefault(each.descriptor.target, each)
+    return index_of(list(distinct.values()), annotations)
 
 
 def _contents(recipe: Recipe, place: Workplace) -> tuple[list[Entry], Sequence[str], Path | None]:
@@ -126,25 +313,23 @@ def _contents(recipe: Recipe, place: Workplace) -> tuple[list[Entry], Sequence[s
     return entries, command, source / "requirements.txt" if "requirements.txt" in names else None
 
 
-async def _base(recipe: Recipe, platform: Platform) -> tuple[dict[str, Any], list[Layer]]:
-    """Returns the config and the layers of the base image for a platform."""
-    if (image := recipe.base) is None:
+class _NoBase(BuildError):
+    """The base has no image for one kind of node."""
+
+
+async def _base(recipe: Recipe, kind: Target) -> tuple[dict[str, Any], list[Layer]]:
+    """Returns the config and the layers of the base image for a kind of node."""
+    if recipe.base is None:
         return {"architecture": _ANYWHERE.architecture, "config": {"Labels": {labels.BASE: labels.NODE}}}, []
-    while image.images:
-        chosen = Index("", tuple(each.descriptor for each in image.images)).choose(platform)
-        image = next(each for each in image.images if each.descriptor == chosen)
-    own, *blobs = image.blobs
-    if own.descriptor.media_type not in media_types.CONFIGS or own.descriptor.size > MANIFEST_BYTES_MAX:
-        raise BuildError("--base is not a container image")
-    data = await own.get()
-    config = load_object(
-        data if isinstance(data, bytes) else data.read_bytes(), "the base's config", MANIFEST_BYTES_MAX
-    )
+    try:
+        image = recipe.base.chosen(kind)
+        config = await image.config()
+    except FormatError as error:
+        raise _NoBase(f"--base: {error}") from None
+    platform, blobs = kind.platform, image.blobs[1:]
     architecture = member(config, "architecture", str)
     if architecture not in [each.architecture for each in (_ANYWHERE, *platform.runs())]:
-        raise BuildError(
-            f"the base is built for {architecture!r:.50}, and not for {platform}: see --platform"
-        )
+        raise _NoBase(f"the base is built for {architecture!r:.50}, and not for {platform}: see --platform")
     diff_ids = members(member(config, "rootfs", dict), "diff_ids", str)
     if len(diff_ids) != len(blobs):
         raise BuildError(f"the base has {len(blobs)} layers, but {len(diff_ids)} diff ids")
@@ -153,6 +338,18 @@ async def _base(recipe: Recipe, platform: Platform) -> tuple[dict[str, Any], lis
         # must not gain that trust through its label.
         member(member(config, "config", dict), "Labels", dict).pop(labels.BASE, None)
     return config, list(map(Layer, map(_as_oci, blobs), diff_ids))
+
+
+def _stands_on_node(settings: Mapping[str, Any]) -> bool:
+    return string_map(settings, "Labels").get(labels.BASE) == labels.NODE
+
+
+def _variables_of(settings: Mapping[str, Any]) -> dict[str, str]:
+    return dict(each.partition("=")[::2] for each in members(settings, "Env", str))
+
+
+def _command_of(settings: Mapping[str, Any]) -> list[str]:
+    return [*members(settings, "Entrypoint", str), *members(settings, "Cmd", str)]
 
 
 def _as_oci(blob: Blob) -> Blob:
@@ -166,13 +363,14 @@ def _config(
     variables: Mapping[str, str],
     command: Sequence[str],
     layers: Sequence[Layer],
-    platform: Platform,
+    needs: Target | None,
 ) -> bytes:
+    platform, noted = (needs.platform, needs.needs()) if needs else (_ANYWHERE, {})
     settings = {
         **inherited,
         # Otherwise Python's output reaches `orchestra logs` only when a buffer is full.
         "Env": [f"{name}={value}" for name, value in {"PYTHONUNBUFFERED": "1", **variables}.items()],
-        "Labels": string_map(inherited, "Labels") | {labels.BUILT_BY: labels.PUSH},
+        "Labels": string_map(inherited, "Labels") | {labels.BUILT_BY: labels.PUSH} | noted,
     }
     if command:
         settings |= {"Entrypoint": None, "Cmd": list(command), "WorkingDir": f"/{_APP}"}

@@ -8,7 +8,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from orchestra.images.building.dockerignore import DockerIgnore
 from orchestra.images.building.images import BuildError
+from orchestra.images.building.text_files import lines_of
 
 FILES_MAX: Final = 200_000
 # These are left out without any rule: version control, secrets, and what Python and editors leave behind. Vim
@@ -17,7 +19,9 @@ UNASKED: Final = re.compile(
     r"\.(git|hg|svn|env|envrc|DS_Store|(mypy|ruff|pytest)_cache)|\.env\..*|__pycache__|Thumbs\.db"
     r"|.*~|\..*\.sw[a-px]|\.#.*|#.*#|4913|.*___jb_(tmp|old)___"
 )
-# The patterns of one ignore file. It returns whether a path is ignored, or None if no pattern matches.
+# What Docker or Podman leaves out by one of these files stays behind too.
+_DOCKER_IGNORES: Final = (".dockerignore", "Dockerfile.dockerignore", ".containerignore")
+# The patterns of one .gitignore. It returns whether a path is ignored, or None if no pattern matches.
 _Rules = Callable[[str], bool | None]
 
 
@@ -44,27 +48,27 @@ def entries_of(
     for path in wanted:
         if path.split("/")[0] in ("", ".", "..") or not os.path.lexists(folder / path):
             raise BuildError(f"--include: {folder} has no {path}; write the path from that folder on")
-    as_docker = ignores and (folder / ".dockerignore").is_file()
-    patterns = _docker_patterns(folder / ".dockerignore") if as_docker else []
-    # Unlike git, Docker makes exceptions inside of an ignored folder.
-    has_exceptions = any(each.startswith("!") and ("/" in each[2:] or "**" in each) for each in patterns)
+    present = [name for name in _DOCKER_IGNORES if ignores and os.path.lexists(folder / name)]
+    dockers = [DockerIgnore(folder / name) for name in present]
+    as_git = ignores and ".dockerignore" not in present
     found = []
     # The last item, `forced`, says whether everything below the folder is ignored. If it is None, the rules
     # decide.
-    waiting: list[tuple[str, list[_Rules], bool | None]] = [
-        ("", [_rules(folder / ".dockerignore", patterns, "")] if patterns else [], None)
-    ]
+    waiting: list[tuple[str, list[_Rules], bool | None]] = [("", [], None)]
     while waiting:
         prefix, rules, forced = waiting.pop()
-        if ignores and not as_docker and (file := folder / prefix / ".gitignore").is_file():
-            rules = [_rules(file, lines_of(file), prefix), *rules]
+        if as_git and os.path.lexists(file := folder / prefix / ".gitignore"):
+            rules = [_rules(file, prefix), *rules]
         for each in list(os.scandir(folder / prefix)):
             path, is_folder = prefix + each.name, each.is_dir(follow_symlinks=False)
             verdict = False if path in wanted else True if ignores and _is_unasked(each) else forced
-            ignored = _is_ignored(rules, path + "/" * is_folder) if verdict is None else verdict
+            if verdict is None and _is_ignored(rules, path + "/" * is_folder):
+                verdict = True
+            against = [docker for docker in dockers if verdict is None and docker.ignores(path)]
+            ignored = verdict or bool(against)
             if not ignored and (is_folder or each.is_symlink() or each.is_file()):
                 found.append(Entry(f"{target}/{path}", each.path, each.stat(follow_symlinks=False)))
-            if is_folder and (not ignored or (has_exceptions and verdict is None)):
+            if is_folder and not verdict and all(docker.looks_inside for docker in against):
                 waiting.append((f"{path}/", rules, verdict))
             elif is_folder and any(other.startswith(f"{path}/") for other in wanted):
                 waiting.append((f"{path}/", rules, True))
@@ -80,11 +84,6 @@ def executable(name: str, source: Path) -> Entry:
     return Entry(name, str(source), os.stat_result((status.st_mode | stat.S_IXUSR, *status[1:]), times))
 
 
-def lines_of(file: Path) -> list[str]:
-    """Returns the lines of a text file, which may have Windows' byte order mark and line endings."""
-    return file.read_text("utf-8-sig", "surrogateescape").splitlines()
-
-
 def _is_unasked(entry: os.DirEntry[str]) -> bool:
     marks = ("pyvenv.cfg", "conda-meta") if entry.is_dir(follow_symlinks=False) else ()
     return bool(UNASKED.fullmatch(entry.name)) or any(
@@ -96,25 +95,11 @@ def _is_ignored(rules: Sequence[_Rules], path: str) -> bool:
     return next((verdict for each in rules if (verdict := each(path)) is not None), False)
 
 
-def _docker_patterns(file: Path) -> list[str]:
-    """Returns the patterns of a .dockerignore in git's syntax, anchored at the root as Docker's are."""
-    lines = [line.strip() for line in lines_of(file) if line.strip() and not line.startswith("#")]
-    return [
-        "!" * line.startswith("!") + posixpath.normpath("/" + line.removeprefix("!").strip().lstrip("/"))
-        for line in lines
-    ]
-
-
-def _rules(file: Path, patterns: Sequence[str], prefix: str) -> _Rules:
-    from pathspec import GitIgnoreSpec, PathSpec
+def _rules(file: Path, prefix: str) -> _Rules:
+    from pathspec import GitIgnoreSpec
 
     try:
-        spec = (
-            GitIgnoreSpec.from_lines(patterns)
-            if file.name == ".gitignore"
-            # The last pattern that matches the path or one of its folders decides.
-            else PathSpec.from_lines("gitignore", [re.sub(r"/\*$", "/?*", each) for each in patterns])
-        )
+        spec = GitIgnoreSpec.from_lines(lines_of(file))
     except (ValueError, re.error) as error:
         raise BuildError(f"{file}: {error}") from None
     return lambda path: spec.check_file(path.removeprefix(prefix)).include

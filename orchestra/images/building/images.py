@@ -3,12 +3,22 @@
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.images.oci import media_types
 from orchestra.images.oci.digests import digest_of
-from orchestra.images.oci.manifests import DESCRIPTORS_MAX, Descriptor, Manifest, parse_manifest
+from orchestra.images.oci.documents import load_object
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.manifests import (
+    DESCRIPTORS_MAX,
+    MANIFEST_BYTES_MAX,
+    Descriptor,
+    Index,
+    Manifest,
+    parse_manifest,
+)
+from orchestra.images.oci.targets import Target
 
 _DEPTH_MAX: Final = 4
 # The bytes of a blob, its file, or a function that makes or fetches the file. The function is called only if
@@ -48,6 +58,28 @@ class Image(NamedTuple):
         found = {blob.descriptor.digest: blob for image in self.all_images() for blob in image.blobs}
         return list(found.values())
 
+    def listed_for(self, target: Target | None) -> "Image":
+        """Returns the image as an entry of an index, which says what it needs of a node."""
+        platform, needs = (target.platform, target.needs()) if target else (None, {})
+        return self._replace(descriptor=self.descriptor._replace(platform=platform, annotations=needs))
+
+    def chosen(self, node: Target) -> "Image":
+        """Returns the image of an index that a node takes, or else this one. Raises: FormatError."""
+        if not self.images:
+            return self
+        entry = Index("", tuple(each.descriptor for each in self.images)).choose(node.kernel, node)
+        return next(each for each in self.images if each.descriptor == entry).chosen(node)
+
+    async def config(self) -> dict[str, Any]:
+        """Returns the config of an image that is no index. Raises: OrchestraError, OSError."""
+        own = self.blobs[0]
+        if own.descriptor.media_type not in media_types.CONFIGS or own.descriptor.size > MANIFEST_BYTES_MAX:
+            raise FormatError("it is not a container image")
+        data = await own.get()
+        return load_object(
+            data if isinstance(data, bytes) else data.read_bytes(), "its config", MANIFEST_BYTES_MAX
+        )
+
 
 def encoded(document: object) -> bytes:
     """Encodes a document as canonical JSON, so that equal documents have the same digest."""
@@ -66,10 +98,11 @@ def image_of(config: bytes, layers: Sequence[Blob]) -> Image:
     return _image(media_types.OCI_MANIFEST, parts)._replace(blobs=[own, *layers])
 
 
-def index_of(images: Sequence[Image]) -> Image:
+def index_of(images: Sequence[Image], annotations: Mapping[str, str] | None = None) -> Image:
     """Returns an index of images, whose descriptors name their platforms."""
     parts = {"manifests": [each.descriptor.document() for each in images]}
-    return _image(media_types.OCI_INDEX, parts)._replace(images=images)
+    notes = {"annotations": dict(annotations)} if annotations else {}
+    return _image(media_types.OCI_INDEX, parts | notes)._replace(images=images)
 
 
 def _image(media_type: str, parts: Mapping[str, object]) -> Image:

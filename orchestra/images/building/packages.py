@@ -3,21 +3,26 @@
 import os
 import re
 import sys
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from orchestra.aio.python_programs import linux_markers, pip
-from orchestra.base.systems import processor
-from orchestra.images.building.folders import entries_of, executable, lines_of
+from orchestra.aio.python_programs import LEGACY_SYSTEMS, linux_markers, pip, wheel_systems
+from orchestra.base.systems import own_libc, processor
+from orchestra.images.building.folders import executable
 from orchestra.images.building.images import BuildError
 from orchestra.images.building.layers import fingerprint
-from orchestra.images.oci.platforms import Platform, platform_of
+from orchestra.images.building.nodes import TARGETS_MAX
+from orchestra.images.building.requirements import for_pip, inputs_of
+from orchestra.images.building.text_files import lines_of
+from orchestra.images.oci.platforms import platform_of
+from orchestra.images.oci.targets import Target, numbers
 from orchestra.images.workplace import Workplace
 
 OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
-_KEPT_MAX: Final = 8
-_MACHINES: Final = {"amd64": "x86_64", "arm64": "aarch64", "arm": "armv7l", "386": "i686"}
+# It is assumed where the C library is unknown: that of Debian 11 and Ubuntu 20.04.
+_USUAL_LIBC: Final = "glibc-2.31"
+_WHEEL_SETS_MAX: Final = 2
+_MACHINES: Final = {"amd64": "x86_64", "arm64": "aarch64", "386": "i686", "loong64": "loongarch64"}
 _SCRIPT: Final = """#!/usr/bin/env python3
 import sys
 from {} import {}
@@ -28,7 +33,20 @@ if __name__ == "__main__":
 _SHEBANG: Final = re.compile(rb"\A#!(?:[^\n]*python[^\n]*|/bin/sh\n'''exec' [^\n]*\n' ''')\n")
 
 
-async def installed(source: Path, platform: Platform, python: str, place: Workplace) -> Path:
+class NoPackages(BuildError):
+    """pip cannot install the requirements for one kind of node."""
+
+
+class Compiled(NamedTuple):
+    """The installed packages that run on only one platform, and what they need there."""
+
+    names: list[str]
+    # Whether one of them runs with only one version of Python.
+    binds_python: bool
+    libc: str
+
+
+async def installed(source: Path, target: Target, place: Workplace) -> Path:
     """Installs a wheel or a requirements file into a cached folder, and returns that folder.
 
     Raises: BuildError, OSError.
@@ -36,32 +54,59 @@ async def installed(source: Path, platform: Platform, python: str, place: Workpl
     source = source.absolute()
     is_wheel = source.suffix == ".whl"
     inputs = (
-        fingerprint([executable("", source)]) if is_wheel else list(_inputs(source, source.parent, set()))
+        fingerprint([executable("", source)]) if is_wheel else list(inputs_of(source, source.parent, set()))
     )
     settings = sorted(each for each in os.environ.items() if each[0].startswith("PIP_"))
-    cached = place.cached("packages", (inputs, settings, platform, _target(platform, python), python))
-    if not cached.exists():
-        place.say(f"pip installs {source.name} for Python {python} on {platform}")
-        made = place.new_path()
-        made.mkdir()
-        what = [str(source), "--find-links=."] if is_wheel else ["-r", str(source)]
-        options, markers = _target(platform, python)
-        words = "install", "--no-compile", f"--target={made}", *options, *what
-        if failure := await pip(*words, needed_by=str(source), cwd=source.parent, markers=markers):
-            raise BuildError(f"pip cannot install {source}:\n{failure}")
-        _replace_launchers(made)
-        _forget_this_machine(made)
-        place.keep(made, cached, _KEPT_MAX)
+    options, markers = _options_for(target)
+    cached = place.cached("packages", (inputs, settings, target, options))
+    if cached.exists():
+        return cached
+    place.say(f"pip installs {source.name} for {target}")
+    made = place.new_path()
+    made.mkdir()
+    what = [str(source), "--find-links=."] if is_wheel else ["-r", str(for_pip(source, place))]
+    words = ["install", "--no-compile", f"--target={made}", *options, *what]
+    failure = await pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
+    if options and "No matching distribution" in failure:
+        # Some packages come only as source. A wheel that is made of them here often fits elsewhere too.
+        wheels, built = place.cached("wheels", (inputs, settings, OWN_PYTHON)), place.new_path()
+        if not wheels.exists() and not await pip(
+            "wheel", f"--wheel-dir={built}", *what, needed_by=str(source), cwd=source.parent
+        ):
+            place.keep(built, wheels, _WHEEL_SETS_MAX)
+        has_own_libc = (target.libc_name or "glibc") == own_libc().partition("-")[0]
+        if usable := sorted(wheels.glob("*.whl" if has_own_libc else "*-any.whl")):
+            words += [f"--find-links={each}" for each in usable]
+            failure = await pip(*words, needed_by=str(source), cwd=source.parent, markers=markers)
+    if failure:
+        raise NoPackages(f"pip cannot install {source} for {target}:\n{failure}")
+    _replace_launchers(made)
+    _forget_this_machine(made)
+    place.keep(made, cached, TARGETS_MAX)
     return cached
 
 
-def compiled_packages(folder: Path) -> list[str]:
-    """Returns the names of the packages in a folder that run on only one platform."""
-    return sorted(
-        file.parent.name.partition("-")[0]
-        for file in folder.glob("*.dist-info/WHEEL")
-        if not any(line.startswith("Tag:") and line.strip().endswith("-any") for line in lines_of(file))
-    )
+def compiled_packages(folder: Path, target: Target) -> Compiled:
+    """Finds the compiled packages in a folder that was installed for `target`, by their wheels' tags."""
+    names, binds_python, libcs = [], False, []
+    for file in sorted(folder.glob("*.dist-info/WHEEL")):
+        tags = [line[4:].strip() for line in lines_of(file) if line.startswith("Tag:")]
+        if not any(tag.endswith("-any") for tag in tags):
+            names.append(file.parent.name.partition("-")[0])
+            binds_python |= not any("-abi3-" in tag or re.match(r"(py\d\.)?py3-none-", tag) for tag in tags)
+            # A wheel that is linked statically has tags for both libraries.
+            own = [each for tag in tags if (each := _libc_of(tag)).startswith(target.libc_name or "glibc")]
+            libcs.append(min(own, key=numbers, default=target.libc_name))
+    return Compiled(names, binds_python, max(libcs, key=numbers, default=""))
+
+
+def _libc_of(tag: str) -> str:
+    """Returns the oldest C library with which a wheel of this tag runs; "" if the tag names none."""
+    for minor, name in LEGACY_SYSTEMS.items():
+        tag = tag.replace(f"{name}_", f"manylinux_2_{minor}_")
+    if not (found := re.search(r"(many|musl)linux_(\d)_(\d+)_", tag)):
+        return ""
+    return f"{'musl' if found[1] == 'musl' else 'glibc'}-{found[2]}.{found[3]}"
 
 
 def command_of_wheel(wheel: Path, folder: Path) -> list[str]:
@@ -81,48 +126,21 @@ def command_of_wheel(wheel: Path, folder: Path) -> list[str]:
     return fitting[:1] or (["python3", "-m", name] if (folder / name / "__main__.py").exists() else [])
 
 
-def _inputs(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
-    """Yields what a cached installation depends on: a requirements file and the local files that it names.
-
-    `start` is the folder in which pip runs.
-    """
-    if (real := file.resolve()) in seen:
-        return
-    seen.add(real)
-    for line in lines_of(file):
-        yield os.path.expandvars(line)
-        found = re.match(r"\s*(--[\w-]+|-\w)?[\s=]*(?:\S+\s*@\s*)?(?:file:(?://)?)?([^\s;#\[]+)", line)
-        if not found:
-            continue
-        option, word = found.groups()
-        path = (file.parent if option else start) / word
-        is_project = (
-            not option and ("/" in word or os.sep in word or word.startswith(".")) and os.path.isdir(path)
-        )
-        if option in ("-e", "--editable") or is_project:
-            raise BuildError(
-                f"{file}: `{line.strip()}` installs from a folder; name a wheel of it (`pip wheel` makes one)"
-            )
-        if option in ("-r", "--requirement", "-c", "--constraint") and os.path.isfile(path):
-            yield from _inputs(path, start, seen)
-        elif option in ("-f", "--find-links") and os.path.isdir(path):
-            found_there = entries_of(path, "", ignores=False)
-            yield fingerprint([each for each in found_there if each.name.endswith((".whl", ".gz", ".zip"))])
-        elif os.path.isfile(path):
-            yield fingerprint([executable("", path)])
-
-
-def _target(platform: Platform, python: str) -> tuple[list[str], dict[str, str]]:
-    """Returns pip's options and environment markers for installing for a platform and a version of Python.
+def _options_for(target: Target) -> tuple[list[str], dict[str, str]]:
+    """Returns pip's options and environment markers for installing for a kind of node.
 
     pip can compile only for the machine that it runs on, so any other target is limited to wheels.
     """
-    if (sys.platform, platform_of(processor()), OWN_PYTHON) == ("linux", platform, python):
+    platform, own = target.platform, Target(platform_of(processor()), OWN_PYTHON, own_libc())
+    if sys.platform == "linux" and platform == own.platform and target.serves(own):
         return [], {}
     machine = _MACHINES.get(platform.architecture, platform.architecture)
-    systems = [*(f"manylinux_2_{minor}" for minor in range(31, 16, -1)), "manylinux2014", "linux"]
-    platforms = (f"--platform={each}_{machine}" for each in systems)
-    return ["--only-binary=:all:", f"--python-version={python}", *platforms], linux_markers(machine, python)
+    if machine == "arm":
+        machine = f"arm{min(platform.variant, 'v7')}l"
+    libc = target.libc if numbers(target.libc) else "musl-1.2" if target.libc == "musl" else _USUAL_LIBC
+    systems = [f"--platform={each}" for each in wheel_systems(machine, libc.partition("-")[0], numbers(libc))]
+    options = ["--only-binary=:all:", f"--python-version={target.python}", *systems]
+    return options, linux_markers(machine, target.python)
 
 
 def _replace_launchers(folder: Path) -> None:

@@ -1,13 +1,14 @@
 """Finds the command that starts a user's program, and the platform that a binary is built for."""
 
+import codecs
 import re
 import shlex
 from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-from orchestra.images.building.folders import lines_of
 from orchestra.images.building.images import BuildError
+from orchestra.images.building.text_files import lines_of
 from orchestra.images.oci.platforms import Platform
 
 _SCRIPTS: Final = {
@@ -60,14 +61,33 @@ def platform_of_program(file: Path) -> Platform | None:
     return Platform("linux", architecture, "v5" if architecture == "arm" else "")
 
 
-def fails_for_its_line_ends(file: Path, *, is_started: bool) -> bool:
-    """Whether a file is a script that Linux misreads because it has the line ends of Windows.
+def libc_of_program(file: Path) -> str:
+    """Returns the C library whose loader a binary names: "glibc", "musl", or "" for a static one."""
+    with file.open("rb") as opened:
+        # Linkers put the loader's path right after the headers.
+        found = re.search(rb"/lib\w*/ld(-musl|-linux|64)[\w-]*\.so\.\d\0", opened.read(_LINE_BYTES_MAX))
+    return "" if not found else "musl" if found[1] == b"-musl" else "glibc"
+
+
+def flaw_of_script(file: Path, *, is_started: bool) -> str:
+    """Says why Linux misreads a script that Windows has saved, and what to do; "" if it does not.
 
     `is_started` says that the file is the command itself, and not the argument of an interpreter.
     """
     with file.open("rb") as opened:
         line = opened.readline(_LINE_BYTES_MAX)
-    return line.endswith(b"\r\n") and (file.suffix == ".sh" or (is_started and line.startswith(b"#!")))
+    is_wide = line.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    is_script = file.suffix == ".sh" or (is_started and line.removeprefix(codecs.BOM_UTF8).startswith(b"#!"))
+    if is_wide and (is_started or file.suffix in (".sh", ".py", ".js")):
+        return "is in UTF-16, with which it fails on Linux: save it as UTF-8"
+    if is_script and line.startswith(codecs.BOM_UTF8):
+        return "begins with a byte order mark, with which it fails on Linux: save it as UTF-8 without one"
+    if is_script and line.endswith(b"\r\n"):
+        return (
+            "has the line ends of Windows, with which it fails on Linux: "
+            "save it with LF (for git, write `* text=auto eol=lf` into .gitattributes)"
+        )
+    return ""
 
 
 def command_of(folder: Path, names: Collection[str]) -> list[str]:

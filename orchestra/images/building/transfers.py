@@ -11,6 +11,7 @@ from orchestra.images.building.images import BuildError, Image, collect
 from orchestra.images.distribution.client import Registry
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.digests import Digester
+from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Descriptor, Index
 from orchestra.images.oci.platforms import Platform
 from orchestra.images.oci.references import Reference
@@ -64,10 +65,17 @@ async def send(image: Image, registry: Registry, name: Reference) -> Sent:
 
 
 async def find(
-    registry: Registry, repository: str, version: str, platforms: Sequence[Platform], place: Workplace
+    registry: Registry,
+    repository: str,
+    version: str,
+    platforms: Sequence[Platform],
+    place: Workplace,
+    *,
+    may_lack: bool = False,
 ) -> Image:
     """Looks an image up in a registry, for the given platforms or, if there are none, for all.
 
+    With `may_lack`, it is enough that the image has one of the platforms.
     Its blobs are fetched on demand, so the registry has to stay open while the image is used.
 
     Raises: OrchestraError.
@@ -75,8 +83,17 @@ async def find(
     root = await registry.manifest(repository, version)
     unwanted = set()
     if platforms and isinstance(root.parsed, Index):
-        chosen = {root.parsed.choose(each).digest for each in platforms}
-        unwanted = {each.digest for each in root.parsed.manifests} - chosen
+        chosen, errors = [], []
+        for platform in platforms:
+            try:
+                chosen.append(root.parsed.choose(platform).platform)
+            except FormatError as error:
+                errors.append(error)
+        if errors and not (may_lack and chosen):
+            raise errors[0]
+        # A platform may have several images, one for each version of Python.
+        kept = {each.digest for each in root.parsed.manifests if each.platform in chosen}
+        unwanted = {each.digest for each in root.parsed.manifests} - kept
 
     async def manifest(wanted: Descriptor) -> bytes | None:
         if wanted.digest == root.digest:

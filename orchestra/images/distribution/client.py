@@ -22,6 +22,7 @@ from orchestra.images.oci.documents import load_object, members
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import MANIFEST_BYTES_MAX, Descriptor, Index, Manifest, parse_manifest
 from orchestra.images.oci.platforms import Platform
+from orchestra.images.oci.targets import Target
 
 T = TypeVar("T")
 _ACCEPT: Final = {"Accept": ", ".join(media_types.INDEXES + media_types.MANIFESTS)}
@@ -95,13 +96,15 @@ class Registry:
 
         return await self._any(head)
 
-    async def resolve(self, repository: str, version: str, platform: Platform) -> tuple[str, Manifest]:
+    async def resolve(
+        self, repository: str, version: str, platform: Platform, node: Target | None = None
+    ) -> tuple[str, Manifest]:
         """Returns the digest of a version, which may be that of an index, and the manifest for a platform."""
         digest, _, found = await self.manifest(repository, version)
         for _depth in range(_INDEX_DEPTH_MAX):
             if isinstance(found, Manifest):
                 return digest, found
-            found = (await self.manifest(repository, found.choose(platform).digest)).parsed
+            found = (await self.manifest(repository, found.choose(platform, node).digest)).parsed
         raise FormatError("the image's indexes are nested too deeply")
 
     async def blob(self, repository: str, blob: Descriptor, offset: int = 0) -> AsyncGenerator[bytes, None]:

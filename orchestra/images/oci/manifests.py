@@ -4,11 +4,12 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
-from orchestra.images.oci import media_types
+from orchestra.images.oci import labels, media_types
 from orchestra.images.oci.digests import check_digest
 from orchestra.images.oci.documents import load_object, member, members, string_map
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.platforms import Platform
+from orchestra.images.oci.targets import Target
 
 # Source: the OCI distribution specification, "Pushing Manifests".
 MANIFEST_BYTES_MAX: Final = 4 << 20
@@ -40,6 +41,11 @@ class Descriptor(NamedTuple):
         required = {"mediaType": self.media_type, "digest": self.digest, "size": self.size}
         return required | {key: value for key, value in optional.items() if value}
 
+    @property
+    def target(self) -> Target | None:
+        """What the image needs of a node; None if it names no platform."""
+        return self.platform and Target.labelled(self.platform.normalized(), self.annotations)
+
 
 class Manifest(NamedTuple):
     """An image for one platform, or an artifact."""
@@ -61,18 +67,28 @@ class Index(NamedTuple):
     artifact_type: str = ""
     annotations: Mapping[str, str] = _NONE
 
-    def choose(self, platform: Platform) -> Descriptor:
+    def choose(self, platform: Platform, node: Target | None = None) -> Descriptor:
         """Returns the manifest that suits a platform best. One that names no platform is the last choice.
+
+        `node` describes the programs that an image without a base would use.
 
         Raises: FormatError.
         """
         for wanted in (*platform.runs(), None):
             for each in self.manifests:
                 is_known = each.media_type in media_types.MANIFESTS + media_types.INDEXES
-                if is_known and (each.platform and each.platform.normalized()) == wanted:
+                needed = each.target
+                is_for_platform = is_known and (needed and needed.platform) == wanted
+                if is_for_platform and (not node or not needed or node.serves(needed)):
                     return each
-        offered = {str(each.platform) for each in self.manifests if each.platform} - {"unknown/unknown"}
-        raise FormatError(f"the image is not built for {platform}; it has: {', '.join(sorted(offered)):.300}")
+        offered = {each.target for each in self.manifests if each.target}
+        names = sorted({str(each) for each in offered} - {"unknown/unknown"})
+        own = node if node and any(each.python or each.libc for each in offered) else platform
+        is_for_nodes = self.annotations.get(labels.BUILT_FOR) == labels.NODES
+        advice = ". Run `orchestra push` again: it builds for the nodes that the cluster has now"
+        raise FormatError(
+            f"the image is not built for {own}; it has: {', '.join(names):.300}{advice * is_for_nodes}"
+        )
 
 
 def parse_manifest(data: bytes, content_type: str = "") -> Manifest | Index:

@@ -2,14 +2,10 @@
 
 import sys
 from dataclasses import dataclass
-from typing import Final
 
 from packaging.tags import Tag, compatible_tags, cpython_tags
 
-from orchestra.aio.python_programs import linux_markers
-
-# The names that wheels for these minor versions of glibc 2 had before PEP 600.
-_LEGACY: Final = {17: "manylinux2014", 12: "manylinux2010", 5: "manylinux1"}
+from orchestra.aio.python_programs import linux_markers, wheel_systems
 
 
 def dotted(version: tuple[int, ...]) -> str:
@@ -38,14 +34,7 @@ class Platform:
 
     def systems(self) -> list[str]:
         """Returns the platform tags of the wheels that run on this platform, the best first."""
-        major, newest = self.libc_version
-        family = "musllinux" if self.libc == "musl" else "manylinux"
-        names = []
-        for minor in range(newest, -1, -1):
-            names.append(f"{family}_{major}_{minor}")
-            if family == "manylinux" and minor in _LEGACY:
-                names.append(_LEGACY[minor])
-        return [f"{name}_{self.arch}" for name in (*names, "linux")]
+        return wheel_systems(self.arch, self.libc, self.libc_version)
 
     def tags(self) -> frozenset[Tag]:
         name, systems = f"cp{self.python[0]}{self.python[1]}", self.systems()

@@ -3,7 +3,10 @@
 import json
 import zipfile
 
+from orchestra.images.building.nodes import Cluster, Node
 from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.platforms import platform_of
+from orchestra.images.oci.targets import Target
 from tests.images import Link, layer
 
 
@@ -40,3 +43,17 @@ def docker_archive(**changed):
     config = {"rootfs": {"diff_ids": [digest_of(b"files")]}}
     files = {"manifest.json": json.dumps(listed), "c.json": json.dumps(config), "first": "files"}
     return layer(files | {"2/layer.tar": Link("../first")} | changed)
+
+
+def cluster(**kinds):
+    """What finds these nodes. By name: a machine, and then its Python and its C library if it reports them."""
+
+    async def find():
+        return Cluster([Node(name, target(kind)) for name, kind in kinds.items()])
+
+    return find
+
+
+def target(kind):
+    machine, *programs = kind.split()
+    return Target(platform_of(machine), *programs)

@@ -36,6 +36,12 @@ from tests.unit.images.building.sources import elf, folder
         ({".dockerignore": "*\n!src\n!a/k\nsrc/t"}, "", "src/a/b a/k", "b a/l c/d src/t/x src/.env"),
         ({".dockerignore": "a/*\n!a/k/l"}, "", "a/k/l", "a/b/c a/k/m"),
         (
+            {".containerignore": "a\n!a/k", "Dockerfile.dockerignore": "b", ".gitignore": "c"},
+            "",
+            "a/k d",
+            "a/l b c",
+        ),
+        (
             {".gitignore": "dist\nout"},
             ".env dist/ out/a/x",
             ".env dist/a/b out/a/x",

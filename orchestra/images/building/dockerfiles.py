@@ -1,0 +1,216 @@
+"""Has docker, podman or buildah build a folder's Dockerfile, and reads the result.
+
+Each platform is built by itself, because Docker's classic image store holds no image for several.
+"""
+
+import asyncio
+import os
+import re
+import shutil
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from orchestra.base.systems import processor
+from orchestra.images.building.archives import read_archive
+from orchestra.images.building.dockerignore import DockerIgnore
+from orchestra.images.building.images import BuildError, Image
+from orchestra.images.building.text_files import is_plain, lines_of, write_lines
+from orchestra.images.oci.digests import digest_of
+from orchestra.images.oci.documents import member
+from orchestra.images.oci.platforms import Platform, platform_of
+from orchestra.images.oci.targets import Target
+from orchestra.images.workplace import Workplace
+
+# For each builder, in the order of choice: a command that succeeds only if it can work.
+_PROBES: Final = {"docker": "version", "podman": "info", "buildah": "info"}
+_PROBE_S: Final = 30
+_STOP_S: Final = 5
+_LINE_BYTES_MAX: Final = 1 << 16
+
+
+class Builder(NamedTuple):
+    """A program that builds Dockerfiles."""
+
+    name: str
+    path: str
+    # Whether it is docker with BuildKit's plugin.
+    has_buildx: bool = False
+
+
+def dockerfile_in(folder: Path) -> Path | None:
+    """Returns a folder's Dockerfile or Containerfile, if it has one."""
+    found = (folder / name for name in ("Dockerfile", "Containerfile"))
+    return next((each for each in found if os.path.lexists(each) and not each.is_dir()), None)
+
+
+async def find_builder(dockerfile: Path, wanted: str = "") -> Builder:
+    """Returns the builder of this name, or else the first one that works. Raises: BuildError."""
+    troubles = []
+    for name in [wanted] if wanted else _PROBES:
+        if not (path := shutil.which(name)):
+            continue
+        lines: list[str] = []
+        try:
+            async with asyncio.timeout(_PROBE_S):
+                if await _run([path, _PROBES[name]], lines.append):
+                    troubles.append(f"{name} is installed, but says: {''.join(lines[-1:]):.300}")
+                elif name != "docker":
+                    return Builder(name, path)
+                elif any("Podman Engine" in line for line in lines[:3]):
+                    # The package podman-docker gives podman that name.
+                    return Builder("podman", path)
+                else:
+                    return Builder(name, path, not await _run([path, "buildx", "version"], lines.append))
+        except TimeoutError:
+            troubles.append(f"{name} is installed, but does not answer in {_PROBE_S} s")
+        except OSError as error:
+            troubles.append(f"{name} is installed, but does not start: {error.strerror}")
+    names = wanted or "docker, podman or buildah"
+    sentence = (
+        f"to build {dockerfile}, install {'or start ' * bool(troubles)}{names}, "
+        "or add --builder=none to send the folder without reading that file"
+    )
+    raise BuildError("\n".join([sentence, *troubles]))
+
+
+class DockerfileBuild:
+    """Builds one Dockerfile, with its folder as the context. Raises: BuildError, OSError."""
+
+    def __init__(self, dockerfile: Path, builder: Builder, place: Workplace) -> None:
+        self._dockerfile, self._builder, self._place = dockerfile.absolute(), builder, place
+        self._folder = self._dockerfile.parent
+        self._ignore = self._ignore_file()
+        self._options = self._file_options()
+        # Without a Dockerfile these stay behind by themselves, and users may have come to rely on that.
+        seen = sorted(
+            name
+            for name in os.listdir(self._folder)
+            if re.fullmatch(r"\.env(rc|\.(?!example|sample|template).*)?", name)
+            and not (self._ignore and self._ignore.ignores(name))
+        )
+        if seen:
+            place.say(
+                f"warning: a `COPY . .` puts {', '.join(seen)} into the image: name secrets in .dockerignore"
+            )
+
+    def _ignore_file(self) -> DockerIgnore | None:
+        """Reads the file that the builder prefers, or else the one that another builder would read."""
+        kinds = [".dockerignore", ".containerignore"][:: 1 if self._builder.name == "docker" else -1]
+        files = (self._folder / f"{start}{kind}" for start in (self._dockerfile.name, "") for kind in kinds)
+        return next((DockerIgnore(each) for each in files if os.path.lexists(each)), None)
+
+    def _file_options(self) -> list[str]:
+        """Returns the options that name the Dockerfile and the ignore file, or plain copies of them.
+
+        Builders pass over the patterns of a file in UTF-16 in silence, and some over those after a mark.
+        """
+        file, ignore, is_docker = self._dockerfile, self._ignore, self._builder.name == "docker"
+        is_missed = False
+        if is_docker and ignore:
+            read = [".dockerignore", *[f"{file.name}.dockerignore"] * self._builder.has_buildx]
+            data = ignore.file.read_bytes()
+            is_missed = ignore.file.name not in read or bool(
+                re.search(rb"\0|\x1a|\r(?!\n)|\n\xef\xbb\xbf", data)
+            )
+            if is_missed and not self._builder.has_buildx:
+                raise BuildError(
+                    f"docker without buildx would pass over {ignore.file}: "
+                    "save it as .dockerignore in UTF-8, or install buildx"
+                )
+        # Docker from a snap cannot read the cache, so it gets copies only where it needs them.
+        if is_missed or not is_plain(file):
+            file = write_lines(self._place.new_path() / file.name, lines_of(file))
+        if not ignore or (is_docker and file == self._dockerfile):
+            return [f"--file={file}"]
+        # BuildKit looks for this name beside the Dockerfile.
+        beside = file.with_name(f"{file.name}.dockerignore") if is_docker else self._place.new_path()
+        write_lines(beside, ignore.patterns)
+        return [f"--file={file}", *[f"--ignorefile={beside}"] * (not is_docker)]
+
+    async def image_for(self, platform: Platform) -> Image:
+        """Builds the image for one platform, and shows what the builder prints. Raises: OrchestraError."""
+        # After `FROM scratch`, podman 4 and its buildah take another platform's image from their cache.
+        for more in ((), ("--no-cache",)):
+            image = await self._built(platform, more)
+            if (made := member(await image.config(), "architecture", str)) == platform.architecture:
+                return image.listed_for(Target(platform))
+        raise BuildError(
+            f"{self._builder.name} has built {self._dockerfile} for {made!r:.50}, not {platform}"
+        )
+
+    async def _built(self, platform: Platform, more: Sequence[str]) -> Image:
+        builder, say, archive = self._builder, self._place.say, self._place.new_path()
+        # The builder keeps one image for each folder and platform, whose layers serve the next build.
+        key = digest_of(os.fsencode(self._folder)).partition(":")[2][:12]
+        tag = f"localhost/orchestra-push:{key}-{str(platform).replace('/', '-')}"
+        build, save = commands_of(builder, tag, archive)
+        say(f"{builder.name} builds {self._dockerfile} for {platform}{', without its cache' * bool(more)}")
+        if code := await _run(
+            [*build, f"--platform={platform}", *more, *self._options, str(self._folder)], say
+        ):
+            is_foreign = platform.architecture != platform_of(processor()).architecture
+            raise BuildError(
+                f"{builder.name} cannot build {self._dockerfile} for {platform} (exit code {code}): see above"
+                + "\nRUN for another processor needs an emulator, such as the package qemu-user-static; "
+                "--platform chooses what to build for" * is_foreign
+            )
+        lines: list[str] = []
+        if await _run(save, lines.append, archive if builder.name == "docker" else None):
+            raise BuildError("\n".join([f"{builder.name} cannot save the image {tag}:", *lines[-20:]]))
+        image = (await read_archive(archive, self._place))[0].image.chosen(Target(platform))
+        archive.unlink()
+        return image
+
+
+def commands_of(builder: Builder, tag: str, archive: Path) -> tuple[list[str], list[str]]:
+    """Returns the start of the command that builds an image, and the command that writes it to an archive.
+
+    docker writes the archive to its standard output.
+    """
+    path = builder.path
+    if builder.name == "docker":
+        # Without --load, a builder in a container keeps the result to itself.
+        build = ["buildx", "build", "--load", "--progress=plain"] if builder.has_buildx else ["build"]
+        return [path, *build, f"--tag={tag}"], [path, "save", tag]
+    # The OCI format would drop SHELL, and so run later steps with another shell.
+    build = [path, "build", "--layers", "--format=docker", f"--tag={tag}"]
+    if builder.name == "podman":
+        return build, [path, "save", "--format=oci-archive", f"--output={archive}", tag]
+    return build, [path, "push", tag, f"oci-archive:{archive}"]
+
+
+async def _run(words: Sequence[str], say: Callable[[str], None], output: Path | None = None) -> int:
+    """Runs a program, passes on its lines, and returns its exit code. Cancelling ends the program.
+
+    With `output`, its standard output goes to that file.
+    """
+    pipe = asyncio.subprocess.PIPE
+    with (output or Path(os.devnull)).open("wb") as file:
+        process = await asyncio.create_subprocess_exec(
+            *words,
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=file if output else pipe,
+            stderr=pipe if output else asyncio.subprocess.STDOUT,
+            # Attestations have the time of the build, and would make an index of a single image.
+            env={"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **os.environ},
+        )
+    stream, rest = process.stdout or process.stderr, b""
+    try:
+        while stream and (data := await stream.read(_LINE_BYTES_MAX)):
+            *lines, rest = (rest + data).split(b"\n")
+            if len(rest) > _LINE_BYTES_MAX:
+                lines, rest = [*lines, rest], b""
+            for line in lines:
+                say(line.decode(errors="replace").rstrip())
+        if rest:
+            say(rest.decode(errors="replace"))
+        return await process.wait()
+    finally:
+        if process.returncode is None:
+            # A builder that is asked to stop removes its containers.
+            process.terminate()
+            try:
+                await asyncio.wait_for(process.wait(), _STOP_S)
+            except TimeoutError:
+                process.kill()

@@ -1,0 +1,131 @@
+"""Decides which kinds of nodes an image is built for, and says which nodes cannot run one."""
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Final, NamedTuple
+
+from orchestra.base.systems import processor
+from orchestra.images.building.images import BuildError, Image
+from orchestra.images.oci import labels
+from orchestra.images.oci.documents import member, string_map
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.platforms import Platform, platform_of
+from orchestra.images.oci.targets import ARM_ON_64_BITS, Target, numbers
+
+TARGETS_MAX: Final = 16
+_NAMES_MAX: Final = 5
+
+
+class Node(NamedTuple):
+    """A node of the cluster, as it describes itself."""
+
+    name: str
+    target: Target
+    # Without namespaces a node runs only images that have no base.
+    has_namespaces: bool = True
+
+
+class Cluster(NamedTuple):
+    """The nodes to build for."""
+
+    nodes: Sequence[Node] = ()
+    # Why there are none, as a clause.
+    why_none: str = "the cluster has no nodes yet"
+
+
+# Asks the masters. A build calls it only if its result depends on the nodes.
+FindCluster = Callable[[], Awaitable[Cluster]]
+
+
+async def no_cluster() -> Cluster:
+    """Stands for a cluster without nodes."""
+    return Cluster()
+
+
+def names_of(nodes: Iterable[Node]) -> str:
+    """Returns the first few names of nodes, for a sentence."""
+    names = sorted(each.name for each in nodes)
+    more = len(names) - _NAMES_MAX
+    return ", ".join(names[:_NAMES_MAX]) + f" and {more} more" * (more > 0)
+
+
+def built_as(platform: Platform) -> Platform:
+    """Returns the platform to build for a node's. Hardly any base or wheel exists for arm/v8."""
+    return platform._replace(variant="v7") if platform == ARM_ON_64_BITS else platform
+
+
+def platforms_for(nodes: Sequence[Node], given: Sequence[Platform]) -> list[Platform]:
+    """Returns the platforms that the user has named, or else the nodes', or else this machine's."""
+    return (
+        list(given)
+        or sorted({built_as(each.target.platform) for each in nodes})
+        or [platform_of(processor())]
+    )
+
+
+def targets_for(nodes: Sequence[Node], platforms: Sequence[Platform], python: str = "") -> list[Target]:
+    """Returns the kinds of nodes on these platforms, each with the oldest C library among its nodes.
+
+    `python` replaces the nodes' own versions. A kind that reports none comes first on its platform, because
+    the agents of 0.4.0 take the first image for it.
+
+    Raises: BuildError.
+    """
+    libcs = defaultdict(list)
+    for platform in platforms:
+        found = [each.target for each in nodes if built_as(each.target.platform) == platform]
+        for each in found or [Target(platform)]:
+            libcs[platform, python or each.python, each.libc_name].append(each.libc)
+    if len(libcs) > TARGETS_MAX:
+        raise BuildError(
+            f"the cluster has {len(libcs)} kinds of nodes, and the limit is {TARGETS_MAX}: "
+            "choose some with --platform or --python"
+        )
+    targets = [Target(platform, own, min(each, key=numbers)) for (platform, own, _), each in libcs.items()]
+    return sorted(targets, key=lambda each: (each.platform, numbers(each.python), each.libc))
+
+
+async def warnings_of(image: Image, nodes: Sequence[Node], also_needed: Target | None = None) -> list[str]:
+    """Returns a warning for each kind of node that cannot run an image.
+
+    `also_needed` is what its index does not say, because a node may have more than it reports.
+
+    Raises: OrchestraError, OSError.
+    """
+    kinds = defaultdict(list)
+    unfit: dict[str, list[Node]] = defaultdict(list)
+    for node in nodes:
+        kinds[node.target, node.has_namespaces].append(node)
+    for alike in kinds.values():
+        if lack := await _lack(image, alike[0], also_needed):
+            unfit[lack] += alike
+    said = [f"{names_of(some)} ({lack})" for lack, some in unfit.items()]
+    if said and sum(map(len, unfit.values())) == len(nodes):
+        return [f"warning: no node of the cluster can run this image: {'; '.join(said)}"]
+    return [f"warning: {each} cannot run this image: keep its pods away with a nodeSelector" for each in said]
+
+
+async def _lack(image: Image, node: Node, also_needed: Target | None) -> str:
+    """Describes a node by what keeps it from running an image; "" if nothing does."""
+    own = node.target
+    try:
+        chosen = image.chosen(own)
+    except FormatError:
+        is_about_programs = any(
+            {labels.LIBC, labels.PYTHON} & set(each.descriptor.annotations) for each in image.images
+        )
+        return str(own if is_about_programs else own.platform)
+    if also_needed and not own.serves(
+        also_needed._replace(platform=chosen.descriptor.platform or own.platform)
+    ):
+        return str(own)
+    try:
+        config = await chosen.config()
+    except FormatError:
+        # The registry also stores what is no container image, and that is not meant to run.
+        return ""
+    architecture = platform_of(member(config, "architecture", str)).architecture
+    if architecture not in ("", "unknown", *(each.architecture for each in own.kernel.runs())):
+        return str(own.platform)
+    has_base = string_map(member(config, "config", dict), "Labels").get(labels.BASE) != labels.NODE
+    return "no namespaces, which an image with a base needs" * (has_base and not node.has_namespaces)

@@ -1,0 +1,69 @@
+"""Reads pip's requirements files: what they depend on, and their text in a form that pip understands."""
+
+import os
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from orchestra.images.building.folders import entries_of, executable
+from orchestra.images.building.images import BuildError
+from orchestra.images.building.layers import fingerprint
+from orchestra.images.building.text_files import is_plain, lines_of, write_lines
+from orchestra.images.workplace import Workplace
+
+_LINE: Final = re.compile(r"\s*(--[\w-]+|-\w)?[\s=]*(?:\S+\s*@\s*)?(?:file:(?://)?)?([^\s;#\[]+)")
+_INCLUDES: Final = ("-r", "--requirement", "-c", "--constraint")
+_LINKS: Final = ("-f", "--find-links")
+
+
+def inputs_of(file: Path, start: Path, seen: set[Path]) -> Iterator[object]:
+    """Yields what a cached installation depends on: a requirements file and the local files that it names.
+
+    `start` is the folder in which pip runs.
+
+    Raises: BuildError, OSError.
+    """
+    if (real := file.resolve()) in seen:
+        return
+    seen.add(real)
+    for line in lines_of(file):
+        yield os.path.expandvars(line)
+        if not (found := _LINE.match(line)):
+            continue
+        option, word = found.groups()
+        path = (file.parent if option else start) / word
+        is_project = (
+            not option and ("/" in word or os.sep in word or word.startswith(".")) and os.path.isdir(path)
+        )
+        if option in ("-e", "--editable") or is_project:
+            raise BuildError(
+                f"{file}: `{line.strip()}` installs from a folder; name a wheel of it (`pip wheel` makes one)"
+            )
+        if option in _INCLUDES and os.path.isfile(path):
+            yield from inputs_of(path, start, seen)
+        elif option in _LINKS and os.path.isdir(path):
+            found_there = entries_of(path, "", ignores=False)
+            yield fingerprint([each for each in found_there if each.name.endswith((".whl", ".gz", ".zip"))])
+        elif os.path.isfile(path):
+            yield fingerprint([executable("", path)])
+
+
+def for_pip(file: Path, place: Workplace, above: frozenset[Path] = frozenset()) -> Path:
+    """Returns a requirements file, or a copy in UTF-8 if it or one that it includes is saved otherwise.
+
+    Raises: BuildError, OSError.
+    """
+    if file.resolve() in above:
+        raise BuildError(f"{file} includes itself")
+    lines, needs_copy = [], not is_plain(file)
+    for line in lines_of(file):
+        if (found := _LINE.match(line)) and os.path.exists(path := file.parent / found[2]):
+            if found[1] in _INCLUDES:
+                needs_copy |= (copy := for_pip(path, place, above | {file.resolve()})) != path
+                path = copy
+            if found[1] in _INCLUDES + _LINKS:
+                line = f"{found[1]} {shlex.quote(path.as_posix())}{line[found.end() :]}"
+        lines.append(line)
+    return write_lines(place.new_path() / file.name, lines) if needs_copy else file

@@ -1,0 +1,62 @@
+"""Reads the text files that steer a build, in whatever encoding an editor or a shell has saved them."""
+
+import codecs
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from orchestra.images.building.images import BuildError
+from orchestra.objects.syntax.encodings import decode_text
+from orchestra.objects.syntax.tree import Unreadable
+
+_BYTES_MAX: Final = 16 << 20
+_COMMENT: Final = re.compile(rb"(?:^|(?<=\s))#[^\r\n]*")
+
+
+def lines_of(file: Path) -> list[str]:
+    """Returns the lines of a file in UTF-8, UTF-16 or UTF-32. Its comments may be in a legacy encoding.
+
+    It never guesses, because a misread ignore file lets secrets into an image.
+
+    Raises: BuildError, OSError.
+    """
+    if not file.is_file():
+        why = f"it is a link to {os.readlink(file)}, which" if file.is_symlink() else "it"
+        raise BuildError(f"cannot read {file}: {why} is not a file")
+    if file.stat().st_size > _BYTES_MAX:
+        raise BuildError(f"cannot read {file}: it is larger than {_BYTES_MAX >> 20} MiB")
+    data = file.read_bytes()
+    # PowerShell's `>>` appends UTF-16 to any file, and other shells append single bytes to any file.
+    mixed = BuildError(f"cannot read {file}: it is not text, or it mixes encodings; save it as UTF-8")
+    if data.startswith(codecs.BOM_UTF16_LE) and data.endswith(b"\n"):
+        raise mixed
+    try:
+        text = decode_text(data if b"\0" in data else _COMMENT.sub(_as_utf_8, data))
+    except Unreadable as error:
+        raise (
+            mixed if b"\0" in data else BuildError(f"cannot read {file}: line {error.line}: {error}")
+        ) from None
+    if "\0" in text:
+        raise mixed
+    return text.removesuffix("\n").split("\n")
+
+
+def _as_utf_8(comment: re.Match[bytes]) -> bytes:
+    # A `#` after a space may be part of a pattern, which then still matches the same names.
+    return re.sub("[\udc80-\udcff]", "?", comment[0].decode(errors="surrogateescape")).encode()
+
+
+def is_plain(file: Path) -> bool:
+    """Whether a file is UTF-8 with Linux's line ends and without a mark, so that any program reads it right.
+
+    Raises: BuildError, OSError.
+    """
+    return "\n".join(lines_of(file)).encode() == file.read_bytes().removesuffix(b"\n")
+
+
+def write_lines(file: Path, lines: list[str]) -> Path:
+    """Writes a plain file, with its folder, and returns its path. Raises: OSError."""
+    file.parent.mkdir(exist_ok=True)
+    file.write_bytes("".join(f"{line}\n" for line in lines).encode())
+    return file

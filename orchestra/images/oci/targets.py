@@ -1,0 +1,67 @@
+"""Kinds of nodes, as far as they decide which programs and Python packages run there."""
+
+import re
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from orchestra.images.oci import labels
+from orchestra.images.oci.platforms import Platform
+
+NO_PYTHON: Final = "none"
+# Raspberry Pi OS for 32 bits runs on a 64-bit kernel.
+ARM_ON_64_BITS: Final = Platform("linux", "arm", "v8")
+_FORMS: Final = {labels.PYTHON: r"3\.\d{1,2}|none", labels.LIBC: r"(glibc|musl)(-\d\.\d{1,3})?"}
+
+
+def numbers(version: str) -> tuple[int, ...]:
+    """Returns the numbers in a text such as "glibc-2.36", by which versions are compared."""
+    return tuple(map(int, re.findall(r"\d+", version)))
+
+
+class Target(NamedTuple):
+    """What a node has, or what an image needs of one. An empty field is unknown, or does not matter."""
+
+    # That of the installed programs, which may have fewer bits than the kernel.
+    platform: Platform
+    # The version of `python3`, such as "3.11", or NO_PYTHON.
+    python: str = ""
+    # The C library, such as "glibc-2.36" or "musl-1.2". An image also runs with a newer one.
+    libc: str = ""
+
+    @classmethod
+    def labelled(cls, platform: Platform, found: Mapping[str, str]) -> "Target":
+        """Reads the labels of a node, or the annotations in an index. A malformed one counts as absent."""
+        values = (
+            found[key] if re.fullmatch(form, found.get(key, "")) else "" for key, form in _FORMS.items()
+        )
+        return cls(platform, *values)
+
+    def __str__(self) -> str:
+        python = "no Python" if self.python == NO_PYTHON else self.python and f"Python {self.python}"
+        parts = " and ".join(filter(None, (python, self.libc.replace("-", " "))))
+        return f"{self.platform} with {parts}" if parts else str(self.platform)
+
+    def needs(self) -> dict[str, str]:
+        """Returns the labels or annotations that `labelled` reads."""
+        return {key: value for key, value in zip(_FORMS, (self.python, self.libc), strict=True) if value}
+
+    @property
+    def libc_name(self) -> str:
+        """The C library without its version."""
+        return self.libc.partition("-")[0]
+
+    @property
+    def kernel(self) -> Platform:
+        """The platform by which a node chooses an image that brings its own libraries."""
+        return Platform("linux", "arm64") if self.platform == ARM_ON_64_BITS else self.platform
+
+    def serves(self, needed: "Target") -> bool:
+        """Whether this node has the Python and the C library that an image needs, if it needs any."""
+        if not needed.python and not needed.libc:
+            return True
+        has_libc = self.libc_name == needed.libc_name and numbers(self.libc) >= numbers(needed.libc)
+        return (
+            self.platform.architecture == needed.platform.architecture
+            and (not self.python or needed.python in ("", self.python))
+            and (not self.libc or not needed.libc or has_libc)
+        )
