@@ -12,6 +12,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.base.live import Live
 from orchestra.base.log import get_logger
+from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -118,6 +119,7 @@ class Agent:
         try:
             recovered = await runtime.recover()
             stored = await asyncio.to_thread(self._store.load, boot_id())
+            self._images.only_folders = runtime.isolation != NAMESPACES
             await self._images.open()
             idle = not recovered.running
             self._address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)

@@ -10,6 +10,10 @@ from orchestra.base.errors import OrchestraError
 PULL_ERROR: Final = "ErrImagePull"
 NEVER_PULL: Final = "ErrImageNeverPull"
 INVALID_NAME: Final = "InvalidImageName"
+ONLY_FOLDERS: Final = (
+    "this node has no namespaces, so it runs only what `orchestra push` has stored without a base or a "
+    "Dockerfile (other images need an agent that is root, without --runtime=host)"
+)
 
 
 class ImageFailure(OrchestraError):
@@ -18,6 +22,14 @@ class ImageFailure(OrchestraError):
     def __init__(self, message: str, reason: str = PULL_ERROR) -> None:
         super().__init__(message)
         self.reason = reason
+
+
+class NoPushedFolder(ImageFailure):
+    """A node without namespaces cannot use an image. `unanswered` is the error if no master has told."""
+
+    def __init__(self, unanswered: str = "") -> None:
+        super().__init__(unanswered or ONLY_FOLDERS)
+        self.unanswered = unanswered
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,7 @@ from orchestra_agent.images.contract import (
     Image,
     ImageFailure,
     ListedImage,
+    NoPushedFolder,
     Progress,
 )
 from orchestra_agent.images.layout import FILES, Layout, entries
@@ -70,6 +71,8 @@ class NodeImages:
         self.registries, self._masters = registries, masters
         # The node's eviction thresholds, of which images stay clear.
         self.eviction: Mapping[Signal, str] = {}
+        # Whether the node fetches only pushed folders, because it has no namespaces for other images.
+        self.only_folders = False
         self._puller = PullerProcess(self._layout.root, lambda: disk_thresholds(data_dir, self.eviction))
         # The records by image id, by name, and by holder.
         self._records: dict[str, Record] = {}
@@ -282,6 +285,7 @@ class NodeImages:
                 tls_files=list(tls_files),
                 known=pull.known_id,
                 only_masters=present is not None,
+                only_folders=self.only_folders,
             ) as job:
                 return await self._converse(job, pull, present)
         except DiskFull:
@@ -302,9 +306,13 @@ class NodeImages:
                 raise
             log.info("keeping the present image", image=pull.reference, error=error)
             return present
+        if present is not None and "unanswered" in found:
+            return present
         if present is not None and "id" not in found:
             self._name(present, str(pull.reference), pull.number)
             return present
+        if "id" not in found:
+            raise NoPushedFolder(found.get("unanswered", ""))
         pull.parts += found["parts"]
         if found["from_masters"]:
             self._puller.linger(_LINGER_S)

@@ -8,7 +8,6 @@ from orchestra.objects.pods.signals import SIGNALS
 from orchestra.pb import core
 from orchestra_agent.images.contract import Image, ImageConfig
 
-_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _SIGNAL_MAX: Final = 64
 
 
@@ -17,9 +16,13 @@ def stands_on_node(image: Image) -> bool:
 
     Only the masters' images can do that: a label must not give a stranger's image the node's files.
     """
-    first, slash, _ = image.id.partition("@")[0].partition("/")
-    has_host = bool(slash) and ("." in first or ":" in first or first == "localhost")
-    return image.config.labels.get(labels.BASE) == labels.NODE and not has_host
+    return image.config.labels.get(labels.BASE) == labels.NODE and not names_host(image.id)
+
+
+def names_host(reference: str) -> bool:
+    """Returns whether an image's name begins with a registry, and so is none of the masters' images."""
+    first, slash, _ = reference.partition("@")[0].partition("/")
+    return bool(slash) and ("." in first or ":" in first or first == "localhost")
 
 
 def image_variables(image: Image, of_node: Mapping[str, str]) -> dict[str, str]:
@@ -28,7 +31,7 @@ def image_variables(image: Image, of_node: Mapping[str, str]) -> dict[str, str]:
     `of_node` has the variables of containers without an image. They apply if the image stands on the node.
     """
     own = dict(entry.split("=", 1) for entry in image.config.env if "=" in entry[1:] and "\0" not in entry)
-    return {**(of_node if stands_on_node(image) else {"PATH": _PATH}), **own}
+    return {**(of_node if stands_on_node(image) else {"PATH": labels.DEFAULT_PATH}), **own}
 
 
 def kept_variables(image: Image, variables: Mapping[str, str]) -> Mapping[str, str]:

@@ -2,22 +2,21 @@
 
 import os
 import platform
-import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 import orchestra
 from orchestra.base.errors import OrchestraError
+from orchestra.images.oci.labels import VARIANT
 from orchestra.objects.pods.isolation import NAMESPACES, RUNTIME_LABEL, USER_LABEL
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, meta
+from orchestra_agent.node.own_programs import own_platform, own_target
 
 _PODS_DEFAULT = 110
 _LABEL_MAX = 63
-# uname's machine -> Go's names for 64-bit and for 32-bit programs.
-_ARCHITECTURES = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm"), "loongarch64": ("loong64", "")}
 
 
 def _read(path: str, default: str = "") -> str:
@@ -36,24 +35,6 @@ def label_value(text: str) -> str:
     """Converts text into a valid label value."""
     kept = "".join(c if c.isascii() and (c.isalnum() or c in "-_.") else "-" for c in text)
     return kept[:_LABEL_MAX].strip("-_.")
-
-
-def architecture(machine: str, bits: int) -> str:
-    """The architecture of installed programs. machine: from uname(2). bits: 32 or 64, of the programs.
-
-    Raspberry Pi OS for 32 bits runs on a 64-bit kernel, and has no C library for 64-bit programs.
-    """
-    if machine.startswith("armv"):
-        return "arm"
-    if machine in ("i386", "i486", "i586", "i686"):
-        return "386"
-    long, short = _ARCHITECTURES.get(machine, (machine, ""))
-    return short or long if bits == 32 else long
-
-
-def _own_architecture() -> str:
-    """The interpreter's architecture, which is that of the installed system."""
-    return architecture(platform.machine(), 8 * struct.calcsize("P"))
 
 
 def memory_bytes() -> int:
@@ -98,13 +79,17 @@ def quantities(amounts: Mapping[str, str]) -> dict[str, meta.Quantity]:
 
 def labels(name: str, isolation: str, groups: int, given: Mapping[str, str]) -> dict[str, str]:
     """The node's labels. groups: the version of control groups, or 0. given: the user's labels."""
+    own = own_target()
     found = {
         "kubernetes.io/hostname": name,
         "kubernetes.io/os": "linux",
-        "kubernetes.io/arch": _own_architecture(),
+        "kubernetes.io/arch": own.platform.architecture,
+        **own.needs(),
         RUNTIME_LABEL: isolation,
         "orchestra.dev/cgroups": f"v{groups}" if groups else "none",
     }
+    if own.platform.variant:
+        found[VARIANT] = own.platform.variant
     if user := os.geteuid():
         found[USER_LABEL] = str(user)
     if board := label_value(model()):
@@ -172,7 +157,7 @@ def system_info(isolation: str) -> core.NodeSystemInfo:
         kubeletVersion=f"v{orchestra.__version__}",
         kubeProxyVersion=f"v{orchestra.__version__}",
         operatingSystem="linux",
-        architecture=_own_architecture(),
+        architecture=own_platform().architecture,
     )
 
 

@@ -10,7 +10,7 @@ from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.identity.tokens import NodeTokens, PodTokens
-from orchestra_agent.images.contract import Images
+from orchestra_agent.images.contract import ONLY_FOLDERS, Images
 from orchestra_agent.life import instructions
 from orchestra_agent.life.configs import Configs
 from orchestra_agent.life.environment import NodeFacts
@@ -98,10 +98,10 @@ class WorkerContext:
 
     @property
     def why_no_images(self) -> str:
-        """Why containers run from the node's files even if they name an image; "" if they do not."""
+        """Why containers run from the node's files although they name a public image; "" if they do not."""
         if self.settings.ignores_images:
             return "this node's agent runs with --images=ignore"
-        return "" if self.runtime.isolation == NAMESPACES else "this node has no namespaces to run images in"
+        return "" if self.runtime.isolation == NAMESPACES else ONLY_FOLDERS
 
     def volume_access(self, pod: core.Pod) -> VolumeAccess:
         """What a pod's persistent volumes need."""

@@ -8,7 +8,7 @@ from pathlib import Path
 from orchestra.base import pod_account
 from orchestra.objects.pods.isolation import DEVICES, NODE_FILES, is_confined
 from orchestra.pb import core
-from orchestra_agent.images.contract import ImageConfig
+from orchestra_agent.images.contract import ONLY_FOLDERS, ImageConfig
 from orchestra_agent.life import events, image_settings
 from orchestra_agent.life.environment import (
     EnvironmentFailure,
@@ -113,7 +113,8 @@ def container_spec(
     argv = image_settings.with_image_command(container, config, command_of(container, environment))
     if not argv:
         why = context.why_no_images or "its image has none either"
-        raise EnvironmentFailure(f"container {container.name} has no command, and {why}: set command")
+        advice = ": set command" * (why != ONLY_FOLDERS)
+        raise EnvironmentFailure(f"container {container.name} has no command, and {why}{advice}")
     default = context.settings.working_directory if image is None else config.working_dir or "/"
     directory = container.workingDir or default
     if not directory:

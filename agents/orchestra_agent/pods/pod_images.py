@@ -10,10 +10,10 @@ from typing import Final
 from orchestra.objects.pods.images import logins_of
 from orchestra.objects.pods.references import SECRET
 from orchestra.pb import core
-from orchestra_agent.images.contract import Image, ImageFailure, Images
+from orchestra_agent.images.contract import PULL_ERROR, Image, ImageFailure, Images, NoPushedFolder
 from orchestra_agent.life import events
 from orchestra_agent.life.configs import NotKnownYet
-from orchestra_agent.life.image_settings import stop_signal
+from orchestra_agent.life.image_settings import names_host, stands_on_node, stop_signal
 from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.life.plans import container_of
 from orchestra_agent.life.states import ContainerState, Phase, PodState, Stage
@@ -78,7 +78,15 @@ class PodImages:
         }
         if container.image:
             wanted[""] = (container.image, container.imagePullPolicy)
-        if not wanted or self._context.images is None or self._context.why_no_images:
+        if self._context.why_no_images:
+            # A node without namespaces runs pushed folders, which only the masters have.
+            may_be_pushed = (
+                container.image
+                and not self._context.settings.ignores_images
+                and not names_host(container.image)
+            )
+            wanted = {"": wanted[""]} if may_be_pushed else {}
+        if not wanted or self._context.images is None:
             return ContainerImages()
         pull = asyncio.create_task(self._fetch(self._context.images, pod, container, run, wanted))
         self._pulls[container.name] = (container.image, pull)
@@ -113,10 +121,16 @@ class PodImages:
                     reference, policy, self._secrets(pod), holder, report.progress
                 )
             except ImageFailure as error:
+                if self._context.why_no_images and _runs_without(container, error):
+                    return ContainerImages()
                 raise ImageFailure(f'Failed to pull image "{reference}": {error}', error.reason) from None
             finally:
                 if report.timer is not None:
                     report.timer.cancel()
+            if self._context.why_no_images and not stands_on_node(found[volume]):
+                # The node has it from a time when it had namespaces.
+                images.release(holder)
+                return ContainerImages()
             report.done(found[volume])
         ids = tuple((volume, image.id) for volume, image in found.items())
         own = found.pop("", None)
@@ -171,6 +185,16 @@ class PodImages:
             self._context.images.release(self._holders.pop())
 
 
+def _runs_without(container: core.Container, error: ImageFailure) -> bool:
+    """Whether a node without namespaces passes over an image that it cannot get, and uses its own files.
+
+    A container that has a command does not wait for masters that are away.
+    """
+    if isinstance(error, NoPushedFolder):
+        return not error.unanswered or bool(container.command or container.args)
+    return error.reason != PULL_ERROR
+
+
 @dataclass(slots=True)
 class _PullReport:
     """Reports one pull in events and in the pod's status. If the image is present, it reports nothing."""
@@ -187,6 +211,9 @@ class _PullReport:
 
     def progress(self, arrived: int, total: int) -> None:
         self.amount = f": {arrived / 1e6:.1f} of {total / 1e6:.1f} MB" if total else ""
+        if self.context.why_no_images and not total:
+            # It is not known yet whether this node can use the image.
+            return
         if not self.began:
             self.began = time.monotonic()
             self._record("Pulling", f'Pulling image "{self.reference}"')

@@ -116,9 +116,9 @@ class StreamServer:
         if order.open_stream.HasField("images"):
             from orchestra_agent.images import commands
 
-            await commands.run_command(
-                call, order.open_stream.images, self._images, self._context().why_no_images
-            )
+            context = self._context()
+            why_not = context.why_no_images * context.settings.ignores_images
+            await commands.run_command(call, order.open_stream.images, self._images, why_not)
             return
         if order.open_stream.copy:
             from orchestra_agent.streams import copies

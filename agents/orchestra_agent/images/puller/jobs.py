@@ -24,6 +24,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.room import Room
 from orchestra.images.distribution.client import Registry
 from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.oci import labels
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.platforms import platform_of
 from orchestra.images.oci.references import parse_reference
@@ -35,6 +36,7 @@ from orchestra_agent.images.puller.limits import MOUNTED_LAYERS_MAX
 from orchestra_agent.images.puller.plans import Plan, check_manifest, plan_of
 from orchestra_agent.images.puller.sources import Source, masters_source, registry_sources
 from orchestra_agent.images.puller_process import LINE_BYTES_MAX, Message
+from orchestra_agent.node.own_programs import own_target
 from orchestra_agent.volumes.removal import remove_tree
 
 # The folder of a record that stands for the lowest layers of an image that has too many to mount.
@@ -104,12 +106,19 @@ class Jobs:
         if not reference.host and order["masters"]:
             source = masters_source(reference, order["masters"], order["tls_files"])
             async with Registry(source.endpoints) as registry:
-                if plan := await _ask_masters(registry, source):
+                try:
+                    plan = await _ask_masters(registry, source)
+                except ImageFailure as error:
+                    if not order["only_folders"]:
+                        raise
+                    _say(job, unanswered=str(error))
+                    return
+                if plan and (not order["only_folders"] or plan.config.labels.get(labels.BASE) == labels.NODE):
                     _offer(job, plan, source)
                     await self._fetch(job, plan, registry, source)
                     return
             errors.append(f"the masters have no {reference}")
-        if order["only_masters"]:
+        if order["only_masters"] or order["only_folders"]:
             return
         plan = None
         for sources in registry_sources(
@@ -229,7 +238,9 @@ async def _resolve(registry: Registry, source: Source) -> Plan:
     platform = platform_of(os.uname().machine)
     try:
         async with asyncio.timeout(_RESOLVE_TIMEOUT_S):
-            digest, manifest = await registry.resolve(source.repository, source.reference.version, platform)
+            digest, manifest = await registry.resolve(
+                source.repository, source.reference.version, platform, own_target()
+            )
             check_manifest(manifest)
             config = await registry.read_blob(source.repository, manifest.config)
     except TimeoutError:

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.node import facts
+from orchestra_agent.node import facts, own_programs
 
 
 def test_reserved_resources_are_not_allocatable() -> None:
@@ -22,13 +22,13 @@ def test_reserved_resources_are_not_allocatable() -> None:
         ("i686", 32, "386"),
         ("aarch64", 64, "arm64"),
         # 32-bit Raspberry Pi OS on its 64-bit kernel, which may report either machine.
-        ("aarch64", 32, "arm"),
-        ("armv8l", 32, "arm"),
-        ("armv7l", 32, "arm"),
-        ("armv6l", 32, "arm"),
+        ("aarch64", 32, "arm/v8"),
+        ("armv8l", 32, "arm/v8"),
+        ("armv7l", 32, "arm/v7"),
+        ("armv6l", 32, "arm/v6"),
         ("riscv64", 64, "riscv64"),
         ("ppc64le", 64, "ppc64le"),
     ],
 )
 def test_architecture_of_programs(machine: str, bits: int, said: str) -> None:
-    assert facts.architecture(machine, bits) == said
+    assert str(own_programs.platform_of_programs(machine, bits)) == f"linux/{said}"

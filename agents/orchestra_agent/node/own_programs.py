@@ -1,0 +1,54 @@
+"""What a pushed folder finds on this node: the architecture of its programs, its Python and its C library."""
+
+import os
+import re
+import struct
+
+from orchestra.base.systems import own_libc
+from orchestra.images.oci.labels import DEFAULT_PATH
+from orchestra.images.oci.platforms import Platform, platform_of
+from orchestra.images.oci.targets import ARM_ON_64_BITS, NO_PYTHON, Target
+
+_ASKING_S = 10
+
+
+def platform_of_programs(machine: str, bits: int) -> Platform:
+    """The platform of installed programs. machine: from uname(2). bits: 32 or 64, of the programs.
+
+    Raspberry Pi OS for 32 bits runs on a 64-bit kernel, and has no C library for 64-bit programs.
+    """
+    kernel = platform_of(machine)
+    if arm := re.match(r"armv(\d)", machine):
+        return Platform("linux", "arm", f"v{arm[1]}")
+    if re.fullmatch(r"i\d86", machine) or (bits, kernel.architecture) == (32, "amd64"):
+        return Platform("linux", "386")
+    return ARM_ON_64_BITS if (bits, kernel.architecture) == (32, "arm64") else kernel
+
+
+def own_platform() -> Platform:
+    """The interpreter's platform, which is that of the installed system."""
+    return platform_of_programs(os.uname().machine, 8 * struct.calcsize("P"))
+
+
+def python_version(path: str = DEFAULT_PATH) -> str:
+    """The version of the python3 that runs pushed packages, which need not be the agent's.
+
+    It is NO_PYTHON if there is none, and "" if it does not tell.
+    """
+    programs = (f"{folder}/python3" for folder in path.split(":"))
+    if not (program := next((each for each in programs if os.access(each, os.X_OK)), "")):
+        return NO_PYTHON
+    if found := re.search(r"/python(3\.\d+)$", os.path.realpath(program)):
+        return found[1]
+    import subprocess
+
+    try:
+        said = subprocess.run([program, "-V"], capture_output=True, timeout=_ASKING_S, check=False).stdout
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    return found[1] if (found := re.match(r"Python (3\.\d+)", said.decode(errors="replace"))) else ""
+
+
+def own_target() -> Target:
+    """This node's kind, as it is now."""
+    return Target(own_platform(), python_version(), own_libc())
