@@ -55,6 +55,7 @@ def dependencies() -> list[str]:
         "dnslib>=0.9.26,<0.10",
         "h11>=0.16,<1",
         "aiohttp>=3.12,<4",
+        "aiohttp-socks>=0.12,<1",
         "aiohttp-s3-client>=1.2,<2",
         "packaging>=24",
         "pathspec>=1,<2",

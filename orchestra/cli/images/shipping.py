@@ -134,7 +134,7 @@ class Shipping:
         self, name: Reference, platforms: Sequence[Platform], *, may_lack: bool = False
     ) -> tuple[Reference, Image]:
         """Looks where a node would. The name that it returns has no host if the masters have the image."""
-        from orchestra.images.distribution.logins import own_logins
+        from orchestra.images.distribution.helpers import saved_logins
         from orchestra.images.distribution.registries import load_registries
 
         errors = []
@@ -150,7 +150,8 @@ class Shipping:
                     raise
                 errors.append(str(error))
         for each in load_registries(registries_file(self.session)).places(name.qualified()):
-            logins = filter(None, (each.endpoints[0].login, *own_logins(each.host, each.repository)))
+            saved = await saved_logins(each.host, each.repository, errors.append)
+            logins = filter(None, (each.endpoints[0].login, *saved))
             for login in (*logins, None):
                 registry = Registry([replace(endpoint, login=login) for endpoint in each.endpoints])
                 await self._stack.enter_async_context(registry)

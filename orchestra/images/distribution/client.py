@@ -1,6 +1,7 @@
 """A client for the requests of the OCI distribution specification, with failover between servers."""
 
 import asyncio
+import re
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
@@ -15,7 +16,7 @@ from orchestra.aio.rpc.metadata import HAS_OTHERS
 from orchestra.aio.waiting import to_its_end
 from orchestra.images.distribution.endpoints import Endpoint
 from orchestra.images.distribution.errors import RegistryError
-from orchestra.images.distribution.session import Session, location_of, read_up_to
+from orchestra.images.distribution.session import Session, failures, location_of, read_up_to
 from orchestra.images.oci import media_types
 from orchestra.images.oci.digests import digest_of, is_digest
 from orchestra.images.oci.documents import load_object, members
@@ -29,7 +30,10 @@ _ACCEPT: Final = {"Accept": ", ".join(media_types.INDEXES + media_types.MANIFEST
 _INDEX_DEPTH_MAX: Final = 4
 # The pauses between attempts to download a blob while these bring no data.
 _PAUSES_S: Final = (0.0, 0.1, 0.5)
-_BREAKS_MAX: Final = 100
+# A download may break this often, and once more for each of these many bytes that it has brought.
+_BREAKS_FREE: Final = 100
+_BYTES_PER_BREAK: Final = 1 << 16
+_OTHER_URLS_MAX: Final = 5
 _PAGE_NAMES: Final = 1000
 _PAGES_MAX: Final = 1000
 
@@ -56,8 +60,10 @@ class Registry:
         self._is_to_choose = len(endpoints) > 1 and all(each.in_cluster for each in endpoints)
         self._choosing = asyncio.Lock()
         if self._is_to_choose:
-            endpoints = [replace(each, headers=(*each.headers, HAS_OTHERS)) for each in endpoints]
-        self._sessions = [Session(each) for each in endpoints]
+            endpoints = [
+                replace(each, headers=(*each.headers, HAS_OTHERS), has_fallback=True) for each in endpoints
+            ]
+        self._sessions = [Session(each, is_last=not each.has_fallback) for each in endpoints]
 
     async def __aenter__(self) -> Self:
         return self
@@ -110,10 +116,18 @@ class Registry:
     async def blob(self, repository: str, blob: Descriptor, offset: int = 0) -> AsyncGenerator[bytes, None]:
         """Yields a blob's bytes from `offset` on, and resumes after breaks. The caller checks the digest."""
         fruitless = breaks = 0
+        # A foreign layer is not in the registry, but at one of its own URLs.
+        elsewhere = [each for each in blob.urls if each.startswith(("http://", "https://"))][:_OTHER_URLS_MAX]
+        foreign = None
         await self._choose()
         while offset < blob.size:
             session = self._sessions[0]
-            url = session.url(f"{repository}/blobs/{blob.digest}")
+            with failures(session.name):
+                url = (
+                    URL(foreign, encoded=True)
+                    if foreign
+                    else session.url(f"{repository}/blobs/{blob.digest}")
+                )
             try:
                 async with aclosing(download(session, url, _pull(repository), blob, offset)) as chunks:
                     async for chunk in chunks:
@@ -121,8 +135,17 @@ class Registry:
                         fruitless = 0
                         yield chunk
             except RegistryError as error:
+                if error.status == 404 and elsewhere and not session.endpoint.in_cluster:
+                    foreign = elsewhere.pop(0)
+                    continue
                 rounds = fruitless // len(self._sessions)
-                if not error.is_transient or rounds == len(_PAUSES_S) or breaks == _BREAKS_MAX:
+                # The last server has been asked several times already before its status comes here.
+                is_final = not error.is_transient or (error.status and not session.endpoint.has_fallback)
+                if (
+                    is_final
+                    or rounds == len(_PAUSES_S)
+                    or breaks >= _BREAKS_FREE + offset // _BYTES_PER_BREAK
+                ):
                     raise
                 self._demote(session)
                 fruitless += 1
@@ -267,8 +290,13 @@ async def download(
     async with session.request(
         "GET", url, scope, {"Range": f"bytes={offset}-"} if offset else {}
     ) as response:
-        # A server may ignore Range.
+        # A server may ignore Range, or begin at an earlier byte.
         at = offset if response.status == 206 else 0
+        if begun := re.match(r"bytes ([0-9]{1,19})-", response.headers.get("Content-Range", "")):
+            at = int(begun[1])
+        if at > offset:
+            why = f"{session.name} sends {blob.digest} from byte {at} on, and not from {offset}"
+            raise RegistryError(why, response.status)
         async for chunk in response.content.iter_any():
             skipped = max(0, offset - at)
             at += len(chunk)

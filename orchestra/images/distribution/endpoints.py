@@ -48,6 +48,8 @@ class Endpoint:
     socket: str = ""
     # Whether the client follows redirects.
     redirects: bool = True
+    # Whether another server is asked if this one fails. A request is then not repeated after a fault.
+    has_fallback: bool = False
 
 
 def master_endpoint(address: str, tls: Tls | None, metadata: Iterable[tuple[str, str]] = ()) -> Endpoint:

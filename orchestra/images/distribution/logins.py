@@ -2,16 +2,17 @@
 
 import base64
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from orchestra.images.distribution.endpoints import Login
-from orchestra.images.oci.documents import load_object, member
+from orchestra.images.oci.documents import load_object, member, string_map
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import DOCKER_HUB
 
+T = TypeVar("T")
 DOCKER_HUB_SERVER: Final = "registry-1.docker.io"
 _BYTES_MAX: Final = 1 << 20
 _LOGINS_MAX: Final = 5
@@ -50,11 +51,27 @@ def logins_in(config: bytes, host: str, repository: str) -> list[Login]:
 
 def own_logins(host: str, repository: str) -> list[Login]:
     """Returns the matching credentials that `docker login` has saved for this user. Raises: FormatError."""
+    return _read_own(lambda config: logins_in(config, host, repository))
+
+
+def own_helper(host: str) -> str:
+    """Returns the name of this user's credential helper for a registry, or "". Raises: FormatError."""
+
+    def helper_in(config: bytes) -> str:
+        document = load_object(config, "it", _BYTES_MAX)
+        by_host = {_split(key)[0]: name for key, name in string_map(document, "credHelpers").items()}
+        return by_host.get(canonical_host(host), member(document, "credsStore", str))
+
+    return _read_own(helper_in)
+
+
+def _read_own(parse: Callable[[bytes], T]) -> T:
+    """Parses this user's config.json. A missing or empty file has no settings."""
     path = Path(os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker"), "config.json")
     try:
-        return logins_in(path.read_bytes(), host, repository)
+        return parse(path.read_bytes() or b"{}")
     except FileNotFoundError:
-        return []
+        return parse(b"{}")
     except (OSError, FormatError) as error:
         raise FormatError(f"cannot use {path}: {getattr(error, 'strerror', error)}") from None
 

@@ -1,23 +1,82 @@
-"""Chooses a proxy by HTTP_PROXY, HTTPS_PROXY and NO_PROXY, which may list networks as it does for Go."""
+"""Chooses a proxy by HTTP_PROXY, HTTPS_PROXY and NO_PROXY, as Go does and so containerd and Docker.
+
+Source: the package golang.org/x/net/http/httpproxy.
+"""
 
 import contextlib
 import ipaddress
+import os
+import re
+import sys
 import urllib.request
+from typing import Final
 
-from orchestra.base.addresses import host_port, is_loopback
+from yarl import URL
+
+from orchestra.base.addresses import host_port
+from orchestra.images.distribution.errors import RegistryError
+
+Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+SOCKS_SCHEMES: Final = ("socks5", "socks5h")
+_WITH_PORT: Final = re.compile(r"(?:\[([^\[\]]*)\]|([^:\[\]]*)):([^:\[\]]*)")
 
 
 def proxy_for(scheme: str, host: str, port: int) -> str | None:
-    """Returns the URL of the proxy for a server, or None for a direct connection."""
-    proxies = urllib.request.getproxies()
-    address = host_port(host, port)
-    if scheme not in proxies or is_loopback(address) or urllib.request.proxy_bypass(address):
+    """Returns the URL of the proxy for a server, or None for a direct connection.
+
+    Raises: RegistryError if the variable names no proxy that can be used.
+    """
+    name, proxy = _variable(f"{scheme}_proxy")
+    if not proxy and sys.platform != "linux" and not urllib.request.proxy_bypass(host_port(host, port)):
+        # macOS and Windows have settings for it.
+        proxy = urllib.request.getproxies().get(scheme, "")
+    host, address = host.lower(), _address(host.partition("%")[0])
+    if not proxy or host == "localhost" or (address and address.is_loopback):
         return None
-    for entry in proxies.get("no", "").replace(" ", "").split(","):
-        if entry.startswith("*.") and host.endswith(entry[1:]):
-            return None
-        # The host or the entry may be a name and not an address. Then they do not match here.
+    entries = _variable("no_proxy")[1].lower().split(",")
+    if any(_exempts(entry.strip(), host, address, str(port)) for entry in entries):
+        return None
+    proxy = proxy if "://" in proxy else f"http://{proxy}"
+    with contextlib.suppress(ValueError):
+        if (url := URL(proxy)).scheme in ("http", "https", *SOCKS_SCHEMES) and url.host and url.port != 0:
+            return proxy
+    # The value is not shown, because it may have a password.
+    raise RegistryError(
+        f"{name} names no proxy: write SCHEME://[USER:PASSWORD@]HOST:PORT, with the scheme http, https, "
+        "socks5 or socks5h"
+    )
+
+
+def _variable(name: str) -> tuple[str, str]:
+    """Returns the name and the value of a variable. Its name in upper case comes first."""
+    name = name.upper() if os.environ.get(name.upper()) else name
+    return name, os.environ.get(name, "")
+
+
+def _address(text: str) -> Address | None:
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        return None
+    return getattr(address, "ipv4_mapped", None) or address
+
+
+def _exempts(entry: str, host: str, address: Address | None, port: str) -> bool:
+    """Whether one entry of NO_PROXY names a server. `address` is its host, if that is an IP address."""
+    if entry == "*":
+        return True
+    if re.fullmatch(r"[^/]+/[0-9]+", entry):
         with contextlib.suppress(ValueError):
-            if ipaddress.ip_address(host) in ipaddress.ip_network(entry, strict=False):
-                return None
-    return proxies[scheme] if "://" in proxies[scheme] else f"http://{proxies[scheme]}"
+            return address is not None and address in ipaddress.ip_network(entry, strict=False)
+    if parts := _WITH_PORT.fullmatch(entry):
+        entry = parts[1] or parts[2] or ""
+        if parts[3] not in ("", port):
+            return False
+    if not entry or address is not None or _address(entry) is not None:
+        return address is not None and address == _address(entry)
+    with contextlib.suppress(UnicodeError):
+        entry = ".".join(label.encode("idna").decode() for label in entry.split("."))
+    # A domain with a dot in front stands only for the names below it.
+    if entry.startswith((".", "*.")):
+        return host.endswith(entry.removeprefix("*"))
+    return host == entry or host.endswith(f".{entry}")

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
@@ -67,11 +68,13 @@ class Registries:
         host = canonical_host(reference.host)
         mirror = self._mirrors.get(host, self._mirrors.get("*", _Mirror()))
         hosts = [canonical_host(urlsplit(url).netloc) for url in mirror.urls]
+        asks_registry = host not in hosts and not (hosts and self._only_mirrors)
         with _within(str(self._path)):
-            for url, other in zip(mirror.urls, hosts, strict=True):
+            for number, (url, other) in enumerate(zip(mirror.urls, hosts, strict=True), 1):
                 endpoint = self._endpoint(url, other, "" if other == host else host)
+                endpoint = replace(endpoint, has_fallback=asks_registry or number < len(hosts))
                 yield Place(other, _rewritten(reference.repository, mirror), [endpoint])
-            if host not in hosts and not (hosts and self._only_mirrors):
+            if asks_registry:
                 server = DOCKER_HUB_SERVER if host == DOCKER_HUB else host
                 schemes = ("https", "http") if is_loopback(host) or is_loopback(f"{host}:443") else ("https",)
                 endpoints = [self._endpoint(f"{scheme}://{server}/v2", host, "") for scheme in schemes]

@@ -1,18 +1,14 @@
-"""HTTP with one server of a registry: TLS, proxies, redirects and authentication.
-
-Source: https://distribution.github.io/distribution/spec/auth/token/
-"""
+"""HTTP with one server of a registry: TLS, proxies, retries, redirects and authentication."""
 
 import asyncio
 import contextlib
 import io
-import re
 import ssl
-from collections.abc import AsyncIterator, Iterator, Mapping
-from functools import lru_cache
+import time
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlencode
 
 import aiohttp
 from yarl import URL
@@ -21,40 +17,43 @@ from orchestra import __version__
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.certificates import cause_of, client_context
 from orchestra.base.systems import socket_failure
+from orchestra.images.distribution import tokens
 from orchestra.images.distribution.endpoints import Endpoint, Login
 from orchestra.images.distribution.errors import RegistryError, words_of
-from orchestra.images.distribution.proxies import proxy_for
-from orchestra.images.oci.documents import load_object, member
+from orchestra.images.distribution.proxies import SOCKS_SCHEMES, proxy_for
+from orchestra.images.distribution.retries import HUNG_UP, Retries, asked_pause_s
 from orchestra.images.oci.errors import FormatError
 
 Body = bytes | Path | None
+Origin = tuple[str, str | None, int | None]
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
 _REDIRECTS_MAX: Final = 10
-_ANSWER_BYTES_MAX: Final = 1 << 16
-_PARAMETER: Final = re.compile(r'\b(\w+)=(?:"([^"]*)"|([^\s,]*))')
+_REFUSAL_BYTES_MAX: Final = 1 << 16
 
 
 class Session:
     """Sends authenticated HTTP requests to one endpoint.
 
-    Credentials go only to the endpoint and to the token server that it names. They never follow a redirect to
-    another server.
+    Credentials go only to the endpoint, to servers below its domain that ask for them, and to the token
+    servers that these name. Any other server that a redirect leads to gets at most an anonymous token.
+    `is_last` says that the caller has no other server to ask, so that a request is repeated after a fault.
     """
 
-    def __init__(self, endpoint: Endpoint) -> None:
-        self.endpoint = endpoint
+    def __init__(self, endpoint: Endpoint, *, is_last: bool = False) -> None:
+        self.endpoint, self._is_last = endpoint, is_last
         with failures(endpoint.url):
             self._root = URL(endpoint.url)
         self.name = endpoint.socket or self._root.host_port_subcomponent or endpoint.url
-        self._http: aiohttp.ClientSession | None = None
-        # The value of the Authorization header for each scope.
-        self._authorizations: dict[str, str] = {}
+        # Each SOCKS proxy has connections of its own. All others are under None.
+        self._http: dict[URL | None, aiohttp.ClientSession] = {}
+        # The value of the Authorization header for each server and scope.
+        self._authorizations: dict[tuple[Origin, str], str] = {}
         self._logging_in = asyncio.Lock()
 
     async def close(self) -> None:
         """Closes the session's connections."""
-        if self._http is not None:
-            await self._http.close()
+        for http in self._http.values():
+            await http.close()
 
     def url(self, path: str) -> URL:
         """Returns the URL of a path below the root of the API."""
@@ -70,63 +69,80 @@ class Session:
         Raises: RegistryError, also when reading the response fails.
         """
         with failures(self.name):
-            sent = self._authorizations.get(scope, "")
-            response = await self._follow(method, url, headers or {}, body, self._root, sent)
-            if response.status == 401 and _origin(response.url) == _origin(self._root):
-                refusal = await _refusal(response)
-                async with self._logging_in:
-                    if self._authorizations.get(scope, "") == sent:
-                        challenges = response.headers.getall("WWW-Authenticate", [])
-                        self._authorizations[scope] = await self._log_in(challenges, scope)
-                if not (sent := self._authorizations[scope]):
-                    raise refusal
-                response = await self._follow(method, url, headers or {}, body, self._root, sent)
+            response = await self._follow(method, url, headers or {}, body, scope)
             if response.status >= 300:
                 raise await _refusal(response)
             async with response:
                 yield response
 
     async def _follow(
-        self, method: str, url: URL, headers: Mapping[str, str], body: Body, trusted: URL, authorization: str
+        self, method: str, url: URL, headers: Mapping[str, str], body: Body, scope: str | None
     ) -> aiohttp.ClientResponse:
-        for _ in range(_REDIRECTS_MAX):
-            secret = {"Authorization": authorization} if authorization else {}
-            is_trusted = _origin(url) == _origin(trusted)
-            response = await self._send(method, url, {**headers, **secret} if is_trusted else headers, body)
-            is_redirect = response.status in _REDIRECTS and "Location" in response.headers
-            if not is_redirect or not self.endpoint.redirects:
+        """Returns the final answer to a request, after any retries, logins and redirects.
+
+        `scope` is None for a request to a token server, whose secret stays with that server.
+        """
+        retries, redirects, first = Retries(is_last=self._is_last), 0, url
+        may_log_in = True
+        while True:
+            sent = "" if scope is None else self._authorizations.get((_origin(url), scope), "")
+            secret = {"Authorization": sent} if sent else {}
+            try:
+                response = await self._send(method, url, {**headers, **secret}, body)
+            except aiohttp.ClientConnectionError as error:
+                if not _has_hung_up(error) or (pause_s := retries.pause_s(HUNG_UP)) is None:
+                    raise
+                await asyncio.sleep(pause_s)
+                continue
+            if pause_s := retries.pause_s(response.status, asked_pause_s(response.headers, time.time())):
+                response.release()
+                await asyncio.sleep(pause_s)
+                # The token may have expired meanwhile.
+                may_log_in = True
+            elif response.status == 401 and scope is not None and may_log_in:
+                await self._authorize(response, scope, sent)
+                may_log_in = False
+            elif response.status in _REDIRECTS and "Location" in response.headers and self.endpoint.redirects:
+                redirects += 1
+                url, may_log_in = self._redirect(response, redirects), True
+                if scope is None and not _is_within(url, first):
+                    method, headers, body = "GET", {}, None
+            else:
                 return response
-            response.release()
-            url = location_of(response)
-            # A manifest fetched by tag has no digest to be checked against, so only TLS protects it.
-            if (response.url.scheme, url.scheme) == ("https", "http") and "/manifests/" in response.url.path:
-                raise RegistryError(f"{self.name} redirects a manifest to plain HTTP", response.status)
-        raise RegistryError(f"{self.name} redirects more than {_REDIRECTS_MAX} times", response.status)
+
+    def _redirect(self, response: aiohttp.ClientResponse, count: int) -> URL:
+        response.release()
+        if count == _REDIRECTS_MAX:
+            raise RegistryError(f"{self.name} redirects {_REDIRECTS_MAX} times in a row", response.status)
+        url = location_of(response)
+        # A manifest fetched by tag has no digest to be checked against, so only TLS protects it.
+        if (response.url.scheme, url.scheme) == ("https", "http") and "/manifests/" in response.url.path:
+            raise RegistryError(f"{self.name} redirects a manifest to plain HTTP", response.status)
+        return url
 
     async def _send(
         self, method: str, url: URL, headers: Mapping[str, str], body: Body
     ) -> aiohttp.ClientResponse:
         endpoint = self.endpoint
-        if self._http is None:
-            self._http = aiohttp.ClientSession(
-                connector=aiohttp.UnixConnector(endpoint.socket) if endpoint.socket else None,
-                headers={"User-Agent": f"orchestra/{__version__}", "Accept-Encoding": "identity"},
-                cookie_jar=aiohttp.DummyCookieJar(),
-                auto_decompress=False,
-                read_bufsize=1 << 19,
-            )
         options: dict[str, Any] = {}
         if url.scheme == "https":
             tls = endpoint.tls or Tls()
             options = {"ssl": _context(tls, endpoint.verifies), "server_hostname": tls.server_name or None}
-        if not endpoint.in_cluster:
-            options["proxy"] = proxy_for(url.scheme, url.host or "", url.port or 0)
+        proxy = None if endpoint.in_cluster else proxy_for(url.scheme, url.raw_host or "", url.port or 0)
         connect_s, silence_s = (3, 15) if endpoint.in_cluster else (15, 60)
         # A server answers an upload once it has stored it.
         timeout = aiohttp.ClientTimeout(connect=connect_s, sock_read=300 if method == "PUT" else silence_s)
         own = endpoint.headers if _origin(url) == _origin(self._root) else ()
-        with body.open("rb") if isinstance(body, Path) else contextlib.nullcontext(body) as data:
-            return await self._http.request(
+        with contextlib.ExitStack() as stack:
+            data = stack.enter_context(body.open("rb")) if isinstance(body, Path) else body
+            if proxy and (through := URL(proxy)).scheme in SOCKS_SCHEMES:
+                from orchestra.images.distribution import socks
+
+                http = self._connections(through, partial(socks.connector, through))
+                stack.enter_context(socks.failures(through, url))
+            else:
+                http, options["proxy"] = self._connections(None, self._plain_connector), proxy
+            return await http.request(
                 method,
                 url,
                 headers=[*own, *headers.items()],
@@ -136,46 +152,74 @@ class Session:
                 **options,
             )
 
-    async def _log_in(self, challenges: list[str], scope: str) -> str:
+    def _connections(
+        self, key: URL | None, connector: Callable[[], aiohttp.BaseConnector]
+    ) -> aiohttp.ClientSession:
+        if key not in self._http:
+            self._http[key] = aiohttp.ClientSession(
+                connector=connector(),
+                headers={"User-Agent": f"orchestra/{__version__}", "Accept-Encoding": "identity"},
+                cookie_jar=aiohttp.DummyCookieJar(),
+                auto_decompress=False,
+                read_bufsize=1 << 19,
+            )
+        return self._http[key]
+
+    def _plain_connector(self) -> aiohttp.BaseConnector:
+        return aiohttp.UnixConnector(self.endpoint.socket) if self.endpoint.socket else aiohttp.TCPConnector()
+
+    async def _authorize(self, response: aiohttp.ClientResponse, scope: str, sent: str) -> None:
+        """Answers a 401 to a request that had the header `sent`. Raises: RegistryError if it cannot."""
+        refusal, key = await _refusal(response), (_origin(response.url), scope)
+        async with self._logging_in:
+            if self._authorizations.get(key, "") == sent and not self.endpoint.in_cluster:
+                self._authorizations[key] = await self._log_in(response, scope)
+        if not self._authorizations.get(key):
+            raise refusal
+
+    async def _log_in(self, response: aiohttp.ClientResponse, scope: str) -> str:
         """Answers a server's challenges with a value for Authorization, or "" if there is nothing to try."""
-        login = self.endpoint.login or Login()
-        if self.endpoint.in_cluster:
-            return ""
+        login = (_is_within(response.url, self._root) and self.endpoint.login) or Login()
         if login.registry_token:
             return f"Bearer {login.registry_token}"
-        for challenge in challenges:
-            given = {key.lower(): quoted or bare for key, quoted, bare in _PARAMETER.findall(challenge)}
-            if challenge.lower().startswith("bearer ") and "realm" in given:
-                return f"Bearer {await self._token(given, scope, login)}"
-        return login.basic() if login.username or login.password else ""
-
-    async def _token(self, challenge: Mapping[str, str], scope: str, login: Login) -> str:
+        if not (challenge := tokens.bearer_challenge(response.headers.getall("WWW-Authenticate", []))):
+            return login.basic() if login.username or login.password else ""
         realm = URL(challenge["realm"])
-        if any(login) and (self._root.scheme, realm.scheme) == ("https", "http"):
+        if any(login) and (response.url.scheme, realm.scheme) == ("https", "http"):
             raise RegistryError(f"{self.name} asks for credentials over plain HTTP, at {realm}", 401)
-        scopes = sorted({scope, *challenge.get("scope", "").split()})
-        query = {"service": challenge["service"]} if "service" in challenge else {}
         with failures(f"the token server {realm.host}"):
-            if login.identity_token:
-                query |= {"grant_type": "refresh_token", "refresh_token": login.identity_token}
-                form = urlencode(query | {"client_id": "orchestra", "scope": " ".join(scopes)}).encode()
-                headers = {"Content-Type": "application/x-www-form-urlencoded"}
-                response = await self._send("POST", realm, headers, form)
-            else:
-                url = realm.extend_query(query).extend_query(scope=scopes)
-                response = await self._follow(
-                    "GET", url, {}, None, realm, login.basic() if any(login) else ""
-                )
-            if response.status != 200:
-                raise await _refusal(response)
-            async with response:
-                data = await read_up_to(response, _ANSWER_BYTES_MAX + 1)
-            answer = load_object(data, "its answer", _ANSWER_BYTES_MAX)
-            return member(answer, "token", str) or member(answer, "access_token", str)
+            return f"Bearer {await self._token(tokens.token_requests(challenge, scope, login))}"
+
+    async def _token(self, requests: Sequence[tokens.TokenRequest]) -> str:
+        refusals = []
+        for request in requests:
+            response = await self._follow(*request, None)
+            if response.status < 300:
+                async with response:
+                    return tokens.token_in(await read_up_to(response, tokens.ANSWER_BYTES_MAX + 1))
+            refusals.append(await _refusal(response))
+            if response.status not in tokens.TRY_ANOTHER_FORM:
+                break
+        # A verdict on the credentials says more than that the server lacks one form of request.
+        raise next((each for each in refusals if each.status in (401, 403)), refusals[-1])
 
 
-def _origin(url: URL) -> tuple[str, str | None, int | None]:
+def _origin(url: URL) -> Origin:
     return url.scheme, url.host, url.port
+
+
+def _is_within(url: URL, root: URL) -> bool:
+    """Whether a URL is of the root's server, of one below its domain, or of the same host with TLS."""
+    is_alike = (url.scheme, url.port) == (root.scheme, root.port)
+    is_upgrade = (root.scheme, url.scheme) == ("http", "https")
+    return f".{url.host}".endswith(f".{root.host}") and (is_alike or is_upgrade)
+
+
+def _has_hung_up(error: aiohttp.ClientConnectionError) -> bool:
+    """Whether a server has taken a connection, and then closed it without an answer."""
+    if isinstance(error, aiohttp.ClientConnectorError):
+        return isinstance(error.__cause__, ConnectionResetError)
+    return not isinstance(error, TimeoutError)
 
 
 def location_of(response: aiohttp.ClientResponse) -> URL:
@@ -193,9 +237,11 @@ async def read_up_to(response: aiohttp.ClientResponse, count: int) -> bytes:
 
 async def _refusal(response: aiohttp.ClientResponse) -> RegistryError:
     async with response:
-        words = words_of(await read_up_to(response, _ANSWER_BYTES_MAX))
+        words = words_of(await read_up_to(response, _REFUSAL_BYTES_MAX))
     reason = words_of((response.reason or "").encode(errors="replace"))
     answer = f"{response.url.host_port_subcomponent} answers {response.status} {reason}"
+    if asked_s := asked_pause_s(response.headers, time.time()):
+        answer += f", and asks to try again in {asked_s:.0f} s"
     return RegistryError(f"{answer}: {words}" if words else answer, response.status, response.url.path)
 
 

@@ -97,8 +97,8 @@ async def test_a_manifest_has_to_match_its_digest(registry):
 
 
 async def test_the_proxy_of_the_environment_is_used(registry, monkeypatch):
-    monkeypatch.setenv("http_proxy", f"http://ali:sesame@{registry.address}")
-    monkeypatch.setenv("no_proxy", "other.test")
+    monkeypatch.setenv("HTTP_PROXY", f"http://ali:sesame@{registry.address}")
+    monkeypatch.setenv("NO_PROXY", "other.test")
     digest = registry.push("a:1", [])["digest"]
     async with Registry([Endpoint("http://r.test/v2")]) as client:
         assert (await client.manifest("a", "1")).digest == digest

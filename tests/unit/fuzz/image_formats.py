@@ -8,12 +8,17 @@ import tarfile
 import tempfile
 from contextlib import suppress
 from pathlib import Path
+from unittest import mock
 
 from orchestra.images.building.archives import read_archive
 from orchestra.images.building.images import BuildError
-from orchestra.images.distribution.errors import words_of
+from orchestra.images.distribution.endpoints import Login
+from orchestra.images.distribution.errors import RegistryError, words_of
 from orchestra.images.distribution.logins import logins_in
+from orchestra.images.distribution.proxies import proxy_for
 from orchestra.images.distribution.registries import load_registries
+from orchestra.images.distribution.retries import asked_pause_s
+from orchestra.images.distribution.tokens import bearer_challenge, token_in, token_requests
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Index, parse_manifest
 from orchestra.images.oci.platforms import platform_of
@@ -43,6 +48,9 @@ DOCUMENTS = [
     json.dumps({"rootfs": {"diff_ids": [_DIGEST]}, "config": {"Cmd": ["a"], "Volumes": {"/a": {}}}}).encode(),
     b'{"auths":{"https://*.test/v1/":{"auth":"dTpw"}},"errors":[{"message":"a"}]}',
     b"r.test:5/a_b/c:1",
+    b'Bearer realm="https://r.test/token?a=b",service="a\\"b",scope=c',
+    b"Thu, 01 Jan 1970 00:01:40 +0100",
+    b"*.a.test:80,192.0.2.0/24,[::1]:80,socks5://u:p@h:1",
 ]
 REGISTRIES = [
     b'mirrors: {"*": {endpoint: ["http://[::1]:5/v2"], rewrite: {"^(a{1,2})": "b/${1}"}}}',
@@ -79,6 +87,16 @@ def image_documents(data):
         plan_of("a", parse_manifest(_MANIFEST), data, platform)
     with suppress(FormatError):
         logins_in(data, "r.test", "a")
+    with suppress(FormatError):
+        token_in(data)
+    text = data.decode(errors="surrogateescape")
+    asked_pause_s({"Retry-After": text}, 0)
+    with suppress(ValueError):
+        token_requests(bearer_challenge([text]) or {"realm": ""}, "a", Login(text, text))
+    with mock.patch("os.environ", {"HTTP_PROXY": "p", "HTTPS_PROXY": text, "NO_PROXY": text}):
+        assert {proxy_for("http", each, 80) for each in ("a.test", "192.0.2.1")} <= {None, "http://p"}
+        with suppress(RegistryError):
+            proxy_for("https", "b.test", 443)
 
 
 def registries_files(data):

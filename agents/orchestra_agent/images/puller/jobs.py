@@ -124,7 +124,7 @@ class Jobs:
         for sources in registry_sources(
             reference.qualified(), Path(order["registries"]), order["secrets"], errors
         ):
-            for source in sources:
+            async for source in sources:
                 try:
                     async with Registry(source.endpoints) as registry:
                         if plan is None and await _is_unchanged(registry, source, order["known"]):

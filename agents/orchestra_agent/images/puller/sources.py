@@ -1,6 +1,6 @@
 """Lists where to ask for an image, and with which credentials, in the order in which to try."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
@@ -9,7 +9,7 @@ from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
 from orchestra.images.distribution.endpoints import Endpoint, Login, master_endpoint
 from orchestra.images.distribution.errors import RegistryError
-from orchestra.images.distribution.logins import logins_in, own_logins
+from orchestra.images.distribution.logins import logins_in
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference
 from orchestra_agent.images.contract import ImageFailure
@@ -61,31 +61,35 @@ def masters_source(reference: Reference, addresses: Sequence[str], tls_files: Se
 
 def registry_sources(
     reference: Reference, registries: Path, secrets: Mapping[str, str], problems: list[str]
-) -> Iterator[list[Source]]:
-    """Yields a list of sources for each mirror, and then one for the registry itself.
+) -> Iterator[AsyncGenerator[Source, None]]:
+    """Yields the sources of each mirror, and then those of the registry itself.
 
-    Each list has a source for each login, and last one without a login. `secrets` maps digests to the pod's
-    pull secrets. Faults in credentials are appended to `problems`, since they matter only if the pull fails.
+    Each has a source for each login, and last one without a login. `secrets` maps digests to the pod's pull
+    secrets. Faults in credentials are appended to `problems`, since they matter only if the pull fails.
     """
-    # The import is late, because pulls from the masters need no YAML.
-    from orchestra.images.distribution.registries import load_registries
+    # The imports are late, because pulls from the masters need no YAML.
+    from orchestra.images.distribution.helpers import saved_logins
+    from orchestra.images.distribution.registries import Place, load_registries
 
-    for place in load_registries(registries).places(reference):
-        logins: list[tuple[Login | None, str]] = []
+    async def sources_at(place: Place) -> AsyncGenerator[Source, None]:
+        def source(login: Login | None, secret: str = "") -> Source:
+            endpoints = [replace(each, login=login) for each in place.endpoints]
+            return Source(reference, place.repository, endpoints, secret)
+
+        logins: dict[Login, str] = {}
         for digest, text in secrets.items():
             try:
-                logins += ((each, digest) for each in logins_in(text.encode(), place.host, place.repository))
+                logins |= dict.fromkeys(logins_in(text.encode(), place.host, place.repository), digest)
             except FormatError as error:
                 problems.append(f"a pull secret is damaged: {error}")
         if place.endpoints[0].login:
-            logins.append((place.endpoints[0].login, ""))
-        try:
-            logins += ((each, "") for each in own_logins(place.host, place.repository))
-        except FormatError as error:
-            problems.append(str(error))
-        yield [
-            Source(
-                reference, place.repository, [replace(each, login=login) for each in place.endpoints], secret
-            )
-            for login, secret in (dict(logins) | {None: ""}).items()
-        ]
+            logins[place.endpoints[0].login] = ""
+        for login, secret in logins.items():
+            yield source(login, secret)
+        # A credential helper runs only once those have failed.
+        for login in dict.fromkeys(await saved_logins(place.host, place.repository, problems.append)):
+            if login not in logins:
+                yield source(login)
+        yield source(None)
+
+    return map(sources_at, load_registries(registries).places(reference))

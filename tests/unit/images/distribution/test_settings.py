@@ -1,8 +1,10 @@
 """The registries file, Docker's credentials, and proxies."""
 
 import json
+import os
 
 import pytest
+from yarl import URL
 
 from orchestra.images.distribution.endpoints import Login
 from orchestra.images.distribution.logins import logins_in
@@ -84,13 +86,58 @@ def test_a_login_is_for_its_registry_only(key, host, matches):
         assert logins_in(json.dumps(config).encode(), host, "team/web") == [Login("u", "p:q")] * matches
 
 
-def test_no_proxy_knows_domains_and_networks(monkeypatch):
-    monkeypatch.setenv("https_proxy", "p.test:3128")
-    monkeypatch.setenv("no_proxy", "a.test, *.b.test,192.0.2.0/25")
-    direct, others = ["x.a.test", "x.b.test", "192.0.2.1", "127.0.0.1"], ["xa.test", "192.0.2.200"]
-    assert [proxy_for("https", each, 443) for each in direct + others] == [None] * 4 + [
-        "http://p.test:3128"
-    ] * 2
+_SERVERS = "a.test x.a.test xa.test x.a.test:80 xn--bcher-kva.test 192.0.2.1 192.0.2.200:80 [2001:db8::1]"
+# By NO_PROXY: the servers that Go reaches directly.
+EXEMPT = {
+    "": "",
+    "b.test,*": _SERVERS,
+    " b.test , A.Test,,": "a.test x.a.test x.a.test:80",
+    ".a.test": "x.a.test x.a.test:80",
+    "*.a.test": "x.a.test x.a.test:80",
+    "a.test:80": "x.a.test:80",
+    "a.test:": "a.test x.a.test x.a.test:80",
+    "bücher.test": "xn--bcher-kva.test",
+    "192.0.2.1,192.0.2.200:443": "192.0.2.1",
+    "::ffff:192.0.2.200": "192.0.2.200:80",
+    "192.0.2.77/25": "192.0.2.1",
+    "2001:db8::/32": "[2001:db8::1]",
+    "2001:DB8:0::1": "[2001:db8::1]",
+    "[2001:db8::1]:443": "[2001:db8::1]",
+    "*a.test,a.test b.test,a.test;b.test,https://a.test,*:443,:443,.,.2.1,192.0.2.*,[2001:db8::1]": "",
+    "192.0.2.0/255.255.255.0,192.0.2.0/33": "",
+}
+
+
+@pytest.mark.parametrize("no_proxy", EXEMPT)
+def test_no_proxy_is_read_as_by_go(monkeypatch, no_proxy):
+    monkeypatch.setattr(os, "environ", {"https_proxy": "p.test:3128", "no_proxy": no_proxy})
+    urls = {each: URL(f"https://{each}") for each in _SERVERS.split()}
+    direct = [each for each, url in urls.items() if not proxy_for("https", url.raw_host, url.port)]
+    assert direct == EXEMPT[no_proxy].split()
+
+
+@pytest.mark.parametrize(
+    ("variables", "host", "expected"),
+    [
+        ({"HTTPS_PROXY": "u:p@upper:1", "https_proxy": "lower"}, "a.test", "http://u:p@upper:1"),
+        ({"HTTPS_PROXY": "", "https_proxy": "socks5h://lower"}, "a.test", "socks5h://lower"),
+        ({"https_proxy": "p", "NO_PROXY": "b.test", "no_proxy": "a.test"}, "a.test", "http://p"),
+        ({"HTTP_PROXY": "p", "ALL_PROXY": "p", "Https_Proxy": "p"}, "a.test", None),
+        *(
+            ({"HTTPS_PROXY": "p"}, each, None)
+            for each in ("localhost", "127.8.0.1", "::1", "::ffff:127.0.0.1")
+        ),
+    ],
+)
+def test_the_variable_in_upper_case_comes_first(monkeypatch, variables, host, expected):
+    monkeypatch.setattr(os, "environ", variables)
+    assert proxy_for("https", host, 443) == expected
+
+
+def test_only_the_last_place_lacks_a_fallback(tmp_path):
+    (tmp_path / "r.yaml").write_text("mirrors: {r.test: {endpoint: [a.test, b.test]}}")
+    places = load_registries(tmp_path / "r.yaml").places(parse_reference("r.test/a"))
+    assert [each.endpoints[0].has_fallback for each in places] == [True, True, False]
 
 
 def test_a_password_may_be_digits(tmp_path):

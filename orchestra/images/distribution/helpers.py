@@ -1,0 +1,107 @@
+"""Asks Docker's credential helpers: the programs that `credHelpers` and `credsStore` of a config.json name.
+
+Only the config.json of this process's user is read here. A pull secret has the same format, but comes from
+the cluster, and must never make a node run a program.
+
+Source: https://docs.docker.com/reference/cli/docker/login/#credential-helper-protocol
+"""
+
+import asyncio
+import re
+import shutil
+from collections.abc import Callable
+from typing import Final
+
+from orchestra.aio.waiting import to_its_end
+from orchestra.images.distribution.endpoints import Login
+from orchestra.images.distribution.errors import words_of
+from orchestra.images.distribution.logins import canonical_host, own_helper, own_logins
+from orchestra.images.oci.documents import load_object, member
+from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.references import DOCKER_HUB
+
+# `docker login` saves the credentials for Docker Hub under this name.
+_DOCKER_HUB_KEY: Final = "https://index.docker.io/v1/"
+_NOT_FOUND: Final = b"credentials not found in native keychain"
+_IDENTITY_USER: Final = "<token>"
+_OUTPUT_BYTES_MAX: Final = 1 << 20
+# A key ring may ask its user for a password.
+_TIMEOUT_S: Final = 30
+
+
+async def saved_logins(host: str, repository: str, complain: Callable[[str], None]) -> list[Login]:
+    """Returns this user's credentials for a repository: those of a helper, and then those in config.json.
+
+    `complain` is told of a damaged file or a failing helper. Neither keeps a public image from being pulled.
+    """
+    logins: list[Login] = []
+    try:
+        logins = own_logins(host, repository)
+        if name := own_helper(host):
+            logins = [*filter(any, [await _ask(name, host)]), *logins]
+    except FormatError as error:
+        complain(str(error))
+    return logins
+
+
+class _Output(asyncio.SubprocessProtocol):
+    """Collects what a helper prints, up to a limit."""
+
+    def __init__(self) -> None:
+        self.printed = {1: b"", 2: b""}
+        self.answered, self.exited = asyncio.Event(), asyncio.Event()
+
+    def pipe_data_received(self, fd: int, data: bytes) -> None:
+        self.printed[fd] = (self.printed[fd] + data)[: _OUTPUT_BYTES_MAX + 1]
+
+    def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
+        if fd == 1:
+            self.answered.set()
+
+    def process_exited(self) -> None:
+        self.exited.set()
+
+
+async def _ask(name: str, host: str) -> Login:
+    """Returns a helper's credentials for a registry, or empty ones. Raises: FormatError, without a secret."""
+    program = f"docker-credential-{name}"
+    if not re.fullmatch(r"[\w.+-]+", name) or not (path := shutil.which(program)):
+        raise FormatError(f"config.json names the credential helper {program!r:.100}, which is not on PATH")
+    try:
+        code, output = await _run(path, _DOCKER_HUB_KEY if canonical_host(host) == DOCKER_HUB else host)
+    except TimeoutError:
+        raise FormatError(f"{program} gives no credentials for {host} in {_TIMEOUT_S} s") from None
+    except OSError as error:
+        raise FormatError(f"cannot run {path}: {error.strerror}") from None
+    answer = output.printed[1].strip()
+    if code and answer == _NOT_FOUND:
+        return Login()
+    if code:
+        # A helper prints its errors to standard output, but JSON there may have the secret.
+        said = words_of(output.printed[2] if not answer or answer.startswith(b"{") else answer)
+        raise FormatError(f"{program} has failed for {host}: {said or f'exit code {code}'}")
+    try:
+        given = load_object(answer, "its answer", _OUTPUT_BYTES_MAX)
+        # Go reads the names in any case.
+        given = {key.lower(): value for key, value in given.items()}
+        user, secret = member(given, "username", str), member(given, "secret", str)
+    except FormatError:
+        raise FormatError(f"{program} does not answer with Username and Secret in JSON") from None
+    return Login(identity_token=secret) if user == _IDENTITY_USER else Login(user, secret)
+
+
+async def _run(path: str, server: str) -> tuple[int | None, _Output]:
+    """Runs a helper. It is killed when time is up, or if this is cancelled. Raises: OSError, TimeoutError."""
+    process, output = await asyncio.get_running_loop().subprocess_exec(_Output, path, "get")
+    try:
+        stdin = process.get_pipe_transport(0)
+        assert isinstance(stdin, asyncio.WriteTransport)
+        stdin.write(server.encode())
+        stdin.close()
+        async with asyncio.timeout(_TIMEOUT_S):
+            await output.answered.wait()
+            await output.exited.wait()
+        return process.get_returncode(), output
+    finally:
+        process.close()
+        await to_its_end(output.exited.wait())

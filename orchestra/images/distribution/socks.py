@@ -1,0 +1,48 @@
+"""Connections through a SOCKS 5 proxy. As with Go, the proxy looks up names, under both schemes."""
+
+import contextlib
+import ssl
+from collections.abc import Iterator
+from typing import Final
+
+import aiohttp
+import aiohttp_socks
+from yarl import URL
+
+from orchestra.aio.rpc.http2.certificates import cause_of
+from orchestra.base.systems import socket_failure
+from orchestra.images.distribution.errors import RegistryError
+
+_PORT: Final = 1080
+
+
+def connector(proxy: URL) -> aiohttp.BaseConnector:
+    """Returns a connector that sends all requests of an aiohttp session through the proxy."""
+    return aiohttp_socks.ProxyConnector(
+        host=proxy.host or "",
+        port=proxy.port or _PORT,
+        username=proxy.user,
+        password=proxy.password,
+        rdns=True,
+    )
+
+
+@contextlib.contextmanager
+def failures(proxy: URL, server: URL) -> Iterator[None]:
+    """Turns the errors of that connector, which are not aiohttp's own, into RegistryError."""
+    name = f"the proxy {proxy.host}:{proxy.port or _PORT}"
+    through = f"cannot connect to {server.host}:{server.port} through {name}"
+    try:
+        yield
+    except aiohttp_socks.ProxyConnectionError as error:
+        cause: BaseException = error
+        while cause.__cause__ is not None:
+            cause = cause.__cause__
+        why = socket_failure(cause) if isinstance(cause, OSError) else error
+        raise RegistryError(f"cannot connect to {name}: {why}") from error
+    except (aiohttp_socks.ProxyError, aiohttp_socks.ProxyTimeoutError) as error:
+        raise RegistryError(f"{through}: {error}") from error
+    except aiohttp.ClientOSError as error:
+        if not isinstance(error.__cause__, ssl.SSLError):
+            raise
+        raise RegistryError(f"{through}: {cause_of(error.__cause__, server_side=False)}") from error
