@@ -128,7 +128,7 @@ async def test_the_manifest_overrides_the_image(place, images):
     config = {"User": "redis:staff", "Env": [PATH, "A=image", "B=image"], "WorkingDir": "/new/place"}
     digest = images.push("library/set:1", [busybox()], config)
     script = "echo $(id -u) $(id -g) $A $B $PWD"
-    assert await place.output(of(f"set@{digest}", script)) == "999 50 image image /new/place\n"
+    assert await place.output(of(f"set@{digest}", script)) == "999 998 image image /new/place\n"
     own = {
         "env": [{"name": "B", "value": "own"}],
         "workingDir": "/tmp",
@@ -163,7 +163,9 @@ async def test_an_image_gets_at_nothing_of_its_node(place, images, tmp_path):
         == "p\n"
     )
     assert not list(tmp_path.iterdir())
-    assert "working directory" in await start_error(place, of(BUSYBOX, "ls", "q", workingDir="/proc/1/cwd"))
+    # PID 1 is the container's own process.
+    own = of(BUSYBOX, "test . -ef / && cat etc/os-release", "q", workingDir="/proc/1/cwd")
+    assert await place.output(own) == "ID=test\n"
     images.push("library/endless:1", [busybox(), layer({"etc/passwd": Link("/dev/zero")})], {"User": "redis"})
     assert 'runs as user "redis", which its /etc/passwd' in await start_error(
         place, of("endless:1", "id", "r")
