@@ -5,6 +5,7 @@ which is filled later. No clock of the node matters: tokens are renewed when hal
 """
 
 import asyncio
+import contextlib
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -189,6 +190,10 @@ class PodTokens:
         os.close(os.open(f"{self._path}/{pod_account.TOKEN}", os.O_CREAT, 0o644))
 
     def _write(self, name: str, data: bytes) -> None:
+        with contextlib.suppress(FileNotFoundError):
+            # A new file would end a mount on this one.
+            if Path(self._path, name).read_bytes() == data:
+                return
         with open(f"{self._path}/.next", "wb") as file:
             file.write(data)
         os.replace(file.name, f"{self._path}/{name}")

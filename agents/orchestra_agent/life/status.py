@@ -113,6 +113,11 @@ def _container(
         found.allocatedResources.MergeFrom(resources_of(c.allocated).requests)
         found.resources.requests.MergeFrom(found.allocatedResources)
         found.resources.limits.MergeFrom(resources_of(c.applied or ()).limits)
+    for mount in spec.volumeMounts:
+        shown = found.volumeMounts.add(name=mount.name, mountPath=mount.mountPath)
+        if mount.readOnly:
+            is_recursive = mount.recursiveReadOnly in ("Enabled", "IfPossible")
+            shown.readOnly, shown.recursiveReadOnly = True, "Enabled" if is_recursive else "Disabled"
     for port in facts.ports.get(name, ()):
         entry = found.ports.add(
             containerPort=port.container_port,

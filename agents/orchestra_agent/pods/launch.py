@@ -97,7 +97,16 @@ def container_spec(
     check_node_has(security, context.settings.data_dir)
     node = _with_base_variables(pod, context, security)
     plain = environment_of(pod, container, node, ports, {}, context.origins)
-    mounts = mounts_of(pod, container, context.directory, plain, context.spawner_root, context.images.volumes)
+    in_image = image is not None and not image_settings.stands_on_node(image)
+    mounts = mounts_of(
+        pod,
+        container,
+        context.directory,
+        plain,
+        context.spawner_root,
+        context.images.volumes,
+        in_image=in_image,
+    )
     paths = volume_paths(container, mounts, mounted=mounted)
     for volume, device in devices_of(pod, container, context.directory).items():
         mounts.append(device)
@@ -106,9 +115,9 @@ def container_spec(
     run = int(name.rpartition("/")[2])
     message_path, message_mounts = make_message_file(container, context.directory, run, mounted=mounted)
     environment.setdefault(VARIABLE, message_path)
-    if context.account is not None and not (mounted and _covers_account(pod, container)):
+    if context.account is not None and not (mounted and _covers_account(mounts, in_image)):
         source = str(context.account)
-        mounts.append(VolumeMount(source, pod_account.MOUNT_PATH, True, source))
+        mounts.append(VolumeMount(source, pod_account.MOUNT_PATH, True, source, kind="token"))
         environment.setdefault(pod_account.VARIABLE, pod_account.MOUNT_PATH if mounted else source)
     argv = image_settings.with_image_command(container, config, command_of(container, environment))
     if not argv:
@@ -146,13 +155,14 @@ def container_spec(
     )
 
 
-def _covers_account(pod: core.Pod, container: core.Container) -> bool:
-    """Whether a volume is at the place of the token, or above it with files that the token would change."""
-    scratch = {each.name for each in pod.spec.volumes if each.volumeSource.HasField("emptyDir")}
-    for mount in container.volumeMounts:
-        target = os.path.normpath(f"/{mount.mountPath.lstrip('/')}").rstrip("/")
+def _covers_account(mounts: Sequence[VolumeMount], in_image: bool) -> bool:
+    """Whether a volume is at the place of the token. Without an image, also one above it but an emptyDir."""
+    for mount in mounts:
+        target = os.path.normpath(f"/{mount.target.lstrip('/')}").rstrip("/")
+        if in_image and target != pod_account.MOUNT_PATH:
+            continue
         for path in (pod_account.MOUNT_PATH, pod_account.MOUNT_PATH.removeprefix("/var")):
-            if path == target or (path.startswith(f"{target}/") and mount.name not in scratch):
+            if path == target or (path.startswith(f"{target}/") and mount.kind not in ("disk", "memory")):
                 return True
     return False
 

@@ -128,7 +128,9 @@ class Runs:
         told = ports if follows or moved else None
         describe = partial(container_spec, self.pod, container, name, start_context, told, target)
         # A subPath may be on a server that does not answer.
-        may_block = any(map(is_persistent, self.pod.spec.volumes))
+        may_block = any(map(is_persistent, self.pod.spec.volumes)) or any(
+            mount.mountPropagation for mount in container.volumeMounts
+        )
         spec = await asyncio.to_thread(describe) if may_block else describe()
         spec = restricted(spec, self.pod, container, context.runtime.isolation, context.runtime.lacks)
         if images.image is not None and spec.root.base != "image":

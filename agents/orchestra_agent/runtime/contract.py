@@ -84,7 +84,7 @@ class Root:
     base: `node`, the node's files below a writable layer; `live`, the node's files read-only; `programs`,
     only the node's paths in `shown`, read-only; or `image`.
     layers: the image's directories, the lowest first. On the node's files only their /app counts.
-    image_volumes: directories that stay writable in a read-only root.
+    image_volumes: the image's VOLUMEs, each of which becomes a mount that ends with the container.
     """
 
     base: str = "node"
@@ -129,6 +129,16 @@ class VolumeMount:
     volume: str
     # Whether later mounts of the host below `source` appear in the container too (HostToContainer).
     follows_host: bool = False
+    # `node` for a path of the node, `remote` for a file system that is mounted for the pod, `disk` and
+    # `memory` for an emptyDir, `files` for what the agent writes, `token` for the token that a pod gets
+    # unasked; "" for anything else.
+    kind: str = ""
+    # Whether the container's own mounts below `target` appear wherever the volume is (Bidirectional).
+    is_bidirectional: bool = False
+    # Whether `read_only` also holds for the mounts below `source`.
+    is_recursive: bool = True
+    # Any of nosuid, nodev and noexec.
+    options: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

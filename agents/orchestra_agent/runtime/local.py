@@ -36,9 +36,11 @@ from orchestra_agent.runtime.contract import (
     RuntimeLost,
     SandboxSpec,
     Usage,
+    VolumeMount,
 )
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
 from orchestra_agent.runtime.spawner.descriptors import close_all
+from orchestra_agent.runtime.spawner.syscalls import is_host_root
 from orchestra_agent.services.sockets import OwnSockets
 
 log = get_logger("agent.runtime")
@@ -56,7 +58,9 @@ class LocalRuntime:
         self.stacks_layers = False
         self.lacks = Lacks()
         self._cgroups = ControlGroups()
-        self._confines = False
+        self._confines = self._propagates = False
+        # Where the spawner finds the node's mounts as they are now. It takes root to enter their namespace.
+        self._agent = os.path.realpath("/proc/self") if is_host_root() else ""
         # The spawner's root directory and mount namespace, if it has one of its own.
         self._root_fds: list[int] = []
 
@@ -207,7 +211,8 @@ class LocalRuntime:
                 oom_score=spec.oom_score,
                 stdin=spec.stdin,
                 tty=spec.tty,
-                mounts=[[m.source, m.target, m.read_only, m.volume, m.follows_host] for m in spec.mounts],
+                mounts=[self._row_of(mount) for mount in spec.mounts],
+                agent=self._agent,
                 beside=spec.target,
                 base=spec.root.base,
                 layers=spec.root.layers,
@@ -220,6 +225,17 @@ class LocalRuntime:
             self._client.post("kill", container=spec.container)
             raise
         return RunningContainer(reply["pid"], reply["started_ns"])
+
+    def _row_of(self, mount: VolumeMount) -> list[object]:
+        """A mount in a request. A spawner that could not be upgraded knows only the first fields."""
+        row: list[object] = [mount.source, mount.target, mount.read_only, mount.volume, mount.follows_host]
+        if self._propagates:
+            return [*row, mount.kind, mount.is_bidirectional, mount.is_recursive, mount.options]
+        if mount.is_bidirectional or mount.options:
+            raise RuntimeFailure(
+                f"this node cannot mount {mount.target} that way: its spawner could not be upgraded"
+            )
+        return row
 
     async def signal(self, container: str, number: int) -> None:
         await self._client.call("signal", container=container, signal=number)
@@ -279,7 +295,8 @@ class LocalRuntime:
         await self._client.call("forget", pod=pod)
 
     async def recover(self) -> Recovered:
-        reply = await self._client.call("list")
+        reply = await self._client.call("list", agent=self._agent)
+        self._propagates = reply.get("propagates", False)
         self._isolation = "namespaces" if reply["isolated"] else "host"
         self._confines = reply.get("confines", False)
         self.stacks_layers = reply.get("stacks_layers", False)

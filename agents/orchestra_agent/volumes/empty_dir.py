@@ -4,6 +4,7 @@ Source: Kubernetes, "Volumes", emptyDir.
 """
 
 import os
+import stat
 from pathlib import Path
 from typing import Final
 
@@ -18,7 +19,9 @@ _MODE: Final = 0o777
 _KEEPS_GROUP: Final = 0o2000
 
 
-def provide_empty_dir(source: core.EmptyDirVolumeSource, directory: Path, group: int = -1) -> None:
+def provide_empty_dir(
+    source: core.EmptyDirVolumeSource, directory: Path, group: int = -1, *, is_sticky: bool = False
+) -> None:
     """Makes the directory if it is missing, and sets its mode and group.
 
     `group` is the pod's fsGroup, or -1 if it has none. Raises: VolumeFailure, OSError.
@@ -26,7 +29,7 @@ def provide_empty_dir(source: core.EmptyDirVolumeSource, directory: Path, group:
     if source.medium not in ("", MEMORY):
         raise VolumeFailure(f'emptyDir: medium "{source.medium}" is not supported: use "" or Memory')
     directory.mkdir(parents=True, exist_ok=True)
-    mode = source.mode if source.HasField("mode") else _MODE
+    mode = source.mode if source.HasField("mode") else _MODE | (stat.S_ISVTX if is_sticky else 0)
     if group >= 0:
         os.chown(directory, -1, group)
         mode |= _KEEPS_GROUP

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.pb import core
+from orchestra_agent.runtime.spawner.syscalls import is_host_root
 from orchestra_agent.volumes.failures import VolumeFailure
 
 # For each type of hostPath, the check of its file mode and the words for an error.
@@ -43,3 +44,39 @@ def provide_host_path(source: core.HostPathVolumeSource) -> Path:
     if kind in _CHECKS and not _CHECKS[kind][0](mode):
         raise VolumeFailure(f"hostPath type check failed: {path} is not {_CHECKS[kind][1]}")
     return path
+
+
+def check_visible(path: Path, spawner_root: str) -> None:
+    """Checks that containers will find the same folder at a path of the node as the agent does.
+
+    Otherwise they would write to the folder that is hidden under a disk's mount point. Only root's containers
+    get the agent's own mounts. Raises: VolumeFailure, OSError.
+    """
+    if not spawner_root or is_host_root():
+        return
+    path = path.resolve()
+    inside = f"{spawner_root}{path}"
+    # An ordinary user's spawner has a /proc of its own.
+    if not path.is_relative_to("/proc") and not (os.path.exists(inside) and path.samefile(inside)):
+        raise VolumeFailure(
+            f"the disk of {path} was mounted or unmounted after the agent's first start, and this machine "
+            "does not share its mounts: mount it at boot, before the agent, and restart the machine"
+        )
+
+
+def check_shared(path: Path) -> None:
+    """Checks that a container's mounts can reach the node at a path. Raises: VolumeFailure, OSError."""
+    if not is_host_root():
+        raise VolumeFailure("only an agent that runs as root passes a container's mounts on to the node")
+    fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
+    try:
+        number = Path(f"/proc/self/fdinfo/{fd}").read_text().partition("mnt_id:")[2].split()[0]
+        lines = Path("/proc/self/mountinfo").read_text(errors="replace").split("\n")
+    finally:
+        os.close(fd)
+    for fields in (line.partition(" - ")[0].split(" ") for line in lines if line.startswith(f"{number} ")):
+        if not any(tag.startswith("shared:") for tag in fields[6:]):
+            raise VolumeFailure(
+                f'path "{path}" is mounted on "{fields[4]}" but it is not a shared mount: '
+                f"run `mount --make-rshared {fields[4]}` on the node"
+            )

@@ -13,9 +13,13 @@ from orchestra_agent.life.environment import expand, unknown_references
 from orchestra_agent.runtime.contract import VolumeMount
 from orchestra_agent.volumes.contents import has_contents, is_secret
 from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.empty_dir import MEMORY
 from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.host_path import check_shared, check_visible
 from orchestra_agent.volumes.node_logs import host_path
 from orchestra_agent.volumes.subpath import make_subpath
+
+_OPTIONS = ("nodev", "noexec", "nosuid")
 
 
 def is_persistent(volume: core.Volume) -> bool:
@@ -39,6 +43,18 @@ def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:
     raise VolumeFailure(f"this node does not support {kinds or 'a volume without a source'}")
 
 
+def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirectory) -> str:
+    """The runtime's kind of a volume whose directory is `root`."""
+    source = volume.volumeSource
+    if has_contents(source):
+        return "files"
+    if source.HasField("emptyDir"):
+        return "memory" if source.emptyDir.medium == MEMORY else "disk"
+    if source.HasField("image"):
+        return ""
+    return "remote" if is_persistent(volume) and root.parent == directory.mounts(pod) else "node"
+
+
 def mounts_of(
     pod: core.Pod,
     container: core.Container,
@@ -46,11 +62,14 @@ def mounts_of(
     environment: Mapping[str, str],
     spawner_root: str = "",
     images: Mapping[str, str] | None = None,
+    *,
+    in_image: bool = False,
 ) -> list[VolumeMount]:
     """Returns the mounts of one container, and makes missing subPath directories.
 
     `spawner_root` is the path through which the agent sees the spawner's mounts. `images` has the directory
-    of each image volume. Raises: VolumeFailure, OSError.
+    of each image volume. `in_image` says that the container's root is an image.
+    Raises: VolumeFailure, OSError.
     """
     volumes = {volume.name: volume for volume in pod.spec.volumes}
     found = []
@@ -60,27 +79,53 @@ def mounts_of(
             raise VolumeFailure(f'volumeMount "{mount.name}" is not a volume of the pod')
         image = (images or {}).get(mount.name)
         root = Path(image) if image else volume_root(volume, directory)
+        kind = _kind_of(volume, root, pod, directory)
         subpath = mount.subPath or _expanded(mount, environment)
-        if subpath.startswith("/") or ".." in subpath.split("/"):
-            raise VolumeFailure(f'volumeMount "{mount.name}": subPath {subpath} leads out of the volume')
-        source = root / subpath if subpath else root
-        if subpath and not os.path.lexists(f"{spawner_root}{source}"):
-            if image:
-                raise VolumeFailure(f'volumeMount "{mount.name}": the image has no {subpath}')
-            try:
-                make_subpath(f"{spawner_root}{root}", subpath)
-            except VolumeFailure as error:
-                raise VolumeFailure(f'volumeMount "{mount.name}": subPath {subpath} {error}') from None
-        if mount.mountPropagation == "Bidirectional":
-            raise VolumeFailure(
-                f'volumeMount "{mount.name}": mountPropagation Bidirectional is not '
-                "supported: use HostToContainer or None"
+        try:
+            _provide_source(mount, kind, root, subpath, spawner_root)
+        except VolumeFailure as error:
+            raise VolumeFailure(f'volumeMount "{mount.name}": {error}') from None
+        read_only = mount.readOnly or bool(image) or kind == "files"
+        found.append(
+            VolumeMount(
+                str(root / subpath),
+                mount.mountPath,
+                read_only or volume.volumeSource.persistentVolumeClaim.readOnly,
+                str(root),
+                follows_host=mount.mountPropagation == "HostToContainer",
+                kind=kind,
+                is_bidirectional=mount.mountPropagation == "Bidirectional",
+                is_recursive=not in_image or mount.recursiveReadOnly in ("Enabled", "IfPossible"),
+                options=tuple(mount.bindMountOptions),
             )
-        read_only = mount.readOnly or bool(image) or has_contents(volume.volumeSource)
-        read_only |= volume.volumeSource.persistentVolumeClaim.readOnly
-        follows_host = mount.mountPropagation == "HostToContainer"
-        found.append(VolumeMount(str(source), mount.mountPath, read_only, str(root), follows_host))
+        )
     return found
+
+
+def _provide_source(mount: core.VolumeMount, kind: str, root: Path, subpath: str, spawner_root: str) -> None:
+    """Checks that this node can mount a volume as it is asked to, and makes a missing subPath."""
+    for option in mount.bindMountOptions:
+        if option not in _OPTIONS:
+            raise VolumeFailure(f'bindMountOptions has "{option}": use nodev, noexec or nosuid')
+        if not spawner_root:
+            raise VolumeFailure(f"this node has no namespaces, and cannot mount a volume with {option}")
+    if subpath.startswith("/") or ".." in subpath.split("/"):
+        raise VolumeFailure(f"subPath {subpath} leads out of the volume")
+    if kind == "node":
+        check_visible(root, spawner_root)
+    seen = str(root) if kind == "node" else f"{spawner_root}{root}"
+    if subpath and not os.path.lexists(f"{seen}/{subpath}"):
+        if not kind:
+            raise VolumeFailure(f"the image has no {subpath}")
+        try:
+            make_subpath(seen, subpath)
+        except VolumeFailure as error:
+            raise VolumeFailure(f"subPath {subpath} {error}") from None
+    if kind == "node" and spawner_root and mount.mountPropagation == "Bidirectional":
+        try:
+            check_shared(root / subpath)
+        except VolumeFailure as error:
+            raise VolumeFailure(f"mountPropagation cannot be Bidirectional: {error}") from None
 
 
 def devices_of(pod: core.Pod, container: core.Container, directory: PodDirectory) -> dict[str, VolumeMount]:
@@ -94,7 +139,7 @@ def devices_of(pod: core.Pod, container: core.Container, directory: PodDirectory
             # A read-only mount does not stop writes to a device.
             raise VolumeFailure(f'volumeDevice "{device.name}": a block device cannot be readOnly')
         path = str(volume_root(volumes[device.name], directory))
-        found[device.name] = VolumeMount(path, device.devicePath, False, path)
+        found[device.name] = VolumeMount(path, device.devicePath, False, path, kind="node")
     return found
 
 

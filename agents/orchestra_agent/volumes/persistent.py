@@ -17,7 +17,7 @@ from orchestra_agent.volumes.catalog import OUTDATED, VolumeCatalog
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.folders import existing_data
-from orchestra_agent.volumes.host_path import provide_host_path
+from orchestra_agent.volumes.host_path import check_visible, provide_host_path
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +126,8 @@ class PersistentVolumes:
             from orchestra_agent.volumes.ownership import give_to_group
 
             trusts_top = self._pod.spec.securityContext.fsGroupChangePolicy == "OnRootMismatch"
-            give_to_group(Path(f"{self._spawner_root}{path}"), group, trusts_top=trusts_top)
+            seen_from = self._spawner_root if path.parent == self._directory.mounts(self._pod) else ""
+            give_to_group(Path(f"{seen_from}{path}"), group, trusts_top=trusts_top)
         link = self._directory.link(wanted.name)
         link.parent.mkdir(parents=True, exist_ok=True)
         link.unlink(missing_ok=True)
@@ -153,17 +154,8 @@ class PersistentVolumes:
         return self._mount(volume, name) if is_device and source.HasField("local") else self._visible(path)
 
     def _visible(self, path: Path) -> Path:
-        """Resolves a path, and checks that the spawner sees the same folder there as the agent.
-
-        Otherwise containers would write to the folder that is hidden under a disk's mount point.
-        """
         path = path.resolve()
-        inside = f"{self._spawner_root}{path}"
-        if not (os.path.exists(inside) and path.samefile(inside)):
-            raise VolumeFailure(
-                f"the disk of {path} was mounted after the agent's first start, and this machine "
-                "does not share new mounts: mount it at boot, before the agent, and restart the machine"
-            )
+        check_visible(path, self._spawner_root)
         return path
 
     def _mount(self, volume: storage.PersistentVolume, name: str) -> Path:

@@ -76,6 +76,10 @@ class PodVolumes:
         self._node = node
         self._configs = configs
         self._spawner_root = spawner_root
+        # Whether volumes get the kubelet's modes and sizes. Other pods keep those of earlier versions.
+        self._is_like_kubelet = bool(spawner_root) and any(
+            container.image for container in (*pod.spec.initContainers, *pod.spec.containers)
+        )
         self._changed = asyncio.Event()
         self._writing = asyncio.Lock()
         self._filled = False
@@ -131,9 +135,10 @@ class PodVolumes:
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
             if source.HasField("emptyDir") and source.emptyDir.medium == MEMORY:
-                found.append(
-                    (str(self._directory.volume(volume.name)), memory_limit(source.emptyDir, self.pod))
-                )
+                # A tmpfs without a size holds half of the node's memory, and the kubelet's holds all.
+                most = self._node.memory_bytes if self._is_like_kubelet else 0
+                size = memory_limit(source.emptyDir, self.pod) or most
+                found.append((str(self._directory.volume(volume.name)), size))
         if self._spawner_root and self._has_secrets():
             found.append((str(self._directory.secrets), 0))
         return tuple(found)
@@ -214,9 +219,19 @@ class PodVolumes:
             source = volume.volumeSource
             with _named(volume):
                 if source.HasField("emptyDir"):
-                    provide_empty_dir(source.emptyDir, self._root(volume), self._group())
+                    is_sticky = self._is_like_kubelet and source.emptyDir.medium == MEMORY
+                    provide_empty_dir(source.emptyDir, self._root(volume), self._group(), is_sticky=is_sticky)
                 elif has_contents(source):
+                    if self._is_like_kubelet:
+                        self._open_like_empty_dir(volume)
                     self._write(volume)
+
+    def _open_like_empty_dir(self, volume: core.Volume) -> None:
+        """Gives a volume of files the mode that it has under the kubelet, which `cp -a` passes on."""
+        root, is_sticky = self._root(volume), not volume.volumeSource.HasField("configMap")
+        # No other user of the node may reach a directory that everybody can write to.
+        root.parent.chmod(_OWNER_ONLY)
+        provide_empty_dir(core.EmptyDirVolumeSource(), root, self._group(), is_sticky=is_sticky)
 
     def _sources(self) -> Sources:
         return Sources(self.pod, self._node, self._configs.lookup(self.pod.metadata.namespace), self._tokens)

@@ -1,6 +1,7 @@
 """Removes directory trees that containers have written. (Importing shutil takes half a megabyte.)"""
 
 import contextlib
+import errno
 import itertools
 import os
 from collections.abc import Iterator
@@ -18,7 +19,10 @@ def mounts_below(folder: Path) -> list[str]:
 
 
 def remove_tree(path: Path) -> None:
-    """Removes a directory and everything in it, as far as this user may. Follows no symlinks."""
+    """Removes a directory and everything in it, as far as this user may.
+
+    It follows no symlinks, and leaves what is mounted in the directory as it is.
+    """
     with contextlib.suppress(OSError):
         top = _open_writable(str(path))
         try:
@@ -34,6 +38,17 @@ def _open_writable(name: str, at: int | None = None) -> int:
     with contextlib.suppress(OSError):
         os.chmod(f"/proc/self/fd/{fd}", 0o700)
     return fd
+
+
+def _remove_if_empty(name: str, at: int) -> bool:
+    """Returns whether the directory was empty. Raises: OSError for a mount point, also of a bind mount."""
+    try:
+        os.rmdir(name, dir_fd=at)
+    except OSError as error:
+        if error.errno == errno.EBUSY:
+            raise
+        return False
+    return True
 
 
 def _empty(top: int) -> None:
@@ -53,6 +68,9 @@ def _empty(top: int) -> None:
                 changed = True
                 continue
             with contextlib.suppress(OSError):
+                if _remove_if_empty(name, top):
+                    changed = True
+                    continue
                 fd = _open_writable(name, top)
                 try:
                     changed |= _flatten(fd, top, numbers)
@@ -71,6 +89,9 @@ def _flatten(folder: int, top: int, numbers: Iterator[int]) -> bool:
             changed = True
             continue
         with contextlib.suppress(OSError):
+            if _remove_if_empty(name, folder):
+                changed = True
+                continue
             # rename(2) takes write permission for the directory itself, because its ".." changes.
             os.close(_open_writable(name, folder))
             os.rename(name, f".{next(numbers)}", src_dir_fd=folder, dst_dir_fd=top)

@@ -11,11 +11,12 @@ VOLUME_DOCS: Mapping[str, Mapping[str, str]] = {
     "VolumeMount": {
         "": "Mounts a volume in the container's file system.",
         "mountPath": "The directory to mount the volume at.",
-        "mountPropagation": "None (the default), or HostToContainer, which also shows what the node mounts "
-        "in the volume later.",
+        "mountPropagation": "None (the default); HostToContainer, which also shows what is mounted in the "
+        "volume later; or Bidirectional, which also passes on a privileged container's own mounts.",
         "name": "The volume's name.",
         "readOnly": "Whether the mount is read-only.",
-        "recursiveReadOnly": "Whether mounts below it are read-only too. They always are.",
+        "recursiveReadOnly": "Enabled or IfPossible makes the mounts below it read-only too. Without an "
+        "image they always are.",
         "subPath": "A path in the volume to mount instead of its root. A file mounted this way does not "
         "follow updates of the volume.",
         "subPathExpr": "Like subPath, with $(NAME) replaced by the value of a variable.",

@@ -153,12 +153,6 @@ def _security(spec: core.PodSpec, container: core.Container, path: str) -> Itera
             if capability(name) not in (*CAPABILITIES, "ALL"):
                 item_path = f"{path}.securityContext.capabilities.{which}[{index}]"
                 yield Violation(item_path, f'unknown capability "{name}": {effect}')
-    for index, mount in enumerate(container.volumeMounts):
-        if mount.mountPropagation == "Bidirectional":
-            message = (
-                "mounts of a container stay in it: the container cannot start; use HostToContainer or None"
-            )
-            yield Violation(f"{path}.volumeMounts[{index}].mountPropagation", message)
 
 
 def _placement(spec: core.PodSpec, path: str) -> Iterator[Violation]:

@@ -39,9 +39,6 @@ def pod(spec=None, **container):
          f"{PC}.securityContext: the container may not run as root, and runAsUser is 0: it cannot start"),
         ({"securityContext": {"capabilities": {"add": ["cap_net_admin", "NET_ADMN"], "drop": ["all"]}}},
          f'{PC}.securityContext.capabilities.add[1]: unknown capability "NET_ADMN": the container cannot start'),
-        ({"volumeMounts": [{"name": "v", "mountPath": "/v", "mountPropagation": "Bidirectional"}]},
-         f"{PC}.volumeMounts[0].mountPropagation: mounts of a container stay in it: the container cannot start; "
-         "use HostToContainer or None"),
     ],
 )  # fmt: skip
 def test_containers(container, said):

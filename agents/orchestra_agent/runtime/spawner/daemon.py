@@ -19,6 +19,7 @@ from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.poller import Poller
 from orchestra_agent.runtime.spawner.process import Process
 from orchestra_agent.runtime.spawner.sandbox import Sandbox
+from orchestra_agent.runtime.spawner.stale_mounts import StaleMounts
 from orchestra_agent.runtime.spawner.standby import Standby
 from orchestra_agent.runtime.spawner.stats import usage_of
 from orchestra_agent.runtime.spawner.supervisor import RECHECK_S, Supervisor
@@ -39,7 +40,7 @@ class Spawner(state.Serializable):
     linger_s: how long it keeps its containers without an agent before it ends; negative: without limit.
     """
 
-    TRANSIENT = ("_agent", "_own_fds", "_poller", "_standby", "build")
+    TRANSIENT = ("_agent", "_own_fds", "_poller", "_stale_mounts", "_standby", "build")
     STATE_FIELDS: ClassVar = {
         "_checkpoints": "_records", "_death_notice": "_will", "_got_sigterm": "_told_to_end",
         "_node_port_sockets": "_sockets",
@@ -54,6 +55,7 @@ class Spawner(state.Serializable):
         self._poller = Poller()
         self._agent = AgentLink(self._poller, self._answer, self._agent_left)
         self._standby = Standby()
+        self._stale_mounts = StaleMounts(self._poller, self._node_mounts_changed)
         self._supervisor = Supervisor(
             self._poller, self._agent, forker, self._standby.expect_start, self._container_ended
         )
@@ -162,6 +164,10 @@ class Spawner(state.Serializable):
         self._supervisor.hang_up_all()
         if not self._supervisor.is_stopping and not self._supervisor.all_ended:
             self._death_notice.schedule()
+
+    def _node_mounts_changed(self) -> None:
+        # They have copies of the node's mounts too.
+        self._forker.preforked.end()
 
     def _container_ended(self, pod: str) -> None:
         """Closes the pod's sandbox if that was asked for and no other container is left."""
@@ -331,11 +337,14 @@ class Spawner(state.Serializable):
         """Everything that an agent needs to take over from an earlier one."""
         node, groups = self._forker.node_rootfs, self._forker.cgroups
         processes = self._supervisor.processes.values()
+        if node is not None and request.get("agent"):
+            self._stale_mounts.follow(request["agent"], node.data)
         return {
             "ok": True,
             "isolated": self.is_isolated,
             "confines": self.is_isolated,
             "apparmor": True,
+            "propagates": True,
             "read_only": node.why_no_overlay if node is not None else "",
             "stacks_layers": node is not None and bool(node.image_options),
             "groups": groups.version,
@@ -358,6 +367,7 @@ class Spawner(state.Serializable):
         Raises: OSError, TypeError.
         """
         self._forker.undo_preparation()
+        self._stale_mounts.close()
         try:
             reexec.reexec(request["program"], state.pack(self), self._own_fds | self._agent.descriptors())
         finally:

@@ -19,6 +19,7 @@ from orchestra_agent.runtime.spawner import (
     process_tags,
     stdio,
     syscalls,
+    volume_sources,
 )
 from orchestra_agent.runtime.spawner.capture import LogFile
 from orchestra_agent.runtime.spawner.descriptors import close_all
@@ -153,6 +154,7 @@ class Forker(Serializable):
             os.close(fd)
         if sandbox.pid_namespace >= 0:
             os.close(sandbox.pid_namespace)
+        volume_sources.unshare_volumes(sandbox.shared_volumes)
         for path in reversed(sandbox.tmpfs):
             with contextlib.suppress(OSError):
                 syscalls.unmount(path)
@@ -181,6 +183,7 @@ class Forker(Serializable):
             if self.node_rootfs is not None:
                 self.node_rootfs.read_mounts()
                 self._deny_devices(request)
+                volume_sources.share_volumes(request, sandbox.shared_volumes)
             if is_image:
                 group = cgroups.group_of(request["container"])
                 request["cgroup_view"] = self.cgroups.hierarchies.prepare(
@@ -254,7 +257,8 @@ class Forker(Serializable):
         if security.get("privileged") or security.get("unmasked"):
             return None
         preforked = self.preforked.of_kind(for_image=request.get("base") == "image")
-        if not preforked.pid:
+        # Its mount namespace is older than the mounts of shared volumes.
+        if not preforked.pid or sandbox.shared_volumes:
             return None
         status_r, status_w = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         files = self.cgroups.join_files(cgroups.group_of(request["container"]))

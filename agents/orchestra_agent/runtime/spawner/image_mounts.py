@@ -26,7 +26,7 @@ from orchestra_agent.runtime.spawner.syscalls import (
     MS_STRICTATIME,
     mount,
 )
-from orchestra_agent.runtime.spawner.volume_mounts import VolumeMount
+from orchestra_agent.runtime.spawner.volume_sources import VolumeMount
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -70,6 +70,7 @@ def mount_all(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> l
     """
     security = request.get("security") or {}
     volumes = {os.path.normpath(f"/{item[1].lstrip('/')}") for item in request.get("mounts", ())}
+    volumes.update("/etc" for path in request.get("image_volumes", ()) if path.strip("/") == "etc")
     _mount_sys(node, security)
     shm = _mount_dev(node, pod, security)
     later = _mount_etc_files(node, pod, volumes, bool(security.get("read_only")))

@@ -12,7 +12,7 @@ from orchestra_agent.runtime.spawner.devices import mount_dev
 from orchestra_agent.runtime.spawner.node_rootfs import PRIVATE, SYSTEM, NodeRootfs
 from orchestra_agent.runtime.spawner.overlay import make_upper, mount_overlay
 from orchestra_agent.runtime.spawner.syscalls import MS_NODEV, MS_NOSUID
-from orchestra_agent.runtime.spawner.volume_mounts import VolumeMount
+from orchestra_agent.runtime.spawner.volume_sources import VolumeMount
 
 _APP = "/app"
 
@@ -108,11 +108,3 @@ def _top_first(layers: Sequence[str]) -> list[str]:
     overlayfs refuses a directory twice, and the higher one hides the lower one anyway.
     """
     return list(dict.fromkeys(reversed(layers)))
-
-
-def keep_writable(volumes: Sequence[str]) -> None:
-    """Makes the image's VOLUMEs mounts of their own, which a read-only root leaves alone. Raises: OSError."""
-    for path in map(os.path.realpath, volumes):
-        if path != "/" and not f"{path}/".startswith(tuple(f"{each}/" for each in SYSTEM)):
-            volume_mounts.make_working_directory(path, None, None)
-            syscalls.mount(path, path, "", syscalls.MS_BIND | syscalls.MS_REC)

@@ -17,10 +17,10 @@ class Poller:
         """The epoll's descriptor."""
         return self._epoll.fileno()
 
-    def watch(self, fd: int, handler: Callable[[], None]) -> None:
-        """Calls the handler whenever there is something to read, or the other end is closed."""
+    def watch(self, fd: int, handler: Callable[[], None], events: int = select.EPOLLIN) -> None:
+        """Calls the handler at each of these events, and when the other end is closed."""
         self._handlers[fd] = handler
-        self._epoll.register(fd, select.EPOLLIN)
+        self._epoll.register(fd, events)
 
     def watch_writable(self, fd: int, wanted: bool) -> None:
         """Whether the handler is also called when there is room to write."""

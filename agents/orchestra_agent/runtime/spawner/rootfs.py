@@ -14,11 +14,12 @@ from orchestra_agent.runtime.spawner import (
     cgroup_view,
     cgroups,
     confined_rootfs,
-    device_rules,
     image_mounts,
     image_rootfs,
+    image_volumes,
     syscalls,
     volume_mounts,
+    volume_sources,
 )
 from orchestra_agent.runtime.spawner.devices import TERMINALS, bind_device, mount_dev, node_devices
 from orchestra_agent.runtime.spawner.node_rootfs import PRIVATE, NodeRootfs, mask
@@ -37,7 +38,7 @@ from orchestra_agent.runtime.spawner.syscalls import (
     MS_SLAVE,
     mount,
 )
-from orchestra_agent.runtime.spawner.volume_mounts import VolumeMount
+from orchestra_agent.runtime.spawner.volume_sources import VolumeMount
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -52,7 +53,7 @@ def stage(node: NodeRootfs, request: Mapping[str, Any]) -> None:
     """Enters a new mount namespace, and mounts what does not depend on the pod. Raises: OSError."""
     syscalls.unshare(syscalls.CLONE_NEWNS)
     # Mounts of pods still appear here; mounts made here stay here.
-    mount("", node.directory, "", MS_SLAVE | MS_REC)
+    mount("", "/", "", MS_SLAVE | MS_REC)
     at, security = f"{node.directory}/{_STAGE}", request.get("security") or {}
     for path in _STAGED:
         os.makedirs(at + path, exist_ok=True)
@@ -87,12 +88,11 @@ def build(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[
     if os.isatty(0):
         # The terminal belongs to another devpts than the container's: ttyname(3) finds it as /dev/console.
         bind_device(at, os.ttyname(0), "/dev/console")
-    for item in request.get("mounts", ()):
-        wanted.append(each := VolumeMount(*item))
-        if request.get("no_devices_in_volumes"):
-            each.has_devices = device_rules.gives_devices(each.source, each.volume)
+    wanted += volume_sources.requested(request)
+    if request.get("image_volumes"):
+        wanted += image_volumes.make(request, _upper(pod, request, node.image_upper_in_memory), wanted)
     # Opened now, because their paths are those of the host's root.
-    return volume_mounts.open_sources(wanted)
+    return volume_sources.open_sources(wanted)
 
 
 def _build_on_node(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any]) -> list[VolumeMount]:
@@ -108,7 +108,7 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, request: Mapping[str, Any])
     if layers:
         upper = _upper(pod, request, node.image_upper_in_memory)
         wanted.append(image_rootfs.mount_app(node, layers, upper, bool(security.get("read_only"))))
-        wanted[-1].has_devices = not request.get("no_devices_in_volumes")
+        wanted[-1].flags = MS_NODEV if request.get("no_devices_in_volumes") else 0
     for path in _STAGED:
         # A confined container gets its own /sys later.
         if path != "/sys" or not security.get("confined"):
@@ -183,10 +183,10 @@ def enter(node: NodeRootfs, volumes: Sequence[tuple[int, VolumeMount]]) -> None:
 
 def make_read_only(node: NodeRootfs, request: Mapping[str, Any]) -> None:
     """Makes the root read-only if the container's securityContext says so. Raises: OSError."""
-    image_rootfs.keep_writable(request.get("image_volumes", ()))
     if (request.get("security") or {}).get("read_only"):
         is_one_mount = _is_overlay(node, request) and (node.has_layer or _is_apart(request))
         volumes = {item[1].rstrip("/") for item in request.get("mounts", ())}
+        volumes.update(request.get("image_volumes", ()))
         mounted = [path for path, _ in PRIVATE if not is_one_mount and path not in volumes]
         # A remount clears the flags that it does not name.
         kept = MS_NODEV if _is_image(request) and request.get("no_devices_in_volumes") else 0

@@ -27,6 +27,8 @@ class Sandbox(Serializable):
         self.pause_pidfd = -1
         # Where memory volumes are mounted.
         self.tmpfs: list[str] = []
+        # The volumes in which mounts propagate between its containers.
+        self.shared_volumes: list[str] = []
         # Whether the pod is killed when the node's lease expires, and whether that has happened.
         self.leased = self.lease_over = False
 

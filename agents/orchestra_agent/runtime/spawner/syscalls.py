@@ -133,13 +133,14 @@ def mount(source: str, target: str, filesystem: str = "", flags: int = 0, data: 
     )
 
 
-def clone_mount(place: str) -> int:
+def clone_mount(place: str, *, recursive: bool = False) -> int:
     """open_tree(2): a copy of a mount, as a descriptor that can be attached in another mount namespace.
 
-    Raises: OSError, also where the kernel is older than 5.2.
+    recursive: with the mounts below it. Raises: OSError, also where the kernel is older than 5.2.
     """
     here, path = ctypes.c_long(-100), ctypes.c_char_p(os.fsencode(place))
-    fd: int = _libc.syscall(_SYS_OPEN_TREE, here, path, ctypes.c_long(_OPEN_TREE_CLONE | os.O_CLOEXEC))
+    flags = _OPEN_TREE_CLONE | os.O_CLOEXEC | (_AT_RECURSIVE if recursive else 0)
+    fd: int = _libc.syscall(_SYS_OPEN_TREE, here, path, ctypes.c_long(flags))
     _check(fd, f"open_tree {place}")
     return fd
 
@@ -211,24 +212,37 @@ def mount_read_only(target: str) -> None:
 
 
 def restrict_mounts(opened: str, target: str, flag: int) -> None:
-    """Adds MS_RDONLY or MS_NODEV to the mount at `target` and every mount below it. opened: leads there too.
+    """Adds flags such as MS_RDONLY to the mount at `target` and all below it. opened: leads there too.
 
     Before Linux 5.12, which has mount_setattr(2), each mount is remounted.
     """
-    attributes = struct.pack("QQQQ", flag, 0, 0, 0)
-    path = ctypes.c_char_p(os.fsencode(opened))
-    at = ctypes.c_long(-100)
-    if _libc.syscall(_SYS_MOUNT_SETATTR, at, path, _AT_RECURSIVE, attributes, ctypes.c_size_t(32)) == 0:
-        return
-    for place in mount_points():
-        if place == target or place.startswith(target.rstrip("/") + "/"):
-            # A remount clears the flags that it does not name.
-            kept = os.statvfs(place).f_flag & (MS_RDONLY | MS_NOSUID | MS_NODEV | MS_NOEXEC)
-            mount("", place, "", MS_BIND | MS_REMOUNT | flag | kept)
+    if not _set_attributes(opened, flag, 0, _AT_RECURSIVE):
+        for place in mount_points():
+            if place == target or place.startswith(target.rstrip("/") + "/"):
+                change_mount(place, add=flag)
+
+
+def change_mount(place: str, *, add: int = 0, clear: int = 0) -> None:
+    """Sets and clears MS_RDONLY, MS_NOSUID, MS_NODEV or MS_NOEXEC of one mount. Other flags stay."""
+    if not _set_attributes(place, add, clear, 0):
+        # A remount clears the flags that it does not name.
+        kept = os.statvfs(place).f_flag & (MS_RDONLY | MS_NOSUID | MS_NODEV | MS_NOEXEC) & ~clear
+        mount("", place, "", MS_BIND | MS_REMOUNT | add | kept)
+
+
+def _set_attributes(place: str, add: int, clear: int, flags: int) -> bool:
+    attributes, path = struct.pack("QQQQ", add, clear, 0, 0), ctypes.c_char_p(os.fsencode(place))
+    arguments = ctypes.c_long(-100), path, flags, attributes, ctypes.c_size_t(32)
+    return not _libc.syscall(_SYS_MOUNT_SETATTR, *arguments)
 
 
 def mount_points(mountinfo: int = -1) -> list[str]:
     """The mount points that this process sees. mountinfo: /proc/self/mountinfo if it is open, else -1."""
+    return [point for _, _, _, point in mount_table(mountinfo)]
+
+
+def mount_table(mountinfo: int = -1) -> list[tuple[str, str, str, str]]:
+    """(ID, device, root in its file system, mount point) of each mount, as `mount_points` finds them."""
     fd = mountinfo if mountinfo >= 0 else os.open("/proc/self/mountinfo", os.O_RDONLY | os.O_CLOEXEC)
     os.lseek(fd, 0, os.SEEK_SET)
     pieces = []
@@ -236,11 +250,12 @@ def mount_points(mountinfo: int = -1) -> list[str]:
         pieces.append(piece)
     if mountinfo < 0:
         os.close(fd)
-    found = [line.split(b" ", 5)[4] for line in b"".join(pieces).splitlines()]
-    return [
-        os.fsdecode(name.decode("unicode_escape").encode("latin-1") if b"\\" in name else name)
-        for name in found
-    ]
+    rows = [line.split(" ", 5) for line in os.fsdecode(b"".join(pieces)).split("\n") if line]
+    return [(number, device, root, _unescaped(point)) for number, _, device, root, point, _ in rows]
+
+
+def _unescaped(path: str) -> str:
+    return os.fsdecode(os.fsencode(path).decode("unicode_escape").encode("latin-1")) if "\\" in path else path
 
 
 def drop_from_bounding_set(capability: int) -> bool:

@@ -1,9 +1,9 @@
 """Mounts volumes in a container's root, between fork and exec, in its own mount namespace.
 
-A mountPath that exists is covered by the volume. For one that does not, a mount point is made in the
-container's writable layer. Where the directory is read-only, a small tmpfs covers it, which shows each of its
-entries (by bind mounts; symlinks are copied) and has room for mount points. The host's directories never
-change.
+The order is containerd's: by the number of names in the path, so that a volume may be inside another one. A
+missing mount point is made in the container's writable layer, or in the volume above it. Where the node's own
+files are read-only, a small tmpfs covers the directory, which shows each of its entries (by bind mounts;
+symlinks are copied) and has room for mount points.
 """
 
 import contextlib
@@ -12,69 +12,152 @@ import os
 import stat
 from collections.abc import Iterator, Sequence
 
-from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner import image_volumes, syscalls
+from orchestra_agent.runtime.spawner.descriptors import close_all
+from orchestra_agent.runtime.spawner.syscalls import MS_NODEV, MS_NOSUID, MS_RDONLY, MS_REC
+from orchestra_agent.runtime.spawner.volume_sources import VolumeMount
 
 # A read-only directory with more entries is refused: each of them would take a mount.
 _ENTRIES_MAX = 2048
-# Further tries to open a source: an update of a ConfigMap or Secret may replace the file meanwhile.
-_OPEN_AGAIN_MAX = 3
 # What a volume may cover in /proc, as lxcfs does. Source: runc's checkProcMount.
-_IN_PROC = ("cpuinfo", "diskstats", "loadavg", "meminfo", "slabinfo", "stat", "swaps", "uptime")
+_IN_PROC = (
+    "cpuinfo", "diskstats", "loadavg", "meminfo", "slabinfo", "stat", "swaps", "uptime",
+    "sys/crypto/fips_enabled", "sys/kernel/ns_last_pid",
+)  # fmt: skip
 
 
-class VolumeMount:
-    """A volume, or a path in it, that is to be mounted in a container."""
+class _Mounted:
+    """A volume in its place. fd: the mount. path: where it is, without links."""
 
-    def __init__(
-        self, source: str, target: str, read_only: bool, volume: str, follows_host: bool = False
-    ) -> None:
-        # An existing file or directory.
-        self.source = source
-        self.target = target
-        self.read_only = read_only
-        # The volume's directory, which `source` must not leave.
-        self.volume = volume
-        # Whether later mounts of the host below `source` appear in the container (HostToContainer).
-        self.follows_host = follows_host
-        # Whether device files in it can be opened.
-        self.has_devices = True
+    def __init__(self, fd: int, mount: VolumeMount, path: str) -> None:
+        self.fd = fd
+        self.mount = mount
+        self.path = path
+        self.opened = f"/proc/self/fd/{fd}"
 
+    @property
+    def takes_mount_points(self) -> bool:
+        """Whether mount points are made in it although it is read-only. runc does that in /dev."""
+        mount = self.mount
+        is_written_by_agent = mount.kind in ("files", "token") and mount.source == mount.volume
+        return mount.read_only and (
+            is_written_by_agent
+            or mount.kind in ("disk", "memory")
+            or (mount.in_image and self.path == "/dev")
+        )
 
-def open_sources(mounts: Sequence[VolumeMount]) -> list[tuple[int, VolumeMount]]:
-    """Opens each source, before the root changes: then its path would lead elsewhere. Raises: OSError."""
-    return [(_open_current(mount), mount) for mount in mounts]
+    @contextlib.contextmanager
+    def writable(self) -> Iterator[None]:
+        """Lifts `read_only` meanwhile. The container's program does not run yet."""
+        syscalls.change_mount(self.opened, clear=MS_RDONLY)
+        yield
+        syscalls.change_mount(self.opened, add=MS_RDONLY)
 
 
 def mount_all(sources: Sequence[tuple[int, VolumeMount]]) -> None:
     """Mounts the sources of open_sources() in this process's root, and closes them. Raises: OSError."""
-    # Parents first: a volume may be mounted inside another.
-    for fd, mount in sorted(sources, key=lambda pair: pair[1].target.count("/")):
-        is_directory = stat.S_ISDIR(os.fstat(fd).st_mode)
-        # The container's own symlinks count.
-        target = os.path.realpath(mount.target)
-        _check_target(target)
-        if not os.path.exists(target):
-            _make_mount_point(target, is_directory)
-        elif os.path.isdir(target) != is_directory:
-            raise NotADirectoryError(20, f"volume and mountPath {target} are not both directories")
-        with _opened(target) as place:
-            syscalls.mount(f"/proc/self/fd/{fd}", place, "", syscalls.MS_BIND | syscalls.MS_REC)
-        # Opened again, it is the new mount.
-        with _opened(target) as place:
-            if not mount.follows_host:
-                syscalls.mount("", place, "", syscalls.MS_PRIVATE | syscalls.MS_REC)
-            if mount.read_only:
-                syscalls.restrict_mounts(place, target, syscalls.MS_RDONLY)
-            if not mount.has_devices:
-                syscalls.restrict_mounts(place, target, syscalls.MS_NODEV)
-        os.close(fd)
+    wanted = [
+        (image_volumes.fill(fd, mount) if mount.kind == image_volumes.KIND else fd, mount)
+        for fd, mount in sources
+    ]
+    wanted = [pair for pair in wanted if pair[0] >= 0]
+    done: list[_Mounted] = []
+    for fd, mount in sorted(wanted, key=lambda pair: pair[1].target.count("/")):
+        if path := _place_for(mount, stat.S_ISDIR(os.fstat(fd).st_mode), done):
+            folder, name = os.path.split(path)
+            with _opened(folder) as above:
+                # A link is not followed here.
+                syscalls.attach_mount(fd, f"{above}/{name}")
+            done.append(_Mounted(fd, mount, path))
+            _set_options(done[-1])
+    close_all({fd for fd, _ in (*sources, *wanted)})
 
 
-def _check_target(target: str) -> None:
+def _set_options(mounted: _Mounted) -> None:
+    mount, opened = mounted.mount, mounted.opened
+    if mount.is_bidirectional:
+        propagation = syscalls.MS_SHARED
+    else:
+        propagation = syscalls.MS_SLAVE if mount.follows_host else syscalls.MS_PRIVATE
+    syscalls.mount("", opened, "", propagation | MS_REC)
+    if mount.in_image and mount.kind == "memory":
+        syscalls.change_mount(opened, clear=MS_NOSUID | MS_NODEV)
+    if mount.read_only and not mount.is_recursive:
+        syscalls.change_mount(opened, add=MS_RDONLY)
+    if flags := mount.flags | (MS_RDONLY if mount.read_only and mount.is_recursive else 0):
+        syscalls.restrict_mounts(opened, mounted.path, flags)
+
+
+def _place_for(mount: VolumeMount, is_directory: bool, done: Sequence[_Mounted]) -> str:
+    """Finds or makes a mount point, and returns its path without links; "" if the mount is left out."""
+    if link := _in_place_of_key(mount, is_directory, done):
+        return link
+    # The container's own symlinks count.
+    path = os.path.realpath(mount.target)
+    _check_target(path, mount)
+    above = next((each for each in reversed(done) if path.startswith(f"{each.path}/")), None)
+    if os.path.exists(path):
+        if os.path.isdir(path) != is_directory:
+            wanted, found = ("directory", "file") if is_directory else ("file", "directory")
+            raise NotADirectoryError(
+                errno.ENOTDIR, f"a {wanted} cannot be mounted at {mount.target}, which is a {found}"
+            )
+        # Before 0.5.0 the program wrote to that volume, and its data must not seem to be lost.
+        is_lasting = (
+            above is not None and above.mount.kind in ("node", "remote") and not above.mount.read_only
+        )
+        has_data = mount.kind == image_volumes.KIND and is_lasting and is_directory and os.listdir(path)
+        return "" if has_data else path
+    # It raises for a file on the way, with its name.
+    _existing_parent(path)
+    if above is not None and above.takes_mount_points:
+        with above.writable():
+            _make(path, is_directory)
+    elif above is not None and mount.in_image:
+        try:
+            _make(path, is_directory)
+        except OSError as error:
+            if error.errno != errno.EROFS:
+                raise
+            if mount.kind in ("token", image_volumes.KIND):
+                # The manifest does not ask for these.
+                return ""
+            raise OSError(
+                errno.EROFS,
+                f"cannot make the mount point {mount.target}: the volume at {above.mount.target} is a "
+                f"read-only file system. Create {path.removeprefix(above.path)[1:]} in that volume",
+            ) from None
+    else:
+        _make_mount_point(path, is_directory)
+    return path
+
+
+def _in_place_of_key(mount: VolumeMount, is_directory: bool, done: Sequence[_Mounted]) -> str:
+    """Makes room for a mount where a ConfigMap or Secret has a key. Returns the key's link if that will do.
+
+    The link leads to a directory that the next update removes, and with it every mount there.
+    """
+    above = next((each for each in reversed(done) if mount.target.startswith(f"{each.mount.target}/")), None)
+    if above is None or above.mount.kind != "files" or not above.takes_mount_points:
+        return ""
+    name, _, rest = mount.target.removeprefix(f"{above.mount.target}/").partition("/")
+    link = f"{above.opened}/{name}"
+    if name.startswith("..") or not os.path.islink(link):
+        return ""
+    if not rest and not is_directory:
+        return f"{above.path}/{name}"
+    with above.writable():
+        os.unlink(link)
+        os.mkdir(link)
+    return ""
+
+
+def _check_target(path: str, mount: VolumeMount) -> None:
     """Refuses places where a volume would decide what is mounted next, or keep the node's root mounted."""
-    is_in_proc = f"{target}/".startswith("/proc/") and target.removeprefix("/proc/") not in _IN_PROC
-    if target == "/" or is_in_proc:
-        raise PermissionError(errno.EPERM, f"a volume cannot be mounted at {target}: change its mountPath")
+    is_in_proc = f"{path}/".startswith("/proc/") and path.removeprefix("/proc/") not in _IN_PROC
+    is_proc_of_node = mount.in_image and mount.kind == "node" and mount.source == path == "/proc"
+    if path == "/" or (is_in_proc and not is_proc_of_node):
+        raise PermissionError(errno.EPERM, f"a volume cannot be mounted at {path}: change its mountPath")
 
 
 @contextlib.contextmanager
@@ -97,25 +180,6 @@ def _opened(path: str, *, make: bool = False) -> Iterator[str]:
         yield f"/proc/self/fd/{fd}"
     finally:
         os.close(fd)
-
-
-def _open_current(mount: VolumeMount) -> int:
-    for _ in range(_OPEN_AGAIN_MAX):
-        with contextlib.suppress(FileNotFoundError):
-            return _open_source(mount)
-    return _open_source(mount)
-
-
-def _open_source(mount: VolumeMount) -> int:
-    real = os.path.realpath(mount.source)
-    volume = os.path.realpath(mount.volume)
-    if real != volume and not real.startswith(volume.rstrip("/") + "/"):
-        raise PermissionError(1, f"subPath of the volume at {mount.target} leads out of the volume")
-    fd = os.open(real, os.O_PATH | os.O_CLOEXEC)
-    # Another container of the pod may have replaced a directory on the way by a symlink meanwhile.
-    if os.readlink(f"/proc/self/fd/{fd}") != real:
-        raise PermissionError(1, f"subPath of the volume at {mount.target} has changed while it was opened")
-    return fd
 
 
 def make_working_directory(path: str, user: int | None, group: int | None) -> None:

@@ -1,0 +1,66 @@
+"""Lets go of the file systems that the node has unmounted.
+
+Where the machine's mounts are private, as without systemd, `umount` does not reach the spawner's mount
+namespace. Its copy would keep the disk in use, and unsafe to unplug.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import sys
+from collections.abc import Callable
+
+from orchestra_agent.runtime.spawner import own_program, syscalls
+from orchestra_agent.runtime.spawner.poller import Poller
+
+
+class StaleMounts:
+    """Watches the mounts of the agent. changed: is called after each change."""
+
+    def __init__(self, poller: Poller, changed: Callable[[], None]) -> None:
+        self._poller = poller
+        self._changed = changed
+        self._data = ""
+        # The agent's mountinfo, -1 if there is none. It still works when that agent has ended.
+        self._mountinfo = -1
+
+    def follow(self, agent: str, data: str) -> None:
+        """Begins to watch. agent: its directory in /proc. data: its data directory. Raises: OSError."""
+        self.close()
+        self._data = data
+        self._mountinfo = os.open(f"{agent}/mountinfo", os.O_RDONLY | os.O_CLOEXEC)
+        self._poller.watch(self._mountinfo, self._node_changed, select.EPOLLPRI)
+        self._detach_stale()
+
+    def close(self) -> None:
+        """Stops watching."""
+        if self._mountinfo >= 0:
+            self._poller.forget(self._mountinfo)
+            os.close(self._mountinfo)
+            self._mountinfo = -1
+
+    def _node_changed(self) -> None:
+        self._changed()
+        self._detach_stale()
+
+    def _detach_stale(self) -> None:
+        before = syscalls.mount_table()
+        of_node = {each[1:] for each in syscalls.mount_table(self._mountinfo)}
+        own = (f"{self._data}/spawner/", f"{self._data}/pods/", "/proc/", "/sys/")
+        needed = [f"{path}/" for path in (self._data, own_program.path(), sys.prefix, __file__, "/dev")]
+        stale = [
+            (number, point)
+            for number, device, root, point in before
+            if (device, root, point) not in of_node
+            and not f"{point}/".startswith(own)
+            and not any(path.startswith(f"{point.rstrip('/')}/") for path in needed)
+        ]
+        # On a machine that shares its mounts, the kernel may have detached one between the two readings.
+        left = {number for number, *_ in syscalls.mount_table()} if stale else set()
+        for number, point in reversed(stale):
+            if number in left:
+                # It is gone if it was below another one.
+                with contextlib.suppress(OSError):
+                    syscalls.unmount(point)
