@@ -216,7 +216,7 @@ async def test_the_images_of_the_masters(site):
 
 
 async def test_a_push_mends_a_pod_that_waits(site):
-    digest = await push(site, "late:1", layer({"/../outside": ""}))
+    digest = await push(site, "late:1", b"no archive" * 100)
     await site.place.create(reader("late", "late:1"))
     await waiting(site.place, "late", "ErrImagePull")
     assert await push(site, "late:1", busybox(), layer({"/v": "mended"})) != digest
