@@ -214,3 +214,23 @@ async def test_a_guestbook_of_a_leader_followers_and_a_front_end(place):
 
     assert await asyncio.to_thread(shows, b"message=<hello>")
     await asyncio.to_thread(becomes, shows, True)
+
+
+async def test_a_pod_with_its_own_users(place):
+    """hostUsers: false, with all that the agent provides to a pod."""
+    await place.create(config_map("c", "value"))
+    volumes = [{"name": "c", "configMap": {"name": "c", "defaultMode": 0o400}}, {"name": "e", "emptyDir": {}}]
+    script = (
+        "cat /proc/self/uid_map /c/*; stat -c %u:%g /e; echo up >/e/index.html; exec httpd -f -p 80 -h /e"
+    )
+    fields = {
+        "volumeMounts": [{"name": name, "mountPath": f"/{name}"} for name in "ce"],
+        "readinessProbe": {"httpGet": {"port": 80}, "periodSeconds": 1},
+    }
+    spec = {"hostUsers": False, "nodeName": "", "volumes": volumes, "securityContext": {"fsGroup": 7}}
+    await place.create(of(BUSYBOX, script, spec=spec, **fields))
+    await place.until(POD, "p", is_ready)
+    inside, outside, count, rest = (await place.log("p")).split()
+    assert (inside, count, rest) == ("0", "65536", "value0:7")
+    assert int(outside) > 65535
+    assert await place.type("exec p -- cat /proc/sys/net/ipv4/ping_group_range") == "0\t65535\n"

@@ -1,8 +1,8 @@
 """Admission of a pod by the node: the system, isolation, profiles and sysctls that this node can provide."""
 
-from orchestra.objects.pods.isolation import is_confined, needs, unmet
+from orchestra.objects.pods.isolation import OWN_USERS, is_confined, needs, unmet
 from orchestra.objects.pods.network import is_network_sysctl
-from orchestra.objects.pods.restrictions import needs_apparmor
+from orchestra.objects.pods.restrictions import has_own_users, needs_apparmor
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import Lacks
 
@@ -37,6 +37,8 @@ def refusal(
     containers = (*pod.spec.initContainers, *pod.spec.containers)
     if lacks.apparmor and any(needs_apparmor(pod, each) for each in containers):
         return "AppArmor", f"Cannot enforce AppArmor: {lacks.apparmor}"
+    if lacks.user_namespaces and has_own_users(pod.spec):
+        return "NodeIsolation", f"cannot make {OWN_USERS}: {lacks.user_namespaces}"
     missing = unmet(needs(pod), runtime, str(user) if user else "")
     if missing:
         why = "has no namespaces" if runtime == "host" else "runs as an ordinary user"

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping
 
 from orchestra.base.clock import Clock
+from orchestra.objects.pods.isolation import USER_NAMESPACES_LABEL
 from orchestra.objects.pods.network import NETWORK_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -61,6 +62,8 @@ class NodeStatus:
             images=self._images(self._address.value),
         )
         message.labels[NETWORK_LABEL] = self._network.label
+        if not self._runtime.lacks.user_namespaces:
+            message.labels[USER_NAMESPACES_LABEL] = "true"
         message.conditions.append(facts.isolation_condition(isolation, now_ns))
         message.conditions.append(limits.condition(groups, limits.why_not_enforced(groups), now_ns))
         for name, quantity in facts.quantities(self._capacity).items():

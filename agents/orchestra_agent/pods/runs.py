@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 
 from orchestra.base.log import get_logger
+from orchestra.objects.pods.restrictions import has_own_users
 from orchestra.pb import core
 from orchestra_agent.identity.tokens import PodTokens
 from orchestra_agent.images.contract import ImageFailure
@@ -162,6 +163,10 @@ class Runs:
         runtime = self._context.runtime
         groups = runtime.cgroups
         ignored = ignored_fields(self.pod, self.spec(container), runtime.isolation, runtime.lacks)
+        if has_own_users(self.pod.spec) and not self._directory.user_ids.exists():
+            ignored.append(
+                "hostUsers: it is ignored, because an earlier release has started the pod: replace it"
+            )
         warnings = [("PortNotTold", about_ports), *(("FieldIgnored", each) for each in ignored)]
         if self.spec(container).image and not spec.root.layers and not self._context.settings.ignores_images:
             warnings.append(("ImageIgnored", f"{self._context.why_no_images}: the node's own program runs"))

@@ -2,12 +2,14 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import hostname_of
 from orchestra.objects.pods.fencing import at_most_one
+from orchestra.objects.pods.restrictions import has_own_users
 from orchestra.pb import core
 from orchestra_agent.life import events, instructions
 from orchestra_agent.life.etc_files import ClusterDns, pod_files
@@ -20,8 +22,9 @@ from orchestra_agent.volumes.pod_volumes import PodVolumes
 
 log = get_logger("agent.pod")
 
+_PING = "net.ipv4.ping_group_range"
 # In its own network any user may listen on port 80 and ping, as with containerd.
-_OWN_NETWORK = {"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647"}
+_OWN_NETWORK = {"net.ipv4.ip_unprivileged_port_start": "0", _PING: "0 2147483647"}
 
 
 class PodSandbox:
@@ -96,6 +99,8 @@ class PodSandbox:
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
         dns = ClusterDns(self._context.network.nameserver, self._context.network.domain)
         spec = sandbox_spec(self.pod, network, dns, self._volumes.memory(), limits, leased=self.leased)
+        if has_own_users(self.pod.spec):
+            spec = _with_own_users(spec, self.pod, self._directory.user_ids)
         await runtime.open_sandbox(spec)
         await self._context.write_names(self.pod)
         if network.is_own:
@@ -151,6 +156,15 @@ def sandbox_spec(
         sysctls=_OWN_NETWORK | sysctls if network.is_own else sysctls,
         own_network=network.is_own,
     )
+
+
+def _with_own_users(spec: SandboxSpec, pod: core.Pod, record: Path) -> SandboxSpec:
+    """Adds a user namespace. The kernel refuses a range of groups for ping that goes beyond it."""
+    sysctls = dict(spec.sysctls)
+    asked = {each.name.replace("/", ".") for each in pod.spec.securityContext.sysctls}
+    if _PING in sysctls and _PING not in asked:
+        sysctls[_PING] = "0 65535"
+    return replace(spec, sysctls=sysctls, user_ids=str(record.absolute()))
 
 
 def _read(path: str) -> str:

@@ -115,6 +115,8 @@ class SandboxSpec:
     sysctls: Mapping[str, str] = field(default_factory=dict)
     # Whether the pod gets an empty network namespace, for the caller to connect.
     own_network: bool = False
+    # For a pod with a user namespace: the file in which the runtime records its range of ids. Otherwise "".
+    user_ids: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,6 +258,7 @@ class Lacks:
     """Why the node cannot restrict a pod in each of these ways; "" where it can."""
 
     apparmor: str = NO_APPARMOR
+    user_namespaces: str = "this node's agent has no namespaces"
 
 
 @dataclass(frozen=True, slots=True)

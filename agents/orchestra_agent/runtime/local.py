@@ -160,6 +160,10 @@ class LocalRuntime:
     # -- pods and containers ---------------------------------------------------------------------
 
     async def open_sandbox(self, spec: SandboxSpec) -> None:
+        if spec.user_ids and self.lacks.user_namespaces:
+            raise RuntimeFailure(
+                f"cannot make a user namespace for hostUsers: false: {self.lacks.user_namespaces}"
+            )
         await self._client.call(
             "open",
             pod=spec.pod,
@@ -174,6 +178,7 @@ class LocalRuntime:
             host_ipc=spec.host_ipc,
             sysctls=dict(spec.sysctls),
             own_network=spec.own_network,
+            user_ids=spec.user_ids,
         )
 
     async def network_namespace(self, pod: str) -> int:
@@ -295,13 +300,16 @@ class LocalRuntime:
         await self._client.call("forget", pod=pod)
 
     async def recover(self) -> Recovered:
-        reply = await self._client.call("list", agent=self._agent)
+        reply = await self._client.call("list", agent=self._agent, try_users=True)
         self._propagates = reply.get("propagates", False)
         self._isolation = "namespaces" if reply["isolated"] else "host"
         self._confines = reply.get("confines", False)
         self.stacks_layers = reply.get("stacks_layers", False)
         no_apparmor = await asyncio.to_thread(apparmor.load_default)
-        self.lacks = Lacks(no_apparmor or ("" if reply.get("apparmor") else _OLD_SPAWNER))
+        self.lacks = Lacks(
+            apparmor=no_apparmor or ("" if reply.get("apparmor") else _OLD_SPAWNER),
+            user_namespaces=reply.get("why_no_users", _OLD_SPAWNER),
+        )
         if reply.get("read_only"):
             log.warning(
                 "no overlayfs: containers without an image can only write to volumes, /tmp and /run",

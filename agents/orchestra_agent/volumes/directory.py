@@ -57,6 +57,11 @@ class PodDirectory:
         """The folder that has an entry for each PersistentVolume that the pod uses."""
         return self.path / "used"
 
+    @property
+    def user_ids(self) -> Path:
+        """The file with the first id of the pod's user namespace, if the pod has got one."""
+        return self.path / "user-ids"
+
     def link(self, name: str) -> Path:
         """The symlink to a volume that outlives the pod."""
         return self.path / "links" / name

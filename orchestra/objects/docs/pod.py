@@ -53,7 +53,8 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "it, and spreads the pods of one owner over nodes.",
         "volumes": "The volumes that containers can mount.",
         "evictionResponders": "Programs that are asked to end the pod when its eviction is requested.",
-        "hostUsers": "Whether the pod shares the node's users and groups. Default true.",
+        "hostUsers": "Whether the pod shares the node's users and groups. Default true. With false it gets "
+        "a user namespace, and its root is an ordinary user of the node.",
         "os": "The operating system that the containers need. Nodes refuse any but linux.",
         "overhead": "What the runtime needs beside the containers. It is copied from the runtime class.",
         "resourceClaims": "The claims on devices that the containers can name. Nothing allocates them.",

@@ -7,11 +7,15 @@ scheduler.
 from collections.abc import Iterator
 
 from orchestra.objects.pods.network import is_network_sysctl
+from orchestra.objects.pods.restrictions import has_own_users
 from orchestra.pb import core
 
 RUNTIME_LABEL = "orchestra.dev/runtime"
 # Set on nodes whose agent does not run as root: the only user that containers can run as there.
 USER_LABEL = "orchestra.dev/user"
+# Set on nodes that can give a pod a user namespace, and how `needs` names that.
+USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
+OWN_USERS = "a user namespace for hostUsers: false"
 NAMESPACES = "namespaces"
 # The annotation that gives all containers devices of the node; with ".NAME", one container.
 DEVICES = "orchestra.dev/devices"
@@ -42,6 +46,8 @@ def _needs(spec: core.PodSpec) -> Iterator[str]:
     shared = spec.securityContext
     if spec.shareProcessNamespace:
         yield "shareProcessNamespace"
+    if has_own_users(spec):
+        yield OWN_USERS
     if shared.sysctls:
         yield "sysctls"
     for container in (*spec.initContainers, *spec.containers):

@@ -72,8 +72,6 @@ def _spec(spec: core.PodSpec, path: str) -> Iterator[Violation]:
         yield Violation(f"{path}.terminationGracePeriodSeconds", message)
     for field, fate in restrictions.ignored_in_pod(spec):
         yield Violation(f"{path}.{field}", fate)
-    if spec.HasField("hostUsers") and not spec.hostUsers:
-        yield Violation(f"{path}.hostUsers", "it is ignored: the pod has the users of its node")
 
 
 def _ports(spec: core.PodSpec, path: str) -> Iterator[Violation]:

@@ -78,7 +78,6 @@ SPREAD = {**TERM, "maxSkew": 1}
         ({"nodeSelector": {"beta.kubernetes.io/os": "linux"}},
          'spec.nodeSelector[beta.kubernetes.io/os]: deprecated since v1.14; use "kubernetes.io/os" instead'),
         ({"imagePullSecrets": [{}]}, 'spec.imagePullSecrets[0].name: invalid empty name ""'),
-        ({"hostUsers": False}, "spec.hostUsers: it is ignored: the pod has the users of its node"),
         ({"hostnameOverride": "a" * 65}, "spec.hostnameOverride: this is no DNS name of at most 64 characters, and is ignored"),
     ],
 )  # fmt: skip

@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping, Sequence
 from orchestra_agent.runtime.spawner import (
     apparmor,
     cgroups,
+    mapped_rootfs,
     privilege,
     process_tags,
     rootfs,
@@ -27,6 +28,7 @@ from orchestra_agent.runtime.spawner import stdio as streams
 from orchestra_agent.runtime.spawner.descriptors import close_others
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
+from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace
 from orchestra_agent.runtime.spawner.volume_mounts import make_working_directory
 
 TYPE_CHECKING = False
@@ -114,11 +116,13 @@ def run(
     stdio: tuple[int, int, int],
     status: int,
     begin: Callable[[NodeRootfs | None, Mapping[str, Any]], None] = begin,
+    users: UserNamespace | None = None,
 ) -> None:
     """Becomes the container's program, and never returns. An error is written to `status` as JSON.
 
     namespaces: (descriptor, CLONE_NEW* flag) of the pod's. node, pod: None without isolation.
     enter: the mount namespace of a running container, for a command in it; otherwise -1.
+    users: the pod's user namespace, if it has one and this process is not in it yet.
     """
     stage = "prepare"
     try:
@@ -134,7 +138,10 @@ def run(
             syscalls.setns(fd, kind)
         if own_root is not None and pod is not None:
             stage = "volumes"
-            volumes = rootfs.build(own_root, pod, request)
+            if users is None:
+                volumes = rootfs.build(own_root, pod, request)
+            else:
+                volumes = mapped_rootfs.build(users, own_root, pod, request)
         # Before the root changes: the container sees /sys/fs/cgroup read-only.
         cgroups.join(request["cgroup_files"], request.get("oom_score", 0))
         if own_root is not None:
@@ -152,17 +159,24 @@ def run(
             stage = "terminal"
             streams.use_own_terminal()
         # Through /proc/self/fd, an image's working directory or program could lead to the host's files.
-        close_others(status)
+        close_others(status, *(users.descriptors(request) if users else ()))
         if pod is not None and stdio[0] < 0:
             _use_own_null()
         stage = "user"
         privilege.use_image_user(request.get("security") or {})
+        if users is not None:
+            users.check_ids(request.get("security") or {})
         stage = "working directory"
         directory = request.get("cwd") or "/"
         if own_root is not None:
             security = request.get("security") or {}
-            make_working_directory(directory, security.get("user"), security.get("group"))
+            owner = users.on_node(security) if users else (security.get("user"), security.get("group"))
+            make_working_directory(directory, *owner)
             rootfs.make_read_only(own_root, request)
+        if users is not None:
+            stage = "user namespace"
+            users.enter(request, has_made_root=own_root is not None)
+            stage = "working directory"
         # On NFS, root may be denied a directory that the container's user can enter.
         is_entered = _enter_directory(directory, may_be_denied=True)
         _raise_open_files_limit()
@@ -216,8 +230,8 @@ def find_program(name: str, environment: Mapping[str, str]) -> str:
     raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
 
 
-def run_pause() -> None:
-    """Becomes PID 1 of a namespace on a machine for which pause.py has no program: runs `sleep` instead."""
+def run_pause(program: str = "") -> None:
+    """Becomes the pause program at this path. On a machine for which pause.py has none it runs `sleep`."""
     try:
         _reset_signals()
         os.setsid()
@@ -226,6 +240,8 @@ def run_pause() -> None:
         null = os.open("/dev/null", os.O_RDWR)
         for fd in (0, 1, 2):
             os.dup2(null, fd)
+        if program:
+            os.execve(program, ["orchestra-pause"], {})
         os.execvpe("sleep", ["orchestra-pause", "2147483647"], {"PATH": os.defpath})
     finally:
         os._exit(EXIT_NOT_STARTED)

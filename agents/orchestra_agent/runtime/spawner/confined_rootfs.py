@@ -85,11 +85,11 @@ def _as_nobody() -> Iterator[None]:
     """Has the kernel check access to files as for the user nobody. The right to mount stays."""
     groups = os.getgroups()
     os.setgroups([])
-    syscalls.set_file_user(_NOBODY, _NOBODY)
+    before = syscalls.set_file_user(_NOBODY, _NOBODY)
     try:
         yield
     finally:
-        syscalls.set_file_user(os.geteuid(), os.getegid())
+        syscalls.set_file_user(*before)
         os.setgroups(groups)
 
 

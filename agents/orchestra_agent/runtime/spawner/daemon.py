@@ -23,6 +23,7 @@ from orchestra_agent.runtime.spawner.stale_mounts import StaleMounts
 from orchestra_agent.runtime.spawner.standby import Standby
 from orchestra_agent.runtime.spawner.stats import usage_of
 from orchestra_agent.runtime.spawner.supervisor import RECHECK_S, Supervisor
+from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace, why_unavailable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -339,12 +340,16 @@ class Spawner(state.Serializable):
         processes = self._supervisor.processes.values()
         if node is not None and request.get("agent"):
             self._stale_mounts.follow(request["agent"], node.data)
+        why_no_users = "this node's agent has no namespaces"
+        if node is not None and request.get("try_users"):
+            why_no_users = why_unavailable(node.directory, node.data)
         return {
             "ok": True,
             "isolated": self.is_isolated,
             "confines": self.is_isolated,
             "apparmor": True,
             "propagates": True,
+            "why_no_users": why_no_users,
             "read_only": node.why_no_overlay if node is not None else "",
             "stacks_layers": node is not None and bool(node.image_options),
             "groups": groups.version,
@@ -387,5 +392,5 @@ def _memory_of(request: dict[str, Any]) -> int:
 # Every class that the state may have in it.
 STATE_CLASSES = (
     Capture, Cgroups, DeathNotice, Forker, LogFile, NodeRootfs, PidNamespaces, PodRootfs, Process, Sandbox,
-    Spawner,
+    Spawner, UserNamespace,
 )  # fmt: skip

@@ -25,7 +25,10 @@ def open_descriptors() -> list[int]:
     return found
 
 
-def close_others(kept: int) -> None:
-    """Closes all descriptors but one and the standard streams."""
-    os.closerange(3, kept)
-    os.closerange(kept + 1, min(os.sysconf("SC_OPEN_MAX"), 1 << 20))
+def close_others(*kept: int) -> None:
+    """Closes all descriptors but these and the standard streams."""
+    start = 3
+    for fd in sorted(kept):
+        os.closerange(start, fd)
+        start = max(start, fd + 1)
+    os.closerange(start, min(os.sysconf("SC_OPEN_MAX"), 1 << 20))

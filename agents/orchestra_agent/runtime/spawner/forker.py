@@ -14,6 +14,7 @@ from orchestra_agent.runtime.spawner import (
     cgroups,
     child,
     device_rules,
+    mapped_start,
     namespaces,
     privilege,
     process_tags,
@@ -31,6 +32,7 @@ from orchestra_agent.runtime.spawner.prefork import PreforkedProcesses
 from orchestra_agent.runtime.spawner.process import Process
 from orchestra_agent.runtime.spawner.sandbox import Sandbox
 from orchestra_agent.runtime.spawner.state import Serializable
+from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -131,7 +133,10 @@ class Forker(Serializable):
             sandbox.host_pids = bool(request.get("host_pids"))
             sandbox.rootfs.host_ipc = bool(request.get("host_ipc"))
             sandbox.rootfs.own_network = bool(request.get("own_network"))
-            sandbox.namespaces = namespaces.make_shared(request)
+            if request.get("user_ids"):
+                sandbox.users = UserNamespace.make(sandbox.pod, request["user_ids"])
+                sandbox.users.take_over(sandbox.rootfs.path)
+            sandbox.namespaces = namespaces.make_shared(request, sandbox.users)
             if request.get("share_pids"):
                 self._make_pid_namespace(sandbox)
         except OSError:
@@ -140,7 +145,7 @@ class Forker(Serializable):
         return sandbox
 
     def _make_pid_namespace(self, sandbox: Sandbox) -> None:
-        pid, sandbox.pid_namespace = self.pid_namespaces.new(self.next_tag())
+        pid, sandbox.pid_namespace = self.pid_namespaces.new(self.next_tag(), sandbox.users)
         # A pidfd, because the pid may be another process's by the time the pod is closed.
         sandbox.pause_pidfd = syscalls.pidfd_open(pid)
 
@@ -161,6 +166,9 @@ class Forker(Serializable):
         if sandbox.rootfs is not None:
             sandbox.rootfs.remove()
             sandbox.rootfs = None
+        if sandbox.users is not None:
+            sandbox.users.close()
+            sandbox.users = None
         sandbox.namespaces.clear()
         sandbox.tmpfs.clear()
         sandbox.pid_namespace = sandbox.pause_pidfd = -1
@@ -198,13 +206,15 @@ class Forker(Serializable):
             self.cgroups.make(cgroups.group_of(request["container"]), request.get("limits", {}))
             if started is not None:
                 self.preforked.join_groups()
+            elif is_pid_1 and sandbox.users is not None:
+                pid, status = self._fork(sandbox, request, tag, ends.inner, first_of=sandbox.users)
             elif self.node_rootfs is None or sandbox.host_pids:
                 pid, status = self._fork(sandbox, request, tag, ends.inner)
             else:
                 if target is not None and sandbox.separate_pids:
                     pid_namespace = os.open(f"/proc/{target.pid}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
                 elif sandbox.separate_pids and not is_pid_1:
-                    pause_pid, pid_namespace = self.pid_namespaces.new(self.next_tag())
+                    pause_pid, pid_namespace = self.pid_namespaces.new(self.next_tag(), sandbox.users)
                 namespace = sandbox.pid_namespace if pid_namespace < 0 else pid_namespace
                 with self.pid_namespaces.entered(namespace):
                     pid, status = self._fork(sandbox, request, tag, ends.inner)
@@ -252,7 +262,7 @@ class Forker(Serializable):
         """(pid, status descriptor, pause_pid) of the preforked process; None if it does not suit."""
         security = request.get("security") or {}
         node, pod = self.node_rootfs, sandbox.rootfs
-        if node is None or pod is None or not sandbox.separate_pids:
+        if node is None or pod is None or not sandbox.separate_pids or sandbox.users is not None:
             return None
         if security.get("privileged") or security.get("unmasked"):
             return None
@@ -349,24 +359,27 @@ class Forker(Serializable):
         tag: int,
         inner: tuple[int, int, int],
         enter: int = -1,
+        first_of: UserNamespace | None = None,
     ) -> tuple[int, int]:
-        """(pid, status descriptor) of a process that runs child.run. Raises: OSError."""
+        """(pid, status descriptor) of a process that runs child.run. Raises: OSError.
+
+        first_of: it is to be PID 1 of a new namespace, which this user namespace owns.
+        """
         status_r, status_w = os.pipe2(os.O_CLOEXEC)
+
+        def run(request: dict[str, Any], enter: int, users: UserNamespace | None) -> None:
+            child.run(
+                request, tag=tag, namespaces=sandbox.namespaces, node=self.node_rootfs, pod=sandbox.rootfs,
+                enter=enter, stdio=inner, status=status_w, users=users,
+            )  # fmt: skip
+
         try:
-            pid, cgroup_files = self.cgroups.fork(
-                request.get("group") or cgroups.group_of(request["container"])
-            )
-            if pid == 0:
-                child.run(
-                    {**request, "cgroup_files": cgroup_files},
-                    tag=tag,
-                    namespaces=sandbox.namespaces,
-                    node=self.node_rootfs,
-                    pod=sandbox.rootfs,
-                    enter=enter,
-                    stdio=inner,
-                    status=status_w,
-                )
+            if first_of is not None:
+                pid = mapped_start.start(first_of, self.cgroups, self.pid_namespaces, request, inner, run)
+            else:
+                pid, files = self.cgroups.fork(request.get("group") or cgroups.group_of(request["container"]))
+                if pid == 0:
+                    run({**request, "cgroup_files": files}, enter, sandbox.users)
         except OSError:
             os.close(status_r)
             raise

@@ -37,8 +37,8 @@ _DEV, _EMPTY = "stage/image/dev", "stage/image/empty"
 _TTY_GROUP = 5
 
 
-def stage(node: NodeRootfs) -> None:
-    """Mounts what depends on neither pod nor image. Raises: OSError."""
+def stage(node: NodeRootfs, first_id: int = 0) -> None:
+    """Mounts what depends on neither pod nor image. first_id: of a pod's user namespace. Raises: OSError."""
     dev, empty = f"{node.directory}/{_DEV}", f"{node.directory}/{_EMPTY}"
     for path in (dev, empty):
         os.makedirs(path, exist_ok=True)
@@ -53,7 +53,11 @@ def stage(node: NodeRootfs) -> None:
         os.unlink(f"{dev}/core")
     try:
         mount(
-            "devpts", f"{dev}/pts", "devpts", MS_NOSUID | MS_NOEXEC, f"{devices.TERMINALS},gid={_TTY_GROUP}"
+            "devpts",
+            f"{dev}/pts",
+            "devpts",
+            MS_NOSUID | MS_NOEXEC,
+            f"{devices.TERMINALS},gid={first_id + _TTY_GROUP}",
         )
     except OSError as error:
         if error.errno != errno.EINVAL:

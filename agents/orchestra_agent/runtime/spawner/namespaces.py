@@ -6,6 +6,7 @@ import os
 
 from orchestra_agent.runtime.spawner import syscalls
 from orchestra_agent.runtime.spawner.descriptors import close_all
+from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -62,8 +63,11 @@ def why_unavailable() -> str:
     return "" if answer == b"+" else answer.decode() or "unknown"
 
 
-def make_shared(request: dict[str, Any]) -> list[tuple[int, int]]:
-    """(descriptor, CLONE_NEW* flag) of each; the descriptors keep the namespaces alive. Raises: OSError."""
+def make_shared(request: dict[str, Any], users: UserNamespace | None = None) -> list[tuple[int, int]]:
+    """(descriptor, CLONE_NEW* flag) of each; the descriptors keep the namespaces alive. Raises: OSError.
+
+    users: the owner of the namespaces, None for the node.
+    """
     kinds = [("uts", syscalls.CLONE_NEWUTS)] if not request.get("host_names") else []
     if not request.get("host_ipc"):
         kinds.append(("ipc", syscalls.CLONE_NEWIPC))
@@ -72,7 +76,9 @@ def make_shared(request: dict[str, Any]) -> list[tuple[int, int]]:
     if not kinds:
         return []
     # Root of a user namespace cannot return to a namespace of the host.
-    return _make_here(kinds, request) if syscalls.is_host_root() else _make_by_fork(kinds, request)
+    if users is None and syscalls.is_host_root():
+        return _make_here(kinds, request)
+    return _make_by_fork(kinds, request, users)
 
 
 def _enter_new(kinds: list[tuple[str, int]], request: dict[str, Any]) -> None:
@@ -109,7 +115,9 @@ def _make_here(kinds: list[tuple[str, int]], request: dict[str, Any]) -> list[tu
         close_all(fd for fd, _ in own)
 
 
-def _make_by_fork(kinds: list[tuple[str, int]], request: dict[str, Any]) -> list[tuple[int, int]]:
+def _make_by_fork(
+    kinds: list[tuple[str, int]], request: dict[str, Any], users: UserNamespace | None
+) -> list[tuple[int, int]]:
     ready_r, ready_w = os.pipe2(os.O_CLOEXEC)
     done_r, done_w = os.pipe2(os.O_CLOEXEC)
     try:
@@ -120,6 +128,8 @@ def _make_by_fork(kinds: list[tuple[str, int]], request: dict[str, Any]) -> list
     if pid == 0:
         try:
             os.close(done_w)
+            if users is not None:
+                users.become_root()
             _enter_new(kinds, request)
             os.write(ready_w, b"+")
             os.read(done_r, 1)

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from orchestra_agent.runtime.spawner import child, pause, process_tags, syscalls
 from orchestra_agent.runtime.spawner.state import Serializable
+from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace, fork_first
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -72,9 +73,15 @@ class PidNamespaces(Serializable):
         finally:
             syscalls.setns(self.own, syscalls.CLONE_NEWPID)
 
-    def new(self, tag: int = 0) -> tuple[int, int]:
-        """(pid of a pause process, its namespace). tag: see `set_tag`, 0 for none yet. Raises: OSError."""
-        pid, self.spare = self.spare or self._start(), 0
+    def new(self, tag: int = 0, users: UserNamespace | None = None) -> tuple[int, int]:
+        """(pid of a pause process, its namespace). Raises: OSError.
+
+        tag: see `set_tag`, 0 for none yet. users: the namespace's owner, None for the node.
+        """
+        if users is None:
+            pid, self.spare = self.spare or self._start(), 0
+        else:
+            pid = self._start_in(users)
         if tag:
             self.set_tag(pid, tag)
         return pid, os.open(f"/proc/{pid}/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
@@ -90,6 +97,16 @@ class PidNamespaces(Serializable):
                 stack.enter_context(_own_network_afterwards())
                 syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
             return pause.start(self.program, child.run_pause)
+
+    def _start_in(self, users: UserNamespace) -> int:
+        def enter() -> None:
+            if self.no_network >= 0:
+                syscalls.setns(self.no_network, syscalls.CLONE_NEWNET)
+            # The pod's root may not pass the folders above the program.
+            os.chdir(os.path.dirname(self.program) or "/")
+            users.become_root()
+
+        return fork_first(os.fork, enter, lambda: child.run_pause(self.program and f"./{pause.NAME}"))
 
     def keep_spare(self) -> None:
         """Starts a pause process for the next container. If that fails, the container starts its own."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.state import Serializable
+from orchestra_agent.runtime.spawner.user_namespaces import UserNamespace
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,6 +23,8 @@ class Sandbox(Serializable):
         self.host_pids = False
         # (descriptor, CLONE_NEW* flag) of each.
         self.namespaces: list[tuple[int, int]] = []
+        # With `hostUsers: false`: the owner of the other namespaces.
+        self.users: UserNamespace | None = None
         # With shareProcessNamespace: the PID namespace and its pause process, else -1.
         self.pid_namespace = -1
         self.pause_pidfd = -1

@@ -53,7 +53,8 @@ _BPF_PROG_LOAD, _BPF_PROG_ATTACH = 5, 8
 _BPF_PROG_TYPE_CGROUP_DEVICE, _BPF_CGROUP_DEVICE, _BPF_F_ALLOW_MULTI = 15, 6, 2
 _MFD_CLOEXEC = 1
 _OPEN_TREE_CLONE, _MOVE_MOUNT_F_EMPTY_PATH = 1, 4
-_AT_RECURSIVE = 0x8000
+_AT_EMPTY_PATH, _AT_RECURSIVE = 0x1000, 0x8000
+_MOUNT_ATTR_IDMAP = 0x100000
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.mount.argtypes = (
@@ -152,6 +153,19 @@ def attach_mount(fd: int, place: str) -> None:
     _check(_libc.syscall(_SYS_MOVE_MOUNT, *arguments), f"move_mount {place}")
 
 
+def map_ids(fd: int, user_namespace: int) -> None:
+    """mount_setattr(2): what `clone_mount` returned shows each id on the disk as that id of a user namespace.
+
+    If a mount below it cannot map ids, only the top one does. Raises: OSError.
+    """
+    attributes = struct.pack("QQQQ", _MOUNT_ATTR_IDMAP, 0, 0, user_namespace)
+    for flags in (_AT_EMPTY_PATH | _AT_RECURSIVE, _AT_EMPTY_PATH):
+        arguments = ctypes.c_long(fd), b"", ctypes.c_long(flags), attributes, ctypes.c_size_t(32)
+        if not _libc.syscall(_SYS_MOUNT_SETATTR, *arguments):
+            return
+    _check(-1, "mount_setattr")
+
+
 def unmount(target: str) -> None:
     """Detaches a mount. Processes that use it keep it until they end."""
     _check(_libc.umount2(os.fsencode(target), MNT_DETACH), f"unmount {target}")
@@ -168,10 +182,10 @@ def set_hostname(name: str) -> None:
     _check(_libc.sethostname(raw, len(raw)), "sethostname")
 
 
-def set_file_user(user: int, group: int) -> None:
-    """setfsuid(2) and setfsgid(2). Any user but root also lacks the capabilities that concern files."""
-    _libc.setfsgid(group)
-    _libc.setfsuid(user)
+def set_file_user(user: int, group: int) -> tuple[int, int]:
+    """setfsuid(2) and setfsgid(2); the ids before. A change from root takes the capabilities for files."""
+    group_before = _libc.setfsgid(group)
+    return _libc.setfsuid(user), group_before
 
 
 def become_subreaper() -> None:

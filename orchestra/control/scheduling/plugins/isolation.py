@@ -1,7 +1,13 @@
 """The isolation that a pod's security context needs."""
 
 from orchestra.control.scheduling.view import NodeView, PodShape
-from orchestra.objects.pods.isolation import RUNTIME_LABEL, USER_LABEL, unmet
+from orchestra.objects.pods.isolation import (
+    OWN_USERS,
+    RUNTIME_LABEL,
+    USER_LABEL,
+    USER_NAMESPACES_LABEL,
+    unmet,
+)
 
 
 class NodeIsolation:
@@ -13,4 +19,6 @@ class NodeIsolation:
             return None
         labels = node.labels
         missing = unmet(shape.isolation, labels.get(RUNTIME_LABEL, ""), labels.get(USER_LABEL, ""))
+        if OWN_USERS in shape.isolation and RUNTIME_LABEL in labels and USER_NAMESPACES_LABEL not in labels:
+            missing = OWN_USERS
         return f"node(s) couldn't provide {missing}" if missing else None

@@ -21,8 +21,8 @@ MINE = {"type": "Localhost", "localhostProfile": "mine"}
 # What becomes of each field. A new field needs a decision: above all if it restricts a pod.
 ACTS = {
     core.PodSpec: """activeDeadlineSeconds automountServiceAccountToken containers dnsConfig dnsPolicy
-        enableServiceLinks ephemeralContainers hostAliases hostIPC hostNetwork hostPID hostname hostnameOverride
-        imagePullSecrets initContainers nodeName nodeSelector os overhead preemptionPolicy priority
+        enableServiceLinks ephemeralContainers hostAliases hostIPC hostNetwork hostPID hostUsers hostname
+        hostnameOverride imagePullSecrets initContainers nodeName nodeSelector os overhead preemptionPolicy priority
         priorityClassName readinessGates resources restartPolicy runtimeClassName schedulerName schedulingGates
         securityContext serviceAccount serviceAccountName setHostnameAsFQDN shareProcessNamespace subdomain
         terminationGracePeriodSeconds tolerations volumes""",
@@ -52,7 +52,6 @@ WARNED_OF: dict[tuple[Any, str], dict[str, Any]] = {
     (core.PodSpec, "topologySpreadConstraints"): {
         "topologySpreadConstraints": [{**TERM, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]
     },
-    (core.PodSpec, "hostUsers"): {"hostUsers": False},
     (core.PodSpec, "resourceClaims"): {"resourceClaims": [{"name": "gpu", "resourceClaimName": "gpu"}]},
     (core.PodSpec, "schedulingGroup"): {"schedulingGroup": {}},
     (core.PodSpec, "evictionResponders"): {"evictionResponders": [{}]},
@@ -129,6 +128,13 @@ def test_a_node_without_namespaces_warns_of_mounts_that_stay_writable() -> None:
     made = pod(mounts=mounts, volumes=volumes)
     assert ignored(made, "host") == ["volumeMounts[1].readOnly: it is ignored: this node has no namespaces"]
     assert ignored(made) == []
+
+
+def test_a_node_that_makes_no_user_namespaces_says_why() -> None:
+    assert refusal(pod(hostUsers=False), "namespaces", 0, lacks=Lacks(user_namespaces="")) is None
+    assert refusal(pod(hostUsers=False), "namespaces", 0, lacks=Lacks(user_namespaces="it is old")) == (
+        "NodeIsolation", "cannot make a user namespace for hostUsers: false: it is old",
+    )  # fmt: skip
 
 
 def test_a_pod_for_windows_is_refused() -> None:

@@ -298,6 +298,15 @@ def test_a_node_without_the_needed_isolation_is_refused() -> None:
     assert cycle.choose(shape_of(made)).node in ("any", "good")
 
 
+def test_a_pod_with_its_own_users_waits_for_a_node_that_says_it_can() -> None:
+    made, of_0_4_0 = pod(), {"orchestra.dev/runtime": "namespaces"}
+    made.spec.hostUsers = False
+    _, cycle = cluster(node("old", labels=of_0_4_0))
+    assert "couldn't provide a user namespace for hostUsers: false" in cycle.choose(shape_of(made)).message
+    _, cycle = cluster(node("new", labels={**of_0_4_0, "orchestra.dev/user-namespaces": "true"}))
+    assert cycle.choose(shape_of(made)).node == "new"
+
+
 def test_a_confined_pod_waits_for_a_node_that_can_isolate_it() -> None:
     made, shared = pod(), node("shared")
     made.metadata.annotations["orchestra.dev/pod-security"] = "baseline"
