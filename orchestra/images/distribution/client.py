@@ -16,6 +16,7 @@ from orchestra.aio.rpc.metadata import HAS_OTHERS
 from orchestra.aio.waiting import to_its_end
 from orchestra.images.distribution.endpoints import Endpoint
 from orchestra.images.distribution.errors import RegistryError
+from orchestra.images.distribution.retries import Retries
 from orchestra.images.distribution.session import Session, failures, location_of, read_up_to
 from orchestra.images.oci import media_types
 from orchestra.images.oci.digests import digest_of, is_digest
@@ -27,6 +28,7 @@ from orchestra.images.oci.targets import Target
 
 T = TypeVar("T")
 _ACCEPT: Final = {"Accept": ", ".join(media_types.INDEXES + media_types.MANIFESTS)}
+_OCTETS: Final = {"Content-Type": "application/octet-stream"}
 _INDEX_DEPTH_MAX: Final = 4
 # The pauses between attempts to download a blob while these bring no data.
 _PAUSES_S: Final = (0.0, 0.1, 0.5)
@@ -183,16 +185,20 @@ class Registry:
         """Uploads a blob. It also raises OSError if the file cannot be read."""
 
         async def upload(session: Session) -> None:
-            scope = _push(repository)
-            async with session.request(
-                "POST", session.url(f"{repository}/blobs/uploads/"), scope
-            ) as response:
-                place = location_of(response)
-            url = URL(f"{place}{'&' if place.query_string else '?'}digest={digest}", encoded=True)
-            async with session.request(
-                "PUT", url, scope, {"Content-Type": "application/octet-stream"}, contents
-            ):
-                pass
+            scope, start = _push(repository), session.url(f"{repository}/blobs/uploads/")
+            retries = Retries(is_last=not session.endpoint.has_fallback)
+            while True:
+                async with session.request("POST", start, scope) as response:
+                    place = location_of(response)
+                url = URL(f"{place}{'&' if place.query_string else '?'}digest={digest}", encoded=True)
+                try:
+                    async with session.request("PUT", url, scope, _OCTETS, contents, repeats=False):
+                        return
+                except RegistryError as error:
+                    # A fault ends the upload at the server, so another attempt begins a new one.
+                    if error.status < 500 or not (pause_s := retries.pause_s(error.status)):
+                        raise
+                await asyncio.sleep(pause_s)
 
         await self._any(upload)
 
@@ -267,7 +273,8 @@ class Registry:
                     raise
                 errors.append(error)
                 self._demote(session)
-        raise RegistryError("; ".join(map(str, errors)), max((each.status for each in errors), default=0))
+        said = "; ".join(dict.fromkeys(map(str, errors)))
+        raise RegistryError(said, max((each.status for each in errors), default=0))
 
     def _demote(self, session: Session) -> None:
         self._sessions = [*(each for each in self._sessions if each is not session), session]

@@ -62,27 +62,42 @@ class Session:
 
     @contextlib.asynccontextmanager
     async def request(
-        self, method: str, url: URL, scope: str, headers: Mapping[str, str] | None = None, body: Body = None
+        self,
+        method: str,
+        url: URL,
+        scope: str,
+        headers: Mapping[str, str] | None = None,
+        body: Body = None,
+        *,
+        repeats: bool = True,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Sends a request, logs in if the server asks for that, and yields the successful response.
 
+        Without `repeats` it is not sent again after a fault, since the server may have acted on it.
         Raises: RegistryError, also when reading the response fails.
         """
         with failures(self.name):
-            response = await self._follow(method, url, headers or {}, body, scope)
+            response = await self._follow(method, url, headers or {}, body, scope, repeats=repeats)
             if response.status >= 300:
                 raise await _refusal(response)
             async with response:
                 yield response
 
     async def _follow(
-        self, method: str, url: URL, headers: Mapping[str, str], body: Body, scope: str | None
+        self,
+        method: str,
+        url: URL,
+        headers: Mapping[str, str],
+        body: Body,
+        scope: str | None,
+        *,
+        repeats: bool = True,
     ) -> aiohttp.ClientResponse:
         """Returns the final answer to a request, after any retries, logins and redirects.
 
         `scope` is None for a request to a token server, whose secret stays with that server.
         """
-        retries, redirects, first = Retries(is_last=self._is_last), 0, url
+        retries, redirects, first = Retries(is_last=self._is_last and repeats), 0, url
         may_log_in = True
         while True:
             sent = "" if scope is None else self._authorizations.get((_origin(url), scope), "")

@@ -114,6 +114,18 @@ async def test_a_push_to_a_master_that_throttles_sends_each_body_again(registry,
     assert bodies == [b"", b"", b"data", b"data", b"{}", b"{}"]
 
 
+async def test_an_upload_that_a_fault_has_ended_is_begun_again(registry):
+    async def guard(request):
+        if len(registry.requests) == 2:
+            return refusal(503, "no majority")
+        return web.Response(status=202, headers={"Location": f"/{len(registry.requests)}"})
+
+    registry.guard = guard
+    async with Registry([master_endpoint(registry.address, None)]) as client:
+        await client.put_blob("a", "sha256:0", b"data")
+    assert [each.path for each in registry.requests if each.method == "PUT"] == ["/1", "/3"]
+
+
 async def test_a_server_behind_a_redirect_gets_an_anonymous_token_and_no_credentials(registry, other):
     digest = other.push("a:1", [])["digest"]
 
