@@ -31,6 +31,7 @@ _JUDGES = ROOT / "tests" / "judges"
 DEBIAN = {
     "etcd": {"etcd": "etcd-server", "etcdctl": "etcd-client"},
     "network": {"ip": "iproute2", "nft": "nftables", "iptables": "iptables"},
+    "rootless": {"newuidmap": "uidmap", "slirp4netns": "slirp4netns"},
     "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
     "terminal": {"tmux": "tmux"},
     "systemd": {"systemd-analyze": "systemd"},

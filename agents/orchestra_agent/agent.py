@@ -43,6 +43,7 @@ from orchestra_agent.pods.launch import base_environment, exit_event
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.pods.static import StaticPods
 from orchestra_agent.recovery import recover_pods
+from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import RuntimeLost
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.services.fallback.switch import Fallback
@@ -93,7 +94,7 @@ class Agent:
         self._events = EventCorrelator(settings.name, self._clock)
         self._store = LocalStore(settings.data_dir / "kept")
         self._fallback = Fallback(
-            settings, self._proxy, self._registry.pods, self.record, self._store.save_loopback
+            settings, self._proxy, self._registry.on_host_network, self.record, self._store.save_loopback
         )
         self._memory = memory.MemoryTrimmer()
         self._rebooter = Rebooter(settings.reboot_command, boot_id(), self._node_changed)
@@ -120,8 +121,8 @@ class Agent:
             recovered = await runtime.recover()
             stored = await asyncio.to_thread(self._store.load, boot_id())
             self._images.only_folders = runtime.isolation != NAMESPACES
-            await self._images.open()
             idle = not recovered.running
+            await self._images.open(ids.own.maps if idle else None)
             self._address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)
             await self._address.find()
             self._proxy.use_sockets(runtime)

@@ -98,6 +98,10 @@ class Images(Protocol):
         """
         ...
 
+    async def stands_on_node(self, reference: str) -> bool:
+        """Returns whether a name stands for a pushed folder. It may ask the masters, but fetches no layer."""
+        ...
+
     def hold(self, image_id: str, holder: str) -> Image | None:
         """Holds an image for a container of the previous agent. Returns None if the image is not there."""
         ...

@@ -18,6 +18,7 @@ FILES: Final = "fs"
 FACTS: Final = "facts.json"
 _BOOT: Final = "boot"
 _SYNCED: Final = "synced"
+_ID_MAPS: Final = "id-maps"
 
 
 class Layout:
@@ -48,6 +49,19 @@ class Layout:
             self.partial,
         ):
             each.mkdir(parents=True, exist_ok=True)
+
+    def use_ids(self, maps: str) -> bool:
+        """Discards what was unpacked under other maps of ids, and returns whether there was any.
+
+        `maps` is "" for an agent that has no user namespace. Raises: OSError.
+        """
+        file = self.root / _ID_MAPS
+        if (file.read_text(errors="replace") if file.exists() else "") == maps:
+            return False
+        self.create()
+        self.discard(stale := entries(self.records, self.flat, self.layers))
+        file.write_text(maps)
+        return bool(stale)
 
     def stage(self) -> Path:
         """Creates and returns a new folder in staging/, in which something can be built."""

@@ -11,6 +11,7 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.room import Room
+from orchestra.images.oci import labels
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
@@ -26,6 +27,7 @@ from orchestra_agent.images.contract import (
 from orchestra_agent.images.layout import FILES, Layout, entries
 from orchestra_agent.images.puller_process import DiskFull, Job, PullerProcess
 from orchestra_agent.images.records import Record
+from orchestra_agent.life.image_settings import stands_on_node
 from orchestra_agent.node.pressure import Signal, disk_thresholds
 
 log = get_logger("agent.images")
@@ -34,6 +36,7 @@ _LINGER_S: Final = 60.0
 # New images are synced to the disk after this delay, so that their pods start first.
 _SYNC_DELAY_S: Final = 2.0
 _PEERS_TIMEOUT_S: Final = 1.0
+_ASKING_S: Final = 20.0
 
 
 class _Pull:
@@ -89,8 +92,13 @@ class NodeImages:
         self._is_untidy = asyncio.Event()
         self._tidier: asyncio.Task[None] | None = None
 
-    async def open(self) -> None:
-        """Finds the images of the previous agent. Raises: OSError."""
+    async def open(self, id_maps: str | None = None) -> None:
+        """Finds the images of the previous agent. Raises: OSError.
+
+        `id_maps` are those of the agent's user namespace, or None while containers use the images.
+        """
+        if id_maps is not None and self._layout.use_ids(id_maps):
+            log.warning("images are pulled again, because their files get other owners now")
         self._layout.recover()
         for folder in entries(self._layout.records):
             try:
@@ -141,6 +149,33 @@ class NodeImages:
         elif record.names.get(str(wanted), 0) < self._forgotten.get(str(wanted), 0):
             record = await self._join(wanted, secrets, progress, record)
         return self._hold(record, holder)
+
+    async def stands_on_node(self, reference: str) -> bool:
+        """Returns whether a name stands for a pushed folder. It may ask the masters, but fetches no layer."""
+        try:
+            wanted = _parse(reference)
+            record = self._find(wanted)
+            if wanted.host or (
+                record and record.names.get(str(wanted), 0) >= self._forgotten.get(str(wanted), 0)
+            ):
+                return record is not None and stands_on_node(record.image)
+            addresses, tls_files = self._masters()
+            self._layout.create()
+            async with (
+                asyncio.timeout(_ASKING_S),
+                self._puller.job(
+                    pull=str(wanted),
+                    masters=list(addresses),
+                    tls_files=list(tls_files),
+                    only_masters=True,
+                    only_folders=False,
+                ) as job,
+            ):
+                return bool((await job.receive()).get("base") == labels.NODE)
+        except (OSError, ImageFailure) as error:
+            # The pull will fail likewise, and tell the pod.
+            log.info("cannot ask the masters about an image", image=reference, error=repr(error))
+            return False
 
     def forget_tag(self, name: str) -> None:
         """Marks a tag as out of date, so that the next `ensure` asks the masters again.

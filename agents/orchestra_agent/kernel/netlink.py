@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Self
 
+from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.socket_filter import Step, attach_filter
 
 ROUTE: Final = 0
@@ -95,15 +96,21 @@ class Netlink:
 
 @contextlib.contextmanager
 def notifications(
-    protocol: int, groups: int, notified: Callable[[bytes], None], steps: Sequence[Step] = ()
+    protocol: int,
+    groups: int,
+    notified: Callable[[bytes], None],
+    steps: Sequence[Step] = (),
+    *,
+    of_pods: bool = False,
 ) -> Iterator[Callable[[], None]]:
     """Calls `notified` on the running loop with each datagram that the kernel sends to one of the groups.
 
     It gets b"" if some were lost. `steps` is a filter for them. The `with` statement gets a function that
-    handles the waiting ones at once. Raises: OSError.
+    handles the waiting ones at once. `of_pods` listens in the namespace of the pod network. Raises: OSError.
     """
     loop = asyncio.get_running_loop()
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol) as link:
+    make = netns.of_node(socket.socket) if of_pods else socket.socket
+    with make(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol) as link:
         if steps:
             attach_filter(link, steps)
         link.bind((0, groups))

@@ -25,12 +25,18 @@ _SAFE = (
 
 
 def refusal(
-    pod: core.Pod, runtime: str, user: int, *, own_network: bool = False, lacks: Lacks = _LACKS_ALL
+    pod: core.Pod,
+    runtime: str,
+    user: int,
+    *,
+    own_network: bool = False,
+    lacks: Lacks = _LACKS_ALL,
+    ids: int = 0,
 ) -> tuple[str, str] | None:
     """Why the pod cannot run here (reason, message), or None.
 
     runtime: the node's isolation, `namespaces` or `host`. user: the agent's user id.
-    own_network: the pod gets a network namespace.
+    own_network: the pod gets a network namespace. ids: how many ids an ordinary user's agent has.
     """
     if pod.spec.os.name not in ("", "linux"):
         return "PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"
@@ -39,7 +45,7 @@ def refusal(
         return "AppArmor", f"Cannot enforce AppArmor: {lacks.apparmor}"
     if lacks.user_namespaces and has_own_users(pod.spec):
         return "NodeIsolation", f"cannot make {OWN_USERS}: {lacks.user_namespaces}"
-    missing = unmet(needs(pod), runtime, str(user) if user else "")
+    missing = unmet(needs(pod), runtime, str(user) if user else "", str(ids))
     if missing:
         why = "has no namespaces" if runtime == "host" else "runs as an ordinary user"
         return "NodeIsolation", f"this node's agent {why}: it cannot provide {missing}"

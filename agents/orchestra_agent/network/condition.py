@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from orchestra.objects.pods.network import FIREWALL, POD_NETWORK
+from orchestra.objects.pods.network import FIREWALL, POD_NETWORK, USER_NAMESPACE
 from orchestra.objects.pods.path_faults import Fault, Trouble, describe
 from orchestra.pb import core
 from orchestra_agent.network.layout import Layout
@@ -15,6 +15,16 @@ def host_network(why: str) -> core.NodeCondition:
     """Returns the condition of a node that has no pod network, for the reason `why`."""
     message = f"pods share the node's network, and a userspace proxy serves Services: {why}"
     return core.NodeCondition(type=POD_NETWORK, status="False", reason="HostNetwork", message=message)
+
+
+def user_network(layout: Layout) -> core.NodeCondition:
+    """Returns the condition of an ordinary user's node that has a pod network."""
+    ranges = " and ".join(str(family.own) for family in layout.families)
+    message = (
+        f"pods with an image get addresses of {ranges} in a user namespace, and slirp4netns leads out of it; "
+        "other pods share the node's network, and a userspace proxy serves Services there"
+    )
+    return core.NodeCondition(type=POD_NETWORK, status="True", reason=USER_NAMESPACE, message=message)
 
 
 def pod_network(

@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping
 from ipaddress import ip_address
 from typing import Final
 
+from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.netlink import DUMP, NESTED, NETFILTER, Netlink, attribute, attributes
 from orchestra_agent.kernel.rtnetlink import family_of
 from orchestra_agent.network.frontends import Frontend
@@ -29,6 +30,7 @@ _ONLY_UDP: Final = attribute(
 ) + attribute(_FILTER | NESTED, attribute(_FILTER_ORIGINAL, _BY_PROTO_NUM))
 
 
+@netns.of_node
 def delete_stale_flows(endpoints: Mapping[Frontend, Collection[Address]]) -> None:
     """Deletes each flow that goes to one of these frontends but to none of that frontend's endpoints.
 

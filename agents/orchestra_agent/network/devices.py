@@ -25,6 +25,7 @@ _SETTINGS = Path("/proc/sys/net")
 _IN_POD = "eth0"
 
 
+@netns.of_node
 def make_gateway(layout: Layout) -> None:
     """Makes the device with the node's gateway addresses, and lets the machine forward packets."""
     name = layout.names.gateway
@@ -82,6 +83,7 @@ def prepare_link(name: str, layout: Layout) -> None:
             set_setting(f"ipv6/conf/{name}/disable_ipv6", 1)
 
 
+@netns.of_node
 def connect_pod(layout: Layout, number: int, namespace: int, mtu: int) -> None:
     """Connects a pod's network namespace to the node, and gives it the addresses of its pod number."""
     name, primary = layout.names.pod(number), layout.families[0]
@@ -130,12 +132,14 @@ def route_to_pod(node: Rtnetlink, layout: Layout, number: int, link: int) -> Non
         node.set_route(Route(ip_network(family.own[number]), link, source=family.gateway))
 
 
+@netns.of_node
 def exists(names: Names) -> bool:
     """Returns whether the node with these names has a pod network in this kernel."""
     with Rtnetlink() as kernel:
         return any(link.name == names.gateway for link in kernel.links())
 
 
+@netns.of_node
 def remove(names: Names) -> None:
     """Removes a node's devices, routes and rules. Forwarding stays on: other programs may need it."""
     if not exists(names):
@@ -157,6 +161,7 @@ def remove(names: Names) -> None:
         kernel.delete_link(names.gateway)
 
 
+@netns.of_node
 def remove_abandoned(own: Names) -> None:
     """Removes the networks of other nodes on this machine whose spawner has ended, and so have no pods."""
     with Rtnetlink() as kernel:

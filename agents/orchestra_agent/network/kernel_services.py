@@ -183,7 +183,7 @@ class KernelServices:
         """
         backoff = Backoff(*_RETRY_MS)
         with netlink.notifications(
-            netlink.NETFILTER, nftables.CHANGES, self._notified
+            netlink.NETFILTER, nftables.CHANGES, self._notified, of_pods=True
         ) as self._read_notifications:
             while True:
                 await self._wake.wait()

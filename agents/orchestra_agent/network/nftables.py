@@ -1,13 +1,13 @@
 """Runs nftables transactions, and asks the kernel what it has. All functions block."""
 
 import errno
-import os
-import shutil
 import socket
 import subprocess
 from collections.abc import Iterable
 from typing import Final
 
+from orchestra.base import rootless
+from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.netlink import DUMP, NETFILTER, Netlink, attribute, attributes, kind_of
 from orchestra_agent.runtime.spawner import syscalls
 
@@ -24,9 +24,10 @@ _ERROR_CHARS: Final = 300
 
 def program(name: str = "nft") -> str:
     """Returns the path of nft or of another such tool, or "" if it is not installed."""
-    return shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin") or ""
+    return rootless.program(name)
 
 
+@netns.of_node
 def commit(commands: Iterable[str]) -> None:
     """Runs the commands as one transaction, so that all of them take effect or none. Raises: OSError."""
     # nft reads from a file, not a pipe: if the agent died while it wrote to a pipe, nft would commit the
@@ -75,6 +76,7 @@ def is_foreign_change(notification: bytes) -> bool:
     return kind_of(notification) not in _NO_RULES and not notification[24:].startswith(_OURS)
 
 
+@netns.of_node
 def _exists(kind: int, version: int, which: bytes, flags: int) -> bool:
     head = bytes((socket.AF_INET if version == 4 else socket.AF_INET6, 0, 0, 0))
     try:

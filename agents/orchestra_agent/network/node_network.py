@@ -14,6 +14,7 @@ from orchestra.base.log import get_logger
 from orchestra.objects.pods.network import HOST, NO_RANGE, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.ip import Range
 from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.network import condition, devices, obstacles
@@ -77,7 +78,7 @@ class NodeNetwork:
         self._listener = listener
         self.catalog = proxy.catalog
         self.topology = Topology()
-        self.pods = PodLinks(self.catalog)
+        self.pods = PodLinks(self.catalog, proxy)
         self._rules = self.pods.rules
         self._rules.on_error = self._report
         self._firewall = Firewall(self.pods, self._report)
@@ -113,6 +114,8 @@ class NodeNetwork:
         if self.pods.layout is None:
             return condition.host_network(self._why_not)
         layout, routes = self.pods.layout, self._routes
+        if netns.node.is_apart and not self._rules.error:
+            return condition.user_network(layout)
         return condition.pod_network(
             layout, routes.paths, self._rules.error, self._firewall.problem, routes.faults, routes.deaf_nodes
         )
@@ -130,9 +133,15 @@ class NodeNetwork:
         """Starts the network's background tasks. `synced` is set once a master has sent all Services."""
         self._servers.start(supervisor, synced)
         supervisor.start("network-fallback", self._fallback.run)
+        for name, run in (("rules", self._rules.run), ("peers", self._routes.follow_kernel)):
+            supervisor.start(f"network-{name}", partial(self._with_layout, run))
+        if netns.node.is_apart:
+            from orchestra_agent.rootless.joining import keep_network
+
+            # The other tasks deal with the machine's network.
+            supervisor.start("network-keeper", keep_network)
+            return
         for name, run in (
-            ("rules", self._rules.run),
-            ("peers", self._routes.follow_kernel),
             ("host", self._routes.serve_host),
             ("probes", self._routes.check_paths),
             ("paths", self._routes.follow_checks),
@@ -200,16 +209,23 @@ class NodeNetwork:
                 await self._servers.use(None, self.topology.cluster)
                 await self._routes.sync(None)
                 await self._remove()
-                self._fallback.turn_on(self._runtime, self.topology.nodes.values(), self.pods.domain)
             else:
-                self._fallback.turn_off()
                 await self._routes.sync(layout)
                 self._has_layout.set()
+            self._switch_fallback(layout)
             self.pods.layout, self._takes_over = layout, False
             if layout != before:
                 self._proxy.serve_only(self._needs_proxy)
         await self._listener.ranges_changed()
         self._report()
+
+    def _switch_fallback(self, layout: Layout | None) -> None:
+        """The fallback serves the machine's network wherever the kernel's rules do not."""
+        if layout is not None and not netns.node.is_apart:
+            self._fallback.turn_off()
+            return
+        netns.node.ranges = [family.pods for family in layout.families] if layout is not None else ()
+        self._fallback.turn_on(self._runtime, self.topology.nodes.values(), self.pods.domain)
 
     async def _choose_layout(self, before: Layout | None) -> Layout | None:
         """Sets up the layout that the topology asks for, and returns it.
@@ -222,6 +238,9 @@ class NodeNetwork:
             layout = self.topology.layout(self._names, self._node, self._address.value)
         except ValueError as error:
             self._why_not = str(error)
+            return None
+        if netns.node.is_apart and not (layout.address.is_loopback and layout.address.version == 4):
+            self._why_not = obstacles.ONE_MACHINE
             return None
         if layout.families == self._refused:
             return None
@@ -237,7 +256,8 @@ class NodeNetwork:
 
     async def _set_up(self, layout: Layout) -> str:
         """Creates the pod network in the kernel. Returns what prevents that, or "". Raises: OSError."""
-        has_gateway = devices.exists(self._names) and is_assigned(str(layout.families[0].gateway))
+        gateway = str(layout.families[0].gateway)
+        has_gateway = devices.exists(self._names) and netns.of_node(is_assigned)(gateway)
         if has_gateway and (self._takes_over or self.pods.layout is not None):
             await in_thread(devices.make_gateway, layout)
             # The kernel's rules are newer than the Services on the disk, so they stay until a master has sent
@@ -251,7 +271,7 @@ class NodeNetwork:
             return why
         await in_thread(devices.make_gateway, layout)
         await self._use(layout, sync=True)
-        if self._rules.error:
+        if self._rules.error or netns.node.is_apart:
             return self._rules.error
         # A firewall for the second IP family is no reason to do without the first.
         why = await self._firewall.check(replace(layout, families=layout.families[:1]))

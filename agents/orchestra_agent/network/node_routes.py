@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.path_faults import Fault
-from orchestra_agent.kernel import netlink, rtnetlink
+from orchestra_agent.kernel import netlink, netns, rtnetlink
 from orchestra_agent.kernel.rtnetlink import Rtnetlink
 from orchestra_agent.network import mending
 from orchestra_agent.network.host_claim import claim_host
@@ -96,8 +96,10 @@ class NodeRoutes:
             await self._pods.reconnect(layout, names)
         self._check(layout if self.paths.each else None)
 
+    @netns.of_node
     def _sync(self, layout: Layout, numbers: list[int], ways: Ways | None) -> tuple[Paths, set[str]]:
-        nodes, names = list(self._topology.nodes.values()), layout.names
+        # The nodes that share a network which is apart need no routes, and others cannot be reached.
+        nodes, names = [] if netns.node.is_apart else list(self._topology.nodes.values()), layout.names
         with Rtnetlink() as kernel:
             found = mending.mend(kernel, layout, numbers)
             paths = self._peers.sync(kernel, found, layout, nodes, ways, serves_host=self._serves_host)
@@ -129,7 +131,9 @@ class NodeRoutes:
         A device that goes down loses its routes, and a new route may change the way to a node.
         """
         groups = rtnetlink.ALL_CHANGES
-        with netlink.notifications(netlink.ROUTE, groups, self._notified, rtnetlink.WITHOUT_ARP):
+        with netlink.notifications(
+            netlink.ROUTE, groups, self._notified, rtnetlink.WITHOUT_ARP, of_pods=True
+        ):
             while True:
                 self._is_due.clear()
                 async with self._changing:

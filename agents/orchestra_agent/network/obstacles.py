@@ -7,14 +7,17 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from orchestra.objects.pods.isolation import NAMESPACES
-from orchestra.objects.pods.network import HOST
+from orchestra.objects.pods.network import HOST, NOT_ROOT
+from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.rtnetlink import OUR_PROTOCOL, Route, Rtnetlink
 from orchestra_agent.network import nftables
 from orchestra_agent.network.layout import GATEWAYS, Layout
+from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.spawner.syscalls import is_host_root
 
 # Routes with shorter prefixes count as default routes, which VPNs split in halves.
 _NETWORK_BITS_MIN: Final = 8
+ONE_MACHINE: Final = "an ordinary user's pod network serves only a cluster on one machine, at 127.0.0.1"
 
 
 def missing_privilege(wanted: str, isolation: str) -> str:
@@ -24,8 +27,8 @@ def missing_privilege(wanted: str, isolation: str) -> str:
     """
     if wanted == HOST:
         return "the agent runs with --network=host"
-    if not is_host_root():
-        return "the agent does not run as root"
+    if not is_host_root() and not netns.node.is_apart:
+        return ids.own.why_not or netns.node.why_not or NOT_ROOT
     if isolation != NAMESPACES:
         return "the agent runs pods without namespaces"
     if not nftables.program():
@@ -33,6 +36,7 @@ def missing_privilege(wanted: str, isolation: str) -> str:
     return ""
 
 
+@netns.of_node
 def overlap(layout: Layout) -> str:
     """Checks that the cluster's ranges overlap none of the machine's networks. Blocks. Raises: OSError."""
     with Rtnetlink() as kernel:

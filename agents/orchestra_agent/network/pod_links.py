@@ -10,6 +10,7 @@ from orchestra.base.addresses import host_port
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 from orchestra.pb import core
+from orchestra_agent.kernel import netns
 from orchestra_agent.network import devices
 from orchestra_agent.network.addresses import AddressPool, number_of
 from orchestra_agent.network.frontends import MASTERS, PROTOCOLS, Frontend, Rank, Target, parsed
@@ -19,7 +20,8 @@ from orchestra_agent.network.loopback_programs import LoopbackPrograms
 from orchestra_agent.node.address import is_assigned
 from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.services.catalog import ServiceCatalog
-from orchestra_agent.services.routes import Address
+from orchestra_agent.services.proxy import NodePortProxy
+from orchestra_agent.services.routes import Address, Place
 
 log = get_logger("agent.network")
 
@@ -30,7 +32,10 @@ OpenNamespace = Callable[[], Awaitable[int]]
 class PodLinks:
     """The part of NodeNetwork that the pods' workers use."""
 
-    def __init__(self, catalog: ServiceCatalog | None = None) -> None:
+    def __init__(self, catalog: ServiceCatalog | None = None, proxy: NodePortProxy | None = None) -> None:
+        # The kernel's rules do not serve the machine if the pod network is apart, so the proxy has to.
+        self._proxy = proxy if netns.node.is_apart else None
+        self._syncs: set[asyncio.Task[object]] = set()
         self._catalog = catalog or ServiceCatalog()
         self.rules = KernelServices(self._catalog)
         self.pool = AddressPool()
@@ -98,6 +103,19 @@ class PodLinks:
         """
         self.rules.set_ports(uid, lambda layout: host_port_frontends(layout, addresses, ports))
         self.loopback.set_host_ports(uid, ports)
+        self._proxy_host_ports(uid, addresses[0], ports)
+
+    def _proxy_host_ports(self, uid: str, address: str, ports: Sequence[core.ContainerPort]) -> None:
+        if self._proxy is None:
+            return
+        places = {
+            Place(each.hostPort, each.protocol, each.hostIP): Address(address, each.containerPort)
+            for each in ports
+            if each.protocol != "SCTP"
+        }
+        self._proxy.set_host_ports(uid, places)
+        self._syncs.add(task := asyncio.create_task(self._proxy.sync()))
+        task.add_done_callback(self._syncs.discard)
 
     def release(self, uid: str) -> None:
         """Frees the addresses and hostPorts of a pod that has ended. Its link goes with its namespace."""
@@ -105,6 +123,7 @@ class PodLinks:
         self._linked.pop(uid, None)
         self.rules.set_ports(uid, None)
         self.loopback.set_host_ports(uid, ())
+        self._proxy_host_ports(uid, "", ())
 
     def masters_for_pods(self, masters: str) -> str:
         """Rewrites the agent's list of masters so that a pod can use it.

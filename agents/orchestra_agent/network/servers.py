@@ -14,6 +14,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.objects.network.dns_service import DNS_SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.ip import Ip
 from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.network.frontends import Frontend, Target, dns_frontends
@@ -21,6 +22,7 @@ from orchestra_agent.network.kernel_services import KernelServices
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.runtime.local import LocalRuntime
+from orchestra_agent.runtime.spawner import dns_sockets
 from orchestra_agent.services.catalog import Key, ServiceCatalog
 
 if TYPE_CHECKING:
@@ -63,6 +65,7 @@ class NetworkServers:
         self._dns: DnsServer | None = None
         # The DNS server's port for each protocol.
         self._dns_ports: dict[int, int] = {}
+        self._own_dns_sockets: dict[str, list[int]] = {}
         self._announcer: Announcer | None = None
         self._has_load_balancer = asyncio.Event()
         catalog.subscribe(self._service_changed)
@@ -97,12 +100,19 @@ class NetworkServers:
         The server itself uses other ports, so that a resolver such as Pi-hole can listen on 0.0.0.0:53.
         """
         ports: dict[int, int] = {}
-        sockets = await self._runtime.dns_sockets(str(gateway))
+        sockets = await self._dns_sockets(str(gateway))
         for protocol, bound in zip((socket.IPPROTO_UDP, socket.IPPROTO_TCP), sockets, strict=True):
             with bound:
                 ports[protocol] = bound.getsockname()[1]
         self._dns_ports = ports
         self._rules.set_ports("dns", self._dns_frontends)
+
+    async def _dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
+        if not netns.node.is_apart:
+            return await self._runtime.dns_sockets(host)
+        # The spawner is in the machine's network.
+        udp, tcp = netns.of_node(dns_sockets.bind)(self._own_dns_sockets, host)
+        return socket.socket(fileno=udp), socket.socket(fileno=tcp)
 
     def _dns_frontends(self, layout: Layout) -> dict[Frontend, Target]:
         return dns_frontends(layout, self._dns_ports, self._catalog.service(DNS_SERVICE))
@@ -116,7 +126,8 @@ class NetworkServers:
     def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
         """Starts a task for each server. `synced` is set once a master has sent all Services."""
         supervisor.start("dns", lambda: self._run_dns(synced))
-        supervisor.start("load-balancers", lambda: self._at_each_gateway(self._serve_load_balancers))
+        if not netns.node.is_apart:
+            supervisor.start("load-balancers", lambda: self._at_each_gateway(self._serve_load_balancers))
 
     async def _run_dns(self, synced: asyncio.Event) -> None:
         with contextlib.suppress(TimeoutError):
@@ -132,7 +143,7 @@ class NetworkServers:
         from orchestra_agent.dns.server import DnsServer
 
         self._dns = self._dns or DnsServer(self._catalog, self._cluster)
-        await self._dns.serve(*await self._runtime.dns_sockets(str(self._gateway)))
+        await self._dns.serve(*await self._dns_sockets(str(self._gateway)))
 
     async def _serve_load_balancers(self) -> None:
         await self._has_load_balancer.wait()

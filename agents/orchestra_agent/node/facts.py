@@ -9,11 +9,12 @@ from pathlib import Path
 import orchestra
 from orchestra.base.errors import OrchestraError
 from orchestra.images.oci.labels import VARIANT
-from orchestra.objects.pods.isolation import NAMESPACES, RUNTIME_LABEL, USER_LABEL
+from orchestra.objects.pods.isolation import IDS_LABEL, NAMESPACES, RUNTIME_LABEL, USER_LABEL
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, meta
 from orchestra_agent.node.own_programs import own_platform, own_target
+from orchestra_agent.rootless import ids
 
 _PODS_DEFAULT = 110
 _LABEL_MAX = 63
@@ -90,8 +91,10 @@ def labels(name: str, isolation: str, groups: int, given: Mapping[str, str]) -> 
     }
     if own.platform.variant:
         found[VARIANT] = own.platform.variant
-    if user := os.geteuid():
+    if user := ids.machine_user():
         found[USER_LABEL] = str(user)
+    if ids.own.count:
+        found[IDS_LABEL] = str(ids.own.count)
     if board := label_value(model()):
         found["orchestra.dev/model"] = board
     return {**found, **given}

@@ -1,11 +1,11 @@
 """Attaches a pod to the network, either with addresses of its own or with ports of the node."""
 
-import contextlib
 import os
 from collections.abc import Callable
 from typing import TypeVar
 
 from orchestra.base.log import get_logger
+from orchestra.objects.pods.isolation import why_own_network
 from orchestra.pb import core
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.netlink import SOCK_DIAG, Netlink
@@ -46,6 +46,8 @@ class Attachment:
         self.ports = ports
         # The ports of the node that are reserved for the pod.
         self._held: Ports = {}
+        # Whether the pod keeps to the machine's network although the node has a pod network.
+        self._stays = False
         if state.stage is not Stage.CLOSED:
             self._links.pool.reserve(self._uid, state.addresses)
 
@@ -62,7 +64,26 @@ class Attachment:
     @property
     def can_be_own(self) -> bool:
         """Whether the pod gets a network namespace if it starts at this moment."""
-        return self._links.layout is not None and not self._pod.spec.hostNetwork
+        return self._links.layout is not None and not self._pod.spec.hostNetwork and not self._stays
+
+    @property
+    def has_cluster_ips(self) -> bool:
+        """Whether the pod reaches cluster IPs and the node's DNS server."""
+        return self._links.layout is not None and (self.is_own or not netns.node.is_apart)
+
+    async def choose(self) -> None:
+        """Decides where a new pod of an ordinary user belongs.
+
+        Programs on the node's files stay in the machine's network, where they reach its localhost.
+        """
+        spec, images = self._pod.spec, self._context.images
+        if not netns.node.is_apart or spec.hostNetwork or why_own_network(self._pod):
+            return
+        if images is not None and not self._context.settings.ignores_images:
+            for reference in {each.image for each in (*spec.initContainers, *spec.containers) if each.image}:
+                if not await images.stands_on_node(reference):
+                    return
+        self._stays = True
 
     @property
     def is_stranded(self) -> bool:
@@ -78,7 +99,7 @@ class Attachment:
         """
         context, spec, layout = self._context, self._pod.spec, self._links.layout
         try:
-            if layout is None or spec.hostNetwork:
+            if layout is None or not self.can_be_own:
                 self._state.addresses = ()
                 containers = (*spec.initContainers, *spec.containers)
                 before = self._pod.status if not addresses_in(self._pod.status) else None
@@ -88,6 +109,7 @@ class Attachment:
                 )
             else:
                 published = core.Container(ports=published_ports(self._pod))
+                await free_fixed_ports([published] * netns.node.is_apart, context.node.address)
                 self._held = await reserve_ports([published], context.ports, context.node.address)
                 self._state.addresses = self._links.pool.take(self._uid, layout)
                 self.ports = own_ports(self._pod, self.addresses[0])
@@ -130,12 +152,13 @@ class Attachment:
 
         Raises: RuntimeFailure, OSError.
         """
-        with contextlib.ExitStack() as stack:
-            if self.is_own:
-                namespace = await self._open_namespace()
-                stack.callback(os.close, namespace)
-                stack.enter_context(netns.entered(namespace))
+        if not self.is_own:
             return make()
+        namespace = await self._open_namespace()
+        try:
+            return netns.call(namespace, make)
+        finally:
+            os.close(namespace)
 
     async def wait_for_answers(self) -> None:
         """Waits until the pod has begun to answer the connections that it has. Bound: about a second."""

@@ -10,6 +10,7 @@ from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
 from orchestra.objects import intstr
 from orchestra.pb import core, meta
+from orchestra_agent.kernel import netns
 from orchestra_agent.life.environment import HostPort
 from orchestra_agent.pods.http_get import HttpFailure, Url, connect, get
 from orchestra_agent.pods.start_errors import explain_start_error
@@ -68,7 +69,11 @@ class HandlerRunner:
                 if handler.HasField("tcpSocket"):
                     await self._tcp(handler.tcpSocket)
                     return Outcome(passed=True)
-                return await self._grpc(handler.grpc, timeout_s)
+                check = self._grpc(handler.grpc, timeout_s)
+                if netns.node.hides(self.address_of("", intstr.of(handler.grpc.port))[0]):
+                    # A channel makes its own sockets, so it needs a loop in the pod network's namespace.
+                    return await asyncio.to_thread(netns.of_node(asyncio.run), check)
+                return await check
         except TimeoutError:
             return _timed_out(handler.exec.command, timeout_s)
         except HttpFailure as failure:

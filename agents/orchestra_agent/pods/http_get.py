@@ -15,6 +15,7 @@ from functools import lru_cache
 
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
+from orchestra_agent.kernel import netns
 
 _HEAD_BYTES_MAX = 64 << 10
 # So much of a body is read, so that a server can finish a short response before the connection closes.
@@ -145,8 +146,7 @@ async def connect(host: str, port: int) -> socket.socket:
 
     Raises: HttpFailure.
     """
-    link = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_STREAM)
-    link.setblocking(False)
+    link = netns.socket_towards(host, socket.SOCK_STREAM)
     try:
         await asyncio.get_running_loop().sock_connect(link, (host, port))
     except OSError as error:

@@ -23,6 +23,7 @@ from orchestra_agent.life.security import RUNTIME_DEFAULT, UNCONFINED, SecurityF
 from orchestra_agent.pods.node_programs import shown_paths
 from orchestra_agent.pods.pod_images import ContainerImages
 from orchestra_agent.pods.termination_message import VARIABLE, make_message_file
+from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import ContainerSpec, Exit, Root, Security, VolumeMount
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
@@ -77,6 +78,20 @@ def _root(pod: core.Pod, images: ContainerImages) -> Root:
     return Root("live" if pod.metadata.annotations.get(NODE_FILES) == "live" else "node", images.layers)
 
 
+def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_image: bool) -> Security:
+    """With subordinate ids an image has users as under root. On the node's files the agent's user stays."""
+    user = 0 if of_image and ids.own.count else ids.machine_user()
+    found = security_of(pod, container, user, image_user, of_image=of_image)
+    if of_image and 0 < ids.own.count <= (last := max(found.user or 0, found.group or 0, *found.groups)):
+        raise SecurityFailure(
+            f"the container needs the id {last}, and /etc/subuid and /etc/subgid give this node's agent only "
+            f"those up to {ids.own.count - 1}"
+        )
+    # The user's groups on the machine have no ids in the namespace: they can be kept, but not asked for.
+    needs_own_groups = (found.devices and not found.groups) or (not of_image and found.user is None)
+    return replace(found, keeps_groups=True) if ids.own.count and needs_own_groups else found
+
+
 def container_spec(
     pod: core.Pod,
     container: core.Container,
@@ -93,7 +108,7 @@ def container_spec(
     image = context.images.image
     config = image.config if image is not None else ImageConfig()
     root = _root(pod, context.images)
-    security = security_of(pod, container, os.geteuid(), config.user, of_image=root.base == "image")
+    security = _security(pod, container, config.user, of_image=root.base == "image")
     check_node_has(security, context.settings.data_dir)
     node = _with_base_variables(pod, context, security)
     plain = environment_of(pod, container, node, ports, {}, context.origins)

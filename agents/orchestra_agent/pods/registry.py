@@ -98,6 +98,10 @@ class PodRegistry:
         """Unmaps a mirror pod. Returns its static pod; None if `uid` is no mirror's."""
         return self._workers.get(self._mirrors.pop(uid, ""))
 
+    def on_host_network(self) -> list[core.Pod]:
+        """The manifests of the pods that have not ended, and have no network of their own."""
+        return [worker.pod for worker in self.open() if not worker.network.is_own]
+
     def pods(self) -> list[core.Pod]:
         """The manifests of the pods that have not ended."""
         return [worker.pod for worker in self.open()]

@@ -149,7 +149,7 @@ class Runs:
     def _origins(self) -> Origins:
         context, namespace = self._context, self.pod.metadata.namespace
         variables: Callable[[Iterable[core.Service]], dict[str, str]] = cluster_ip_variables
-        if context.network.layout is None:
+        if not self._network.has_cluster_ips:
             variables = partial(
                 service_variables, address=context.node.address, places=context.loopback_places
             )

@@ -16,6 +16,7 @@ from orchestra_agent.life.etc_files import ClusterDns, pod_files
 from orchestra_agent.life.resources import limits_of_pod
 from orchestra_agent.pods.attachment import Attachment
 from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import Limits, RuntimeFailure, RuntimeLost, SandboxSpec
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.pod_volumes import PodVolumes
@@ -23,8 +24,6 @@ from orchestra_agent.volumes.pod_volumes import PodVolumes
 log = get_logger("agent.pod")
 
 _PING = "net.ipv4.ping_group_range"
-# In its own network any user may listen on port 80 and ping, as with containerd.
-_OWN_NETWORK = {"net.ipv4.ip_unprivileged_port_start": "0", _PING: "0 2147483647"}
 
 
 class PodSandbox:
@@ -97,13 +96,15 @@ class PodSandbox:
             await self._context.leased()
             self.leased = True
         limits = limits_of_pod(self._allocated(), settings.pod_pids_max)
-        dns = ClusterDns(self._context.network.nameserver, self._context.network.domain)
+        links = self._context.network
+        dns = ClusterDns(links.nameserver * network.has_cluster_ips, links.domain)
         spec = sandbox_spec(self.pod, network, dns, self._volumes.memory(), limits, leased=self.leased)
         if has_own_users(self.pod.spec):
             spec = _with_own_users(spec, self.pod, self._directory.user_ids)
         await runtime.open_sandbox(spec)
-        await self._context.write_names(self.pod)
-        if network.is_own:
+        if not network.is_own:
+            await self._context.write_names(self.pod)
+        else:
             try:
                 await network.connect()
             except (OSError, RuntimeFailure):
@@ -153,9 +154,16 @@ def sandbox_spec(
         host_names=pod.spec.hostNetwork,
         host_pids=pod.spec.hostPID,
         host_ipc=pod.spec.hostIPC,
-        sysctls=_OWN_NETWORK | sysctls if network.is_own else sysctls,
+        sysctls=_own_network_sysctls() | sysctls if network.is_own else sysctls,
         own_network=network.is_own,
     )
+
+
+def _own_network_sysctls() -> dict[str, str]:
+    """In its own network any user may listen on port 80 and ping, as with containerd."""
+    # The kernel refuses a group that the agent's user namespace lacks.
+    last = min(ids.own.count or 1 << 31, 1 << 31) - 1
+    return {"net.ipv4.ip_unprivileged_port_start": "0", _PING: f"0 {last}"}
 
 
 def _with_own_users(spec: SandboxSpec, pod: core.Pod, record: Path) -> SandboxSpec:

@@ -4,7 +4,6 @@ The outcomes go back to the machine as events, through the worker's mailbox.
 """
 
 import asyncio
-import os
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any, assert_never
@@ -32,6 +31,7 @@ from orchestra_agent.pods.resizing import Resizing
 from orchestra_agent.pods.runs import Runs
 from orchestra_agent.pods.sandbox import PodSandbox
 from orchestra_agent.pods.timers import Timers
+from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import RuntimeFailure, RuntimeLost
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.pod_volumes import PodVolumes
@@ -166,6 +166,8 @@ class PodWorker(Actor[Message]):
     # -- actor ---------------------------------------------------------------------------------------
 
     async def started(self) -> None:
+        if not self._started and not self._resumes:
+            await self.network.choose()
         now = self._now()
         if self.state.stage is not Stage.CLOSED:
             self._unsubscribe = self._context.configs.subscribe(self._config_changed)
@@ -187,7 +189,12 @@ class PodWorker(Actor[Message]):
         """Reserves addresses and ports. Returns the failure of a pod that cannot run here."""
         runtime, own_network = self._context.runtime, self.network.can_be_own
         rejected = refusal(
-            self._pod, runtime.isolation, os.geteuid(), own_network=own_network, lacks=runtime.lacks
+            self._pod,
+            runtime.isolation,
+            ids.machine_user(),
+            own_network=own_network,
+            lacks=runtime.lacks,
+            ids=ids.own.count,
         )
         rejected = rejected or resize.admission_failure(self._pod, self._context.resources_for(self.uid))
         if rejected is not None:

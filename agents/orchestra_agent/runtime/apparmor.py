@@ -9,6 +9,7 @@ import subprocess
 from pathlib import Path
 
 from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, NO_APPARMOR
+from orchestra_agent.runtime.spawner import syscalls
 
 _ENABLED = Path("/sys/module/apparmor/parameters/enabled")
 _POLICY = Path("/sys/kernel/security/apparmor")
@@ -63,7 +64,7 @@ def load_default() -> str:
         agent = _OWN_PROFILE.read_text().strip().partition(" (")[0]
     except OSError:
         return NO_APPARMOR
-    if os.geteuid() != 0:
+    if not syscalls.is_host_root():
         return "this node's agent runs as an ordinary user"
     parser = shutil.which("apparmor_parser", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
     if parser is None:

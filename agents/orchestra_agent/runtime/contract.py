@@ -71,6 +71,8 @@ class Security:
     image_user: str = ""
     # Whether the pod's namespace enforces a level of Pod Security.
     confined: bool = False
+    # Whether the agent's supplementary groups stay, in place of all others.
+    keeps_groups: bool = False
     # Whether the root is an image's. The process then has its capabilities until exec, as under runc.
     of_image: bool = False
     # The name of an AppArmor profile that the kernel has, "" for none.

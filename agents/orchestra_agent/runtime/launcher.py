@@ -31,6 +31,8 @@ _POD_LOGS = Path("/var/log/pods")
 _SPAWNER = Path(spawner.__file__).parent
 # A killed process ends when it gets a processor, which takes a while on a busy machine.
 _KILL_TIMEOUT_S, _KILL_PAUSE_S = 10.0, 0.002
+# Descriptors that a new spawner keeps open for as long as it lives.
+HELD_BY_SPAWNER: list[int] = []
 
 
 def spawner_program() -> list[str]:
@@ -187,7 +189,7 @@ def start_spawner(files: SpawnerFiles, runtime: str, linger_s: float) -> tuple[i
                 stdout=output,
                 stderr=output,
                 cwd="/",
-                pass_fds=(listener.fileno(), ready_w),
+                pass_fds=(listener.fileno(), ready_w, *HELD_BY_SPAWNER),
                 start_new_session=True,
             )
         os.close(ready_w)

@@ -12,6 +12,7 @@ from typing import Final, Protocol, cast
 
 from orchestra_agent.services.balancer import Balancer
 from orchestra_agent.services.routes import Address
+from orchestra_agent.services.sockets import connect
 from orchestra_agent.services.unhealthy import UNREACHABLE, UnhealthyEndpoints
 
 # How long a client waits for an endpoint when there is none.
@@ -190,9 +191,7 @@ class Connection:
         self._unanswered = address
         try:
             async with asyncio.timeout(timeout_s):
-                await asyncio.get_running_loop().create_connection(
-                    partial(_same, backend), address.host, address.port
-                )
+                await connect(partial(_same, backend), address.host, address.port)
         except (OSError, ValueError, OverflowError) as error:
             # ValueError and OverflowError: the EndpointSlice has an invalid address or port.
             self._release(address)

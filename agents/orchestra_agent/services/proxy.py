@@ -8,7 +8,7 @@ returns a task for that.
 import asyncio
 import random
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import cast
 
 from orchestra.pb import core
@@ -41,6 +41,8 @@ class NodePortProxy:
         self._changed_services: set[Key] = set()
         self.catalog.subscribe(self._changed_services.add)
         self._ports_of: dict[Key, set[Place]] = {}
+        # By the pod's uid, with the namespace "", which no Service has.
+        self._host_ports: dict[Key, list[Route]] = {}
         self._balancers: dict[Place, Balancer] = {}
         self._places_changed = True
         self._syncing = asyncio.Lock()
@@ -76,6 +78,14 @@ class NodePortProxy:
         """
         self._router = router
         self._changed_services.update(self.catalog.service_keys())
+
+    def set_host_ports(self, uid: str, ports: Mapping[Place, Address]) -> None:
+        """Serves a pod's hostPorts from the next `sync` on, in place of those that it had."""
+        key = ("", uid)
+        self._host_ports.pop(key, None)
+        if ports:
+            self._host_ports[key] = [Route(place, key, frozenset([to])) for place, to in ports.items()]
+        self._changed_services.add(key)
 
     def reroute(self, key: Key) -> None:
         """Has the next `sync` compute a Service's routes again."""
@@ -114,6 +124,8 @@ class NodePortProxy:
         return waiting
 
     def _routes(self, key: Key) -> list[Route]:
+        if not key[0]:
+            return self._host_ports.get(key, [])
         if self._router is not None:
             return self._router(key)
         service = self.catalog.service(key)

@@ -1,9 +1,12 @@
 """Where the node-port proxy gets its listening sockets from: its own process, or the spawner."""
 
+import asyncio
 import errno
 import socket
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Protocol
+
+from orchestra_agent.kernel import netns
 
 BACKLOG = 1024
 
@@ -13,14 +16,28 @@ def datagram_socket(host: str, port: int, *, connect: bool = False) -> socket.so
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     # Raises for a name, whose look-up would block.
     socket.inet_pton(family, host)
-    made = socket.socket(family, socket.SOCK_DGRAM)
+    made = netns.socket_towards(host, socket.SOCK_DGRAM)
     try:
-        made.setblocking(False)
         (made.connect if connect else made.bind)((host, port))
     except OSError:
         made.close()
         raise
     return made
+
+
+async def connect(protocol: Callable[[], asyncio.Protocol], host: str, port: int) -> asyncio.Transport:
+    """Connects to an endpoint from the network that has it. Raises: OSError, ValueError, OverflowError."""
+    loop = asyncio.get_running_loop()
+    if not netns.node.hides(host):
+        return (await loop.create_connection(protocol, host, port))[0]
+    # asyncio turns off Nagle's algorithm only for a socket that names its protocol.
+    made = netns.socket_towards(host, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+    try:
+        await loop.sock_connect(made, (host, port))
+    except BaseException:
+        made.close()
+        raise
+    return (await loop.create_connection(protocol, sock=made))[0]
 
 
 def bind_error(host: str, port: int, protocol: str) -> int:

@@ -12,6 +12,7 @@ from typing import Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra_agent.services.routes import Address
+from orchestra_agent.services.sockets import connect
 
 # Errors of a machine that does not answer, rather than a program on it.
 UNREACHABLE: Final = (errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ENETUNREACH)
@@ -78,10 +79,9 @@ class UnhealthyEndpoints:
 
 
 async def _accepts(address: Address) -> bool:
-    loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(_PROBE_TIMEOUT_S):
-            transport, _ = await loop.create_connection(asyncio.Protocol, address.host, address.port)
+            transport = await connect(asyncio.Protocol, address.host, address.port)
     except (OSError, ValueError, OverflowError):
         return False
     transport.abort()

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -14,6 +13,7 @@ from orchestra.objects.pods.references import content_references
 from orchestra.pb import core
 from orchestra_agent.life.configs import Configs, NotKnownYet
 from orchestra_agent.life.environment import NodeFacts
+from orchestra_agent.rootless import ids
 from orchestra_agent.volumes.atomic_writer import remove_replaced, write_files
 from orchestra_agent.volumes.contents import (
     File,
@@ -239,7 +239,8 @@ class PodVolumes:
     def _group(self) -> int:
         """The pod's fsGroup, -1 for none. Changing a file's group takes root."""
         context = self.pod.spec.securityContext
-        return context.fsGroup if context.HasField("fsGroup") and os.geteuid() == 0 else -1
+        can_give = not ids.machine_user() or context.fsGroup < ids.own.count
+        return context.fsGroup if context.HasField("fsGroup") and can_give else -1
 
     def _write(self, volume: core.Volume) -> bool:
         files, group = contents_of(volume.volumeSource, self._sources()), self._group()

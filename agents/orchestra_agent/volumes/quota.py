@@ -12,6 +12,7 @@ import struct
 import zlib
 from pathlib import Path
 
+from orchestra_agent.rootless import ids
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.walk import walk
 
@@ -37,7 +38,7 @@ def limit_folder(folder: Path, size: int) -> bool:
     It cannot where the file system, the kernel or the agent's rights allow no project quota. Raises: OSError,
     VolumeFailure.
     """
-    if os.geteuid() != 0:
+    if ids.machine_user():
         return False
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

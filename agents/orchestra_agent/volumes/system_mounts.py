@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from orchestra.pb import core
+from orchestra_agent.rootless import ids
 from orchestra_agent.volumes.failures import VolumeFailure
 
 _MOUNT_SECONDS, _FORMAT_SECONDS = 30, 900
@@ -67,7 +68,7 @@ class SystemMounts:
     """
 
     def __init__(self, spawner_root: str, namespace: str) -> None:
-        if not namespace or os.geteuid() != 0:
+        if not namespace or ids.machine_user():
             raise VolumeFailure("only an agent that runs as root, with namespaces, mounts NFS and devices")
         self._root = spawner_root
         self._enter = ["nsenter", f"--mount={namespace}", "--"]

@@ -45,9 +45,11 @@ def process(session: Session) -> int:
     sources = FlagSources("agent", FLAGS, session.options, session.given)
     if session.options.reset:
         from orchestra_agent.reset import reset
+        from orchestra_agent.rootless import ids
 
         options = sources.read().options
         logging.configure(options.v + 1)
+        ids.enter_for(_data_dir(options))
         asyncio.run(reset(_data_dir(options), session.say, _node_log_dir(options)))
         return 0
     config = Configuration(sources, settings_of, RELOADABLE)
@@ -60,6 +62,10 @@ def process(session: Session) -> int:
     from orchestra_agent.runtime.spawner.process_tags import tag_as_relay
 
     tag_as_relay(True)
+    if os.geteuid():
+        from orchestra_agent.rootless.joining import join
+
+        join(config.live.value)
 
     async def main(stop: asyncio.Event) -> int:
         async with config.reloading():
@@ -80,10 +86,13 @@ def _data_dir(options: Any) -> Path:
 def _node_log_dir(options: Any) -> Path | None:
     """Only the machine's own agent writes to /var/log unasked: others may share the machine, or be tests."""
     from orchestra.hosts.services.layout import AGENT, DATA_DIRS
+    from orchestra_agent.rootless import ids
 
     if options.node_log_dir:
         return None if options.node_log_dir == "none" else _data_dir(options) / str(options.node_log_dir)
-    return Path("/var/log") if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not os.geteuid() else None
+    return (
+        Path("/var/log") if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not ids.machine_user() else None
+    )
 
 
 def settings_of(options: Any, given: set[str]) -> "AgentSettings":

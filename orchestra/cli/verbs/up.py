@@ -110,9 +110,7 @@ def _install_nft(session: Session) -> None:
     from orchestra.hosts.doctor.purpose import Purpose
 
     if os.geteuid():
-        raise UsageError(
-            "only root can install nft and make a pod network: run this as root, or without --fix"
-        )
+        raise UsageError("only root can install packages: run this as root, or without --fix")
     for finding in missing_nft(own_facts(Purpose())):
         if not finding.fix:
             raise OrchestraError(
@@ -261,7 +259,8 @@ async def _print_state(client: "Client", cluster: LocalCluster) -> None:
             options = TableOptions(wide=kind is not NODE, with_namespace=False)
             print("\n" + TablePrinter(kind, options).text(found, time.time_ns()), end="")
     print()
-    has_cluster_ips = not await pod_network_obstacle(client)
+    # An ordinary user's pod network is apart from the machine's.
+    has_cluster_ips = not os.geteuid() and not await pod_network_obstacle(client)
     for service in services:
         nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
         for line in address_lines(service, nodes, has_cluster_ips=has_cluster_ips):

@@ -1,5 +1,6 @@
 """Examines and mends the machine that this process runs on."""
 
+import os
 import re
 import subprocess
 import time
@@ -9,6 +10,7 @@ from typing import Final
 
 import yaml
 
+from orchestra.base import rootless
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor.facts import Facts, parse_facts
 from orchestra.hosts.doctor.findings import Finding
@@ -43,6 +45,22 @@ def own_facts(purpose: Purpose) -> Facts:
     """Returns the facts of this machine. Raises: OrchestraError."""
     asked = time.time()
     return parse_facts(_sh(SCRIPT, "", *purpose.folders, seconds=120), asked, time.time())
+
+
+def user_findings(purpose: Purpose) -> list[Finding]:
+    """Returns what an agent would lack if this process's user ran it. An installed agent is root's."""
+    if not os.geteuid() or AGENT not in purpose.roles or os.path.isdir(Layout(AGENT).config.parent):
+        return []
+    found = []
+    for why, follows in (
+        (rootless.why_no_namespaces(), "images are ignored"),
+        (rootless.why_no_ids(), "images cannot change their user"),
+        (rootless.why_no_network() * purpose.has_pod_network, "pods get no addresses of their own"),
+    ):
+        problem, _, remedy = why.partition(": ")
+        if why:
+            found.append(Finding(f"{problem}, so without root {follows}", remedy, False))
+    return found
 
 
 def apply_fix(finding: Finding) -> None:

@@ -6,7 +6,6 @@ the demo, the benchmarks and the tests.
 
 import asyncio
 import os
-import shutil
 import signal
 import tempfile
 import time
@@ -31,7 +30,7 @@ from orchestra.hosts.local.addresses import (
     reserve_for_masters,
 )
 from orchestra.hosts.local.process import LocalProcess, descendants
-from orchestra.objects.volumes import DATA_FOLDER, VOLUMES_FOLDER
+from orchestra.hosts.local.temporary import remove_temporary
 
 __all__ = ["DEFAULT_PORT", "MASTERS_MAX", "LocalCluster", "LocalProcess", "descendants", "free_port"]
 
@@ -340,15 +339,9 @@ class LocalCluster:
             os.close(self._lock)
             self._lock = -1
         if self._given_dir is None and self.data_dir != Path():
-            await asyncio.to_thread(self._remove_temporary)
-
-    def _remove_temporary(self) -> None:
-        if self._keeps_volumes and any(self.data_dir.glob(f"*/{VOLUMES_FOLDER}/*/{DATA_FOLDER}/*")):
-            self._report(
-                f"{self.data_dir} stays, because volumes have data: delete it, or give it to --data-dir"
-            )
-        else:
-            shutil.rmtree(self.data_dir, ignore_errors=True)
+            why = await asyncio.to_thread(remove_temporary, self.data_dir, self._keeps_volumes)
+            if why:
+                self._report(why)
 
     async def _clear_leftovers(self) -> None:
         """Stops pods of agents that were killed and not restarted."""

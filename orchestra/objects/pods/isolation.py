@@ -11,8 +11,10 @@ from orchestra.objects.pods.restrictions import has_own_users
 from orchestra.pb import core
 
 RUNTIME_LABEL = "orchestra.dev/runtime"
-# Set on nodes whose agent does not run as root: the only user that containers can run as there.
+# Set on nodes whose agent does not run as root: its user, which containers can run as.
 USER_LABEL = "orchestra.dev/user"
+# Set on such a node if the user has subordinate ids: containers can run as any user below this number.
+IDS_LABEL = "orchestra.dev/user-ids"
 # Set on nodes that can give a pod a user namespace, and how `needs` names that.
 USER_NAMESPACES_LABEL = "orchestra.dev/user-namespaces"
 OWN_USERS = "a user namespace for hostUsers: false"
@@ -62,15 +64,16 @@ def _needs(spec: core.PodSpec) -> Iterator[str]:
                 break
 
 
-def unmet(needed: tuple[str, ...], runtime: str, user: str) -> str:
+def unmet(needed: tuple[str, ...], runtime: str, user: str, ids: str = "") -> str:
     """The first need that a node does not meet, or "".
 
-    runtime, user: the values of the node's labels, or "". A node without a runtime label is taken to support
-    all.
+    runtime, user, ids: the values of the node's labels, or "". A node without a runtime label is taken to
+    support all.
     """
     for need in needed:
         if need.startswith("user "):
-            if user and need != f"user {user}":
+            is_in_range = ids.isdecimal() and int(need[5:]) < int(ids)
+            if user and need != f"user {user}" and not is_in_range:
                 return f"runAsUser {need[5:]}"
         elif (runtime and runtime != NAMESPACES) or (need == "privileged" and user):
             return need

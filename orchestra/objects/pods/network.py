@@ -15,8 +15,12 @@ PODS, VXLAN, HOST = "pods", "vxlan", "host"
 POD_NETWORK: Final = "PodNetwork"
 # Its reason on a node whose firewall has begun to drop pods' packets.
 FIREWALL: Final = "Firewall"
+# Its reason on an ordinary user's node, whose pod network the machine's own programs do not reach.
+USER_NAMESPACE: Final = "UserNamespace"
 # The cause in that condition until the node has been able to try.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
+# The cause that ordinary users' agents of version 0.4.0 gave. Later ones say what the machine lacks.
+NOT_ROOT: Final = "the agent does not run as root"
 # The label that names a node's zone, for Services with a trafficDistribution.
 ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 

@@ -49,4 +49,6 @@ def test_each_lack_is_named_once_with_what_follows() -> None:
     assert "public images" in user
     assert "Images are ignored" in isolation
     assert "Cluster IPs and DNS do not work" in network
-    assert "up --fix" in network
+    assert "up --fix" not in network
+    node.metadata.ClearField("labels")
+    assert "up --fix" in shortcomings([node])[-1]

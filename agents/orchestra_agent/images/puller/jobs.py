@@ -197,7 +197,13 @@ class Jobs:
 
 def _offer(job: int, plan: Plan, source: Source) -> None:
     _say(
-        job, id=plan.id, key=plan.key, parts=plan.parts, secret=source.secret, from_masters=source.is_masters
+        job,
+        id=plan.id,
+        key=plan.key,
+        parts=plan.parts,
+        secret=source.secret,
+        from_masters=source.is_masters,
+        base=plan.config.labels.get(labels.BASE),
     )
 
 

@@ -228,11 +228,25 @@ class Tree:
         is_open = isinstance(file, int)
         # The owner is set first, because a change of owner clears setuid bits and capabilities.
         if self._keeps_owners:
-            os.chown(file, _id(entry.uid), _id(entry.gid), follow_symlinks=is_open)
+            entry = _set_owner(file, entry)
         write_attributes(file, entry.xattrs)
         if entry.kind != tar.SYMLINK:
             os.chmod(file, entry.mode)
         os.utime(file, ns=_times(entry), follow_symlinks=is_open)
+
+
+def _set_owner(file: int | bytes, entry: Entry) -> Entry:
+    """Gives a file the entry's owner, and returns the entry as it holds then.
+
+    An ordinary user's namespace may lack that owner. The file then stays root's, without set-ID bits.
+    """
+    try:
+        os.chown(file, _id(entry.uid), _id(entry.gid), follow_symlinks=isinstance(file, int))
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+        return entry._replace(mode=entry.mode & ~(stat.S_ISUID | stat.S_ISGID))
+    return entry
 
 
 def _id(number: int) -> int:

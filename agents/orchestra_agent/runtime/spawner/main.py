@@ -25,7 +25,7 @@ def main(arguments: list[str]) -> int:
     if how == "start":
         listener_fd, node_tag, runtime, linger_s, ready_fd, directory, *paths = words
         ready = int(ready_fd)
-        for fd in (int(listener_fd), ready):
+        for fd in open_descriptors():
             os.set_inheritable(fd, False)
         refusal = "asked for" if runtime == "host" else namespaces.why_unavailable()
         if refusal and runtime == "namespaces":

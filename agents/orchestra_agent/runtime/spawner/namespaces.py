@@ -23,16 +23,18 @@ def enter_own() -> None:
     namespaces of that user namespace, so the spawner gets a PID namespace too: this process ends, and its
     child is the spawner. Raises: OSError.
     """
-    if os.geteuid() == 0:
+    if os.geteuid() == 0 and (syscalls.is_host_root() or _can_return()):
         if os.environ.get(_ENTERED) != str(os.getpid()):
             syscalls.unshare(syscalls.CLONE_NEWNS)
             syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
             os.environ[_ENTERED] = str(os.getpid())
         return
     user, group = os.geteuid(), os.getegid()
-    syscalls.unshare(syscalls.CLONE_NEWUSER | syscalls.CLONE_NEWNS | syscalls.CLONE_NEWPID)
+    # An agent with subordinate ids is in its user namespace already.
+    syscalls.unshare(syscalls.CLONE_NEWUSER * bool(user) | syscalls.CLONE_NEWNS | syscalls.CLONE_NEWPID)
     # user_namespaces(7): a process that could drop groups would get files that deny access to a group.
-    for name, text in (("setgroups", "deny"), ("uid_map", f"0 {user} 1"), ("gid_map", f"0 {group} 1")):
+    maps = (("setgroups", "deny"), ("uid_map", f"0 {user} 1"), ("gid_map", f"0 {group} 1"))
+    for name, text in maps if user else ():
         with open(f"/proc/self/{name}", "w") as file:
             file.write(text)
     if os.fork():
@@ -40,6 +42,18 @@ def enter_own() -> None:
     os.setsid()
     syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
     syscalls.mount("proc", "/proc", "proc", syscalls.MS_NOSUID | syscalls.MS_NODEV | syscalls.MS_NOEXEC)
+
+
+def _can_return() -> bool:
+    """Whether this process may enter its own PID namespace, as it must after each fork into another."""
+    own = os.open("/proc/self/ns/pid", os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        syscalls.setns(own, syscalls.CLONE_NEWPID)
+    except PermissionError:
+        return False
+    finally:
+        os.close(own)
+    return True
 
 
 def why_unavailable() -> str:

@@ -119,7 +119,8 @@ def _become(security: Mapping[str, Any]) -> int:
         if stat.S_ISFIFO(os.fstat(fd).st_mode):
             os.fchmod(fd, 0o666)
     try:
-        os.setgroups(sorted({group, *groups}))
+        if not security.get("keeps_groups"):
+            os.setgroups(sorted({group, *groups}))
     except PermissionError:
         # A user namespace with one id has no other groups, and denies setgroups: user_namespaces(7).
         if _read("/proc/self/setgroups") != b"deny\n":

@@ -10,15 +10,18 @@ from orchestra_agent.services.routes import Address
 class Detours:
     """Knows which other node each pod address belongs to, and sends connections to that node instead.
 
-    `nodes` are all nodes that have ranges, and `own` is this node's name.
+    `nodes` are all nodes that have ranges, and `own` is this node's name. With `shares_network`, the pods of
+    the nodes on this machine's loopback need no detour.
     """
 
-    def __init__(self, nodes: Iterable[wire.NodeNetwork] = (), own: str = "") -> None:
+    def __init__(
+        self, nodes: Iterable[wire.NodeNetwork] = (), own: str = "", *, shares_network: bool = False
+    ) -> None:
         self._owners: dict[IPv4Network | IPv6Network, str] = {}
         self._nodes: set[str] = set()
         for node in nodes:
             self._nodes.add(node.address)
-            if node.name != own:
+            if node.name != own and not (shares_network and node.address.startswith("127.")):
                 self._owners |= dict.fromkeys(map(ip_network, node.pod_cidrs), node.address)
         self._sizes = {(network.version, network.prefixlen) for network in self._owners}
 

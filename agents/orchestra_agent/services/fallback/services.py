@@ -10,7 +10,8 @@ from typing import Final
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import LOOPBACK_BLOCKS
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra.pb import core
+from orchestra.pb import core, discovery
+from orchestra_agent.kernel import netns
 from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.services.catalog import Key
 from orchestra_agent.services.fallback.addresses import (
@@ -86,7 +87,7 @@ class LoopbackServices:
 
     def set_nodes(self, nodes: Collection[wire.NodeNetwork]) -> None:
         """Takes the ranges of all nodes. The caller must then `sync` the proxy."""
-        self._detours = Detours(nodes, self._node)
+        self._detours = Detours(nodes, self._node, shares_network=bool(netns.node.ranges))
         self._zone = next((node.zone for node in nodes if node.name == self._node), "")
         self._proxy.route_by(self._routes)
 
@@ -120,9 +121,7 @@ class LoopbackServices:
         names, routes, left_out = [], [], False
         if service is not None:
             if service.spec.clusterIP == "None":
-                names = [
-                    n for n in headless_names(service, slices) if self._detours.node_of(n.address) is None
-                ]
+                names = self._headless_names(key, headless_names(service, slices))
             places = node_ports(service) + (self._plans[key].listen if key in self._plans else [])
             offline = self._catalog.offline
             direct = routes_of(service, slices, self._node, places=places, zone=self._zone, offline=offline)
@@ -138,10 +137,17 @@ class LoopbackServices:
                 del self._headless[key]
         return routes
 
+    def _headless_names(self, key: Key, listed: list[Name]) -> list[Name]:
+        """Returns the names that lead somewhere. The proxy stands in for a sole pod that is apart."""
+        if (plan := self._plans.get(key)) and len({each.address for each in listed}) == 1:
+            return [each._replace(address=plan.host) for each in listed if each.name != key[1]]
+        near = (each for each in listed if self._detours.node_of(each.address) is None)
+        return [each for each in near if not netns.node.hides(each.address)]
+
     def _plan(self, key: Key, service: core.Service | None) -> None:
         before, plan, room = self._plans.pop(key, None), None, self._addresses.room
         self._without_room.pop(key, None)
-        if service is None or not _needs_address(service):
+        if service is None or not _needs_address(service, self._catalog.slices(key)):
             self._addresses.release(key)
         elif (plan := self._addresses.plan(service, self._catalog.slices(key), self._awaited)) is None:
             self._without_room[key] = None
@@ -165,7 +171,10 @@ class LoopbackServices:
         if message and service is not None:
             self._said[key, reason] = message
             if message != before:
-                text = f"node {self._node} has no pod network: it {message}"
+                lacks = (
+                    "keeps its pod network from the machine" if netns.node.ranges else "has no pod network"
+                )
+                text = f"node {self._node} {lacks}: it {message}"
                 self._record(service, RecordEvent(kind, reason, text, ""))
 
     # -- ports that pods need --------------------------------------------------------------------
@@ -197,9 +206,12 @@ class LoopbackServices:
             await self._proxy.sync()
 
 
-def _needs_address(service: core.Service) -> bool:
-    spec = service.spec
-    return spec.type != "ExternalName" and spec.clusterIP != "None" and bool(proxied_ports(service))
+def _needs_address(service: core.Service, slices: Collection[discovery.EndpointSlice]) -> bool:
+    """A headless Service needs one only if its pods are in a network that is apart."""
+    hosts = (host for each in slices for endpoint in each.endpoints for host in endpoint.addresses)
+    if service.spec.clusterIP == "None" and not any(map(netns.node.hides, hosts)):
+        return False
+    return service.spec.type != "ExternalName" and bool(proxied_ports(service))
 
 
 def _describe(plan: Plan) -> str:

@@ -2,6 +2,7 @@
 
 from orchestra.control.scheduling.view import NodeView, PodShape
 from orchestra.objects.pods.isolation import (
+    IDS_LABEL,
     OWN_USERS,
     RUNTIME_LABEL,
     USER_LABEL,
@@ -18,7 +19,9 @@ class NodeIsolation:
         if not shape.isolation:
             return None
         labels = node.labels
-        missing = unmet(shape.isolation, labels.get(RUNTIME_LABEL, ""), labels.get(USER_LABEL, ""))
+        missing = unmet(
+            shape.isolation, *(labels.get(key, "") for key in (RUNTIME_LABEL, USER_LABEL, IDS_LABEL))
+        )
         if OWN_USERS in shape.isolation and RUNTIME_LABEL in labels and USER_NAMESPACES_LABEL not in labels:
             missing = OWN_USERS
         return f"node(s) couldn't provide {missing}" if missing else None

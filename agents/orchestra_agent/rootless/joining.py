@@ -1,0 +1,144 @@
+"""Gives the agent of an ordinary user its user namespace and its pod network, as far as the machine allows.
+
+The agent itself stays in the machine's network. Its pod network is in a network namespace that it shares with
+the user's other agents of the same cluster, as root's agents share the machine's. They meet at an abstract
+Unix socket, at which the first of them starts the keeper.
+"""
+
+import asyncio
+import errno
+import os
+import socket
+import subprocess
+import sys
+import time
+import zlib
+from dataclasses import dataclass
+from typing import Final
+
+from orchestra.aio.waiting import in_thread
+from orchestra.base import rootless
+from orchestra.base.addresses import host_port, is_loopback
+from orchestra.base.log import get_logger
+from orchestra.objects.pods.network import HOST
+from orchestra_agent.kernel import netns
+from orchestra_agent.network.obstacles import ONE_MACHINE
+from orchestra_agent.rootless import ids
+from orchestra_agent.rootless.keeper import is_trusted
+from orchestra_agent.runtime import launcher
+from orchestra_agent.settings import AgentSettings
+
+log = get_logger("agent.network")
+
+_TRIES, _PAUSE_S = 20, 0.05
+_ANSWER_S: Final = 60.0
+_AGAIN_S: Final = 5.0
+
+
+@dataclass
+class _Membership:
+    # The name of the keeper's socket.
+    name: str = ""
+    connection: socket.socket | None = None
+
+
+_membership: Final = _Membership()
+
+
+def join(settings: AgentSettings) -> None:
+    """Enters the namespaces. `ids.own` and `netns.node` tell the outcome. It needs a single thread."""
+    if settings.runtime == "host":
+        ids.own.why_not = "the agent runs with --runtime=host"
+        return
+    places = [host_port(settings.address, 1)] if settings.address else settings.masters
+    netns.node.why_not = rootless.why_no_network() if all(map(is_loopback, places)) else ONE_MACHINE
+    if netns.node.why_not or settings.network == HOST:
+        ids.enter_for(settings.data_dir)
+        return
+    cluster = zlib.crc32(",".join(sorted(settings.masters)).encode())
+    _membership.name = f"\0orchestra-network-{os.geteuid()}-{cluster:08x}"
+    try:
+        if (namespace := ids.of_spawner(settings.data_dir)) is not None:
+            ids.enter(namespace)
+            os.close(namespace)
+        elif why := rootless.why_no_ids():
+            raise ids.Unavailable(why)
+        _meet()
+    except ids.Unavailable as error:
+        ids.own.why_not = str(error)
+    except OSError as error:
+        netns.node.why_not = str(error)
+        ids.enter_for(settings.data_dir)
+
+
+def _meet() -> None:
+    """Connects to the keeper, after starting it if there is none. Raises: Unavailable, OSError."""
+    for _ in range(_TRIES):
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(_ANSWER_S)
+            try:
+                if connection.connect_ex(_membership.name):
+                    _start_keeper(connection)
+                elif not is_trusted(connection):
+                    raise PermissionError("another user's program has the socket of the pod network")
+                said, namespaces, _, _ = socket.recv_fds(connection, 1024, 2)
+                if said:
+                    _take(said.decode(errors="replace"), *namespaces)
+                    _membership.connection = connection.dup()
+                    launcher.HELD_BY_SPAWNER[:] = [_membership.connection.fileno()]
+                    return
+            except OSError as error:
+                # Another agent is starting a keeper, or the last one is just ending.
+                if error.errno not in (errno.EADDRINUSE, errno.ECONNRESET):
+                    raise
+        time.sleep(_PAUSE_S)
+    raise OSError("the process that keeps the pod network does not start")
+
+
+def _start_keeper(connection: socket.socket) -> None:
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(_membership.name)
+        listener.listen(socket.SOMAXCONN)
+        connection.connect(_membership.name)
+        if not ids.own.count:
+            with open(ids.make(), "rb", buffering=0) as namespace:
+                ids.enter(namespace.fileno())
+        network = os.dup(netns.node.namespace) if netns.node.is_apart else netns.new()
+        try:
+            given = (listener.fileno(), network)
+            words = [sys.executable, "-P", "-m", "orchestra_agent.rootless.keeper", *map(str, given)]
+            quiet = subprocess.DEVNULL
+            # It outlives this agent, and must not keep the agent's output open.
+            subprocess.call(
+                words, stdin=quiet, stdout=quiet, stderr=quiet, pass_fds=given, start_new_session=True
+            )
+        finally:
+            os.close(network)
+
+
+def _take(said: str, user: int, network: int) -> None:
+    with open(user, "rb", buffering=0), open(network, "rb", buffering=0):
+        if not ids.own.count:
+            ids.enter(user)
+        node = netns.node
+        if not ids.is_own(user) or (node.is_apart and not os.path.sameopenfile(network, node.namespace)):
+            raise OSError("other agents have made a new pod network: restart this one with its pods")
+        if said != "+":
+            raise OSError(said)
+        if not node.is_apart:
+            node.namespace = os.dup(network)
+
+
+async def keep_network() -> None:
+    """Starts a new keeper for the same namespaces whenever the old one ends, until it is cancelled."""
+    while (connection := _membership.connection) is not None:
+        connection.setblocking(False)
+        try:
+            await asyncio.get_running_loop().sock_recv(connection, 1)
+            log.warning("the process that keeps the pod network has ended: starting another")
+            await in_thread(_meet)
+        except OSError as error:
+            log.warning("pods have no way out of their network", why=error)
+            await asyncio.sleep(_AGAIN_S)
+        else:
+            connection.close()

@@ -1,0 +1,69 @@
+"""The way out of an ordinary user's pod network: slirp4netns, which turns packets into the user's sockets.
+
+The network has no loopback of its own. So a Service whose endpoint is on the machine's loopback, such as a
+master or a pod without an image, leads out through slirp4netns too. A node's rules keep pods from going there
+by themselves. Source: slirp4netns(1).
+"""
+
+import os
+import select
+import subprocess
+from ipaddress import IPv4Network
+from typing import Final
+
+from orchestra.base import rootless
+from orchestra_agent.kernel import netns
+from orchestra_agent.kernel.rtnetlink import Route, Rtnetlink
+from orchestra_agent.network import devices, nftables
+from orchestra_agent.runtime.spawner import syscalls
+
+_DEVICE: Final = "tap0"
+# Link-local addresses, so that they hide no network that pods may need.
+_RANGE: Final = IPv4Network("169.254.79.0/24")
+_ROUTER, _OWN = _RANGE[2], _RANGE[100]
+# slirp4netns handles one packet at a time, so large ones are several times as fast.
+_MTU: Final = 65520
+_START_S: Final = 30.0
+# slirp4netns takes the addresses of its range for the machine's 127.0.0.1.
+_GUARD: Final = f"""table ip orchestra-uplink {{
+    chain forwarded {{ type filter hook forward priority 0; ip daddr {_RANGE} drop; }}
+}}"""
+
+
+def start(network: int, alive: int) -> "subprocess.Popen[bytes]":
+    """Connects a network namespace until the pipe `alive` is closed. Blocks. Raises: OSError."""
+    netns.call(network, nftables.commit, [_GUARD])
+    ready, say_ready = os.pipe()
+    words = [
+        rootless.program("slirp4netns") or "slirp4netns", "--enable-sandbox", "--enable-seccomp",
+        f"--mtu={_MTU}", f"--cidr={_RANGE}", f"--ready-fd={say_ready}", f"--exit-fd={alive}",
+        "--netns-type=path", f"/proc/self/fd/{network}", _DEVICE,
+    ]  # fmt: skip
+    log = syscalls.memfd_create("slirp4netns")
+    with open(ready, "rb", buffering=0) as answer, open(log, errors="replace") as output:
+        try:
+            process = subprocess.Popen(
+                words, stdout=subprocess.DEVNULL, stderr=output, pass_fds=(network, say_ready, alive)
+            )
+        finally:
+            os.close(say_ready)
+        try:
+            if not select.select([answer], [], [], _START_S)[0] or not answer.read(1):
+                output.seek(0)
+                raise OSError(f"slirp4netns does not start: {' '.join(output.read(300).split())}")
+            netns.call(network, _configure)
+        except OSError:
+            process.kill()
+            process.wait()
+            raise
+    return process
+
+
+def _configure() -> None:
+    with Rtnetlink() as kernel:
+        link = kernel.link(_DEVICE).number
+        devices.set_setting(f"ipv4/conf/{_DEVICE}/route_localnet", 1)
+        kernel.set_up(link, mtu=_MTU)
+        kernel.add_address(link, _OWN)
+        kernel.set_route(Route(_RANGE, link))
+        kernel.set_route(Route(IPv4Network("0.0.0.0/0"), link, _ROUTER))

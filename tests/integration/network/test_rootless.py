@@ -1,0 +1,286 @@
+"""`orchestra up` of an ordinary user who has subordinate ids and slirp4netns."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import threading
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from orchestra.hosts.local.cluster import free_port
+from tests import images
+from tests.integration.clusters import PATIENT, PATIENT_COMMAND
+from tests.integration.examples import EXAMPLES
+from tests.integration.netns_cluster import ORCHESTRA
+from tests.integration.network import as_nobody
+from tests.needs import needs, needs_root
+from tests.waiting import until_blocking
+
+pytestmark = [needs_root, needs("ip", "nft", "newuidmap", "slirp4netns")]
+# An address of this file's own network namespace that stands for the internet.
+OUTSIDE = "192.0.2.80"
+WELCOME = "Welcome to nginx!"
+_FETCH = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1], timeout=5).read().decode())"
+
+
+def until(look: Any, holds: Any = bool) -> Any:
+    return until_blocking(look, holds, retry_on=(subprocess.CalledProcessError, OSError, LookupError))
+
+
+def fetch(url: str) -> str:
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=5) as answer:
+        return answer.read().decode()
+
+
+def manifest(kind: str, name: str, **spec: Any) -> dict[str, Any]:
+    metadata = {"name": name, "labels": {"app": name.partition("-")[0]}}
+    return {"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec}
+
+
+def pod(name: str, node: str, container: dict[str, Any], **spec: Any) -> dict[str, Any]:
+    containers = [{"name": "main", **container}]
+    return manifest(
+        "Pod", name, nodeName=node, terminationGracePeriodSeconds=1, containers=containers, **spec
+    )
+
+
+def service(name: str, port: int, target: Any, **spec: Any) -> dict[str, Any]:
+    ports = [{"port": port, "targetPort": target}]
+    return manifest("Service", name, selector={"app": name}, ports=ports, **spec)
+
+
+NGINX = {"image": "nginx:1.29", "readinessProbe": {"httpGet": {"port": 80}, "periodSeconds": 1}}
+HTTP = [{"name": "http", "containerPort": 8080}]
+CLAIM = manifest(
+    "PersistentVolumeClaim", "data", accessModes=["ReadWriteOnce"], resources={"requests": {"storage": "1Mi"}}
+)
+# Keeps its files to itself, as PostgreSQL does.
+DATABASE = pod(
+    "db-0",
+    "",
+    {
+        "image": "redis:7",
+        "command": [
+            "sh",
+            "-c",
+            "mkdir -p -m 700 /kept/a /data/b; touch /kept/a/f /data/b/f; exec redis-server",
+        ],
+        "readinessProbe": {"tcpSocket": {"port": 6379}, "periodSeconds": 1},
+        "volumeMounts": [{"name": "kept", "mountPath": "/kept"}],
+    },
+    volumes=[{"name": "kept", "persistentVolumeClaim": {"claimName": "data"}}],
+    securityContext={"fsGroup": 2000},
+    hostname="db-0",
+    subdomain="db",
+)
+
+
+@dataclass
+class Laptop:
+    """The user's folder, and a cluster that runs there."""
+
+    folder: Path
+    server: str = ""
+    said: str = ""
+
+    def as_user(self, *words: str, equipped: bool = True) -> "subprocess.Popen[str]":
+        through = (sys.executable, as_nobody.__file__, *["--equipped"] * equipped)
+        return subprocess.Popen(
+            [*through, sys.executable, "-P", "-c", ORCHESTRA, *words],
+            cwd=self.folder, env=os.environ | {"TMPDIR": str(self.folder)}, stdout=subprocess.PIPE, text=True,
+        )  # fmt: skip
+
+    @contextmanager
+    def up(self, manifests: list[dict[str, Any]], *flags: str, equipped: bool = True) -> Iterator[None]:
+        port = free_port()
+        self.server, self.said = f"127.0.0.1:{port}", ""
+        listed = {"apiVersion": "v1", "kind": "List", "items": manifests}
+        (self.folder / "all.json").write_text(json.dumps(listed))
+        words = ("up", f"--port={port}", PATIENT, "--registries=registries.yaml", "-f", "all.json", *flags)
+        with self.as_user(*words, equipped=equipped) as process:
+            assert process.stdout is not None
+            try:
+                while "until Ctrl-C" not in self.said and (line := process.stdout.readline()):
+                    print(line, end="")
+                    self.said += line
+                yield
+            finally:
+                process.send_signal(signal.SIGINT)
+                self.said += process.stdout.read()
+        assert process.returncode == 0, self.said
+
+    def orchestra(self, *words: str) -> str:
+        command = [sys.executable, "-c", ORCHESTRA, f"--server={self.server}", PATIENT_COMMAND, *words]
+        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+    def sh(self, name: str, script: str) -> str:
+        return self.orchestra("exec", name, "--", "sh", "-c", script)
+
+    def pods(self) -> dict[str, Any]:
+        found = json.loads(self.orchestra("get", "pods", "-o", "json"))["items"]
+        return {each["metadata"]["name"]: each["status"] for each in found}
+
+
+def processes(*words: str) -> list[int]:
+    """The processes of this file's namespace whose command line has all the words."""
+    found = subprocess.run(
+        ["ps", "-eww", "-o", "pid,args"], capture_output=True, text=True, check=True
+    ).stdout
+    return [int(line.split()[0]) for line in found.splitlines() if all(word in line for word in words)]
+
+
+@pytest.fixture(scope="module")
+def hub(tmp_path_factory: pytest.TempPathFactory) -> Iterator[images.Registry]:
+    with images.registry(tmp_path_factory.mktemp("hub")) as found:
+        for name, image in images.usual_images().items():
+            if "nginx" in name or "redis" in name:
+                found.push(name, *image)
+        yield found
+
+
+def new_laptop(folder: Path, hub: images.Registry) -> Laptop:
+    (folder / "registries.yaml").write_text(hub.mirrors.read_text())
+    os.chown(folder, as_nobody.NOBODY, as_nobody.NOBODY)
+    return Laptop(folder)
+
+
+@pytest.fixture(scope="module")
+def laptop(tmp_path_factory: pytest.TempPathFactory, hub: images.Registry) -> Iterator[Laptop]:
+    found = new_laptop(tmp_path_factory.mktemp("home"), hub)
+    own = {"command": ["sh", "-c", "echo own > index.html; exec python3 -m http.server -b $HOST $PORT"]}
+    manifests = [
+        service("web", 80, 80, type="NodePort"),
+        service("own", 8000, "http"),
+        service("db", 6379, 6379, clusterIP="None"),
+        pod("web-1", "n1", NGINX),
+        pod("web-2", "n2", NGINX | {"ports": [{"containerPort": 80, "hostPort": 8088}]}),
+        pod("own", "n1", own | {"ports": HTTP, "readinessProbe": {"tcpSocket": {"port": "http"}, "periodSeconds": 1}}),
+        pod("other", "", {"image": "redis:7", "command": ["sleep", "1000"]}, securityContext={"runAsUser": 4711}),
+        CLAIM,
+        DATABASE,
+    ]  # fmt: skip
+    with found.up(manifests, "--agents=2"):
+        yield found
+    (data,) = found.folder.glob("orchestra-up-*")
+    assert f"{data} stays, because volumes have data: delete it with `unshare" in found.said
+    until(lambda: processes("slirp4netns") + processes("rootless.keeper"), lambda left: not left)
+
+
+@pytest.fixture(scope="module")
+def local_port() -> Iterator[int]:
+    """The port of a web server at the laptop's 127.0.0.1 and at OUTSIDE."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\nlaptop")
+
+    subprocess.run(["ip", "address", "add", f"{OUTSIDE}/32", "dev", "lo"], check=True)
+    with ThreadingHTTPServer(("", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield server.server_port
+        server.shutdown()
+    subprocess.run(["ip", "address", "delete", f"{OUTSIDE}/32", "dev", "lo"], check=True)
+
+
+def test_nginx_answers_where_up_says_and_at_its_host_port(laptop: Laptop) -> None:
+    assert "images" not in laptop.said
+    urls = re.findall(r"http://\S+", laptop.said)
+    urls.append(f"http://{laptop.pods()['web-2']['hostIP']}:8088")
+    assert [fetch(url) for url in urls] == [WELCOME] * 3
+
+
+def test_images_have_their_users_and_owners(laptop: Laptop) -> None:
+    assert "nginx" in laptop.sh("web-1", "ps -o user").split()
+    assert laptop.sh("other", "id -u") == "4711"
+    found = laptop.sh("db-0", "id -u; id -G; stat -c %u:%g /data /kept/a /etc/passwd").splitlines()
+    assert found == ["999", "998 50 2000", "999:999", "999:2000", "0:0"]
+    (folder,) = laptop.folder.glob("orchestra-up-*/n?/volumes/*/data/a")
+    assert folder.stat().st_uid == as_nobody.FIRST_ID + 998
+
+
+def test_a_pod_reaches_pods_services_the_masters_and_the_outside(laptop: Laptop, local_port: int) -> None:
+    pods = laptop.pods()
+    hosts = [pods["web-1"]["podIP"], pods["web-2"]["podIP"], "web", "$WEB_SERVICE_HOST", "own:8000"]
+    script = f"for host in {' '.join(hosts)} {OUTSIDE}:{local_port}; do echo $(wget -qO- http://$host); done"
+    assert laptop.sh("other", script).splitlines() == [WELCOME] * 4 + ["own", "laptop"]
+    # It is the masters who answer, and they do not take the pod for their user.
+    asked = laptop.sh("other", "wget -qO- http://kubernetes.default:443/api/v1/secrets 2>&1; true")
+    assert "401" in asked
+
+
+def test_a_pod_with_an_image_does_not_reach_the_laptops_localhost(laptop: Laptop, local_port: int) -> None:
+    hosts = "127.0.0.1 169.254.79.2"
+    script = f"for host in {hosts}; do timeout 1 wget -qO- http://$host:{local_port} 2>/dev/null; done; true"
+    assert laptop.sh("other", script) == ""
+
+
+def test_own_programs_stay_in_the_laptops_network_and_reach_images(laptop: Laptop, local_port: int) -> None:
+    laptop.orchestra("push", str(EXAMPLES / "app"), "app:1")
+    laptop.orchestra("run", "pushed", "--image=app:1", f"--env=PORT={free_port()}")
+    laptop.orchestra("wait", "--for=condition=Ready", "--timeout=120s", "pod/pushed")
+    for name in ("own", "pushed"):
+        urls = (f"127.0.0.1:{local_port}", "$WEB_SERVICE_HOST:$WEB_SERVICE_PORT")
+        script = "; ".join(f"python3 -c '{_FETCH}' http://{url}" for url in urls)
+        assert laptop.sh(name, script).splitlines() == ["laptop", WELCOME]
+    ping = 'import socket; link = socket.create_connection(("db-0.db", 6379), 5); link.send(b"ping\\n"); print(link.recv(1))'
+    # Redis refuses strangers with "-DENIED".
+    until(lambda: laptop.sh("own", f"python3 -c '{ping}'"), lambda said: said in ("b'+'", "b'-'"))
+
+
+def test_port_forward(laptop: Laptop) -> None:
+    port = free_port()
+    words = [
+        sys.executable,
+        "-c",
+        ORCHESTRA,
+        f"--server={laptop.server}",
+        "port-forward",
+        "web-1",
+        f"{port}:80",
+    ]
+    with subprocess.Popen(words, stdout=subprocess.DEVNULL) as forwarder:
+        try:
+            assert until(lambda: fetch(f"http://127.0.0.1:{port}")) == WELCOME
+        finally:
+            forwarder.terminate()
+
+
+def test_pods_outlive_agents_and_the_processes_of_their_network(laptop: Laptop, local_port: int) -> None:
+    before = {name: laptop.pods()[name]["containerStatuses"][0]["containerID"] for name in ("web-1", "web-2")}
+    script = f"timeout 2 wget -qO- http://web && timeout 2 wget -qO- http://{OUTSIDE}:{local_port}"
+    for words in (("agent --name", "--with-parent"), ("slirp4netns",), ("rootless.keeper",)):
+        victims = processes(*words)
+        assert victims
+        for pid in victims:
+            os.kill(pid, signal.SIGKILL)
+        until(lambda: laptop.sh("other", script), lambda said: said == f"{WELCOME}laptop")
+    for url in re.findall(r"http://\S+", laptop.said):
+        assert until(lambda url=url: fetch(url)) == WELCOME
+    after = laptop.pods()
+    assert before == {name: after[name]["containerStatuses"][0]["containerID"] for name in before}
+
+
+def test_layers_of_one_id_get_their_owners_and_a_reset_removes_all(
+    tmp_path: Path, hub: images.Registry
+) -> None:
+    laptop = new_laptop(tmp_path, hub)
+    script = "mkdir -m 700 /data/own; touch /data/own/file; exec sleep 1000"
+    flags = ("--agents=1", "--data-dir=cluster")
+    for name, equipped, owner in (("old", False, "0"), ("new", True, "999")):
+        manifests = [pod(name, "n1", {"image": "redis:7", "command": ["sh", "-c", script]})]
+        with laptop.up(manifests, *flags, equipped=equipped):
+            assert laptop.said.count("sudo usermod --add-subuids") == (not equipped)
+            assert laptop.sh(name, "stat -c %u /data") == owner
+    with laptop.as_user("agent", "--reset", "--data-dir=cluster/n1") as reset:
+        reset.communicate()
+    assert not (tmp_path / "cluster/n1").exists()
