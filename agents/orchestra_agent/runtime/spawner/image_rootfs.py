@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import stat
 from collections.abc import Sequence
@@ -79,8 +80,8 @@ def _copy(source: str, target: str) -> None:
         os.symlink(os.readlink(source), target)
     elif stat.S_ISREG(found.st_mode):
         with open(source, "rb") as file, open(target, "xb") as copy:
-            while piece := file.read(1 << 16):
-                copy.write(piece)
+            _copy_data(file.fileno(), copy.fileno())
+            copy.truncate(found.st_size)
     else:
         return
     with contextlib.suppress(OSError):
@@ -88,6 +89,18 @@ def _copy(source: str, target: str) -> None:
         os.lchown(target, found.st_uid, found.st_gid)
     if not stat.S_ISLNK(found.st_mode):
         os.chmod(target, stat.S_IMODE(found.st_mode))
+
+
+def _copy_data(source: int, target: int) -> None:
+    """Copies a file's bytes but not its holes, with which a small image could fill the node's memory."""
+    at = 0
+    try:
+        while piece := os.pread(source, 1 << 16, at := os.lseek(source, at, os.SEEK_DATA)):
+            at += os.pwrite(target, piece, at)
+    except OSError as error:
+        # That error says that no data follows.
+        if error.errno != errno.ENXIO:
+            raise
 
 
 def mount_app(node: NodeRootfs, layers: Sequence[str], upper: str, read_only: bool) -> VolumeMount:

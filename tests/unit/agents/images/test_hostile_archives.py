@@ -15,6 +15,7 @@ from orchestra_agent.images.puller import limits
 from orchestra_agent.images.puller.limits import Refused
 from orchestra_agent.images.puller.plans import Layer
 from orchestra_agent.images.puller.unpacking import unpack
+from orchestra_agent.runtime.spawner import image_rootfs
 from orchestra_agent.volumes.removal import remove_tree
 from tests.unit.agents.images.archives import archive, directory, entry, hard_link, sparse, symlink, unpacked
 
@@ -108,8 +109,12 @@ def test_no_mix_of_links_and_dots_leads_outside(tmp_path, out, drawn):
 
 def test_a_long_sparse_file_takes_no_room(tmp_path):
     root = unpacked(tmp_path / "l", archive(sparse("lastlog", 30 << 30, {20 << 30: b"x"}, "1.0")))
-    status = (root / "lastlog").stat()
-    assert (status.st_size, status.st_blocks < 1000) == (30 << 30, True)
+    # A node without overlayfs makes such a copy of an image's /tmp, in memory.
+    image_rootfs._copy(str(root), str(tmp_path / "copy"))
+    for folder in (root, tmp_path / "copy"):
+        with (folder / "lastlog").open("rb") as file:
+            status, data = os.fstat(file.fileno()), os.pread(file.fileno(), 3, (20 << 30) - 1)
+        assert (status.st_size, status.st_blocks < 1000, data) == (30 << 30, True, b"\0x\0")
 
 
 def test_fragments_count_with_the_blocks_that_they_take(tmp_path, monkeypatch):
