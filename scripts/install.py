@@ -43,6 +43,7 @@ DEBIAN = {
         "runc": "runc",
         "busybox": "busybox-static",
     },
+    "apparmor": {"apparmor_parser": "apparmor"},
     "builders": {"buildah": "buildah", "podman": "podman"},
     "kubelet": {"containerd": "containerd", "/usr/lib/cni/ptp": "containernetworking-plugins"},
     "programs": {

@@ -59,6 +59,19 @@ def ignored_fields(pod: core.Pod, container: core.Container, isolation: str, lac
     return list(dict.fromkeys(f"{field}: {fate}" for field, fate in found))
 
 
+def ignored_ids(
+    pod: core.Pod, container: core.Container, spec: ContainerSpec, *, has_users: bool
+) -> Iterator[str]:
+    """The same for users and groups. has_users: whether the pod's sandbox has a user namespace."""
+    if restrictions.has_own_users(pod.spec) and not has_users:
+        yield "hostUsers: it is ignored, because an earlier release has started the pod: replace it"
+    has_group = any(
+        each.HasField("runAsGroup") for each in (container.securityContext, pod.spec.securityContext)
+    )
+    if has_group and spec.security is not None and spec.security.group is None:
+        yield "runAsGroup: it is ignored: the container keeps the groups of the agent's ordinary user"
+
+
 def _ignored_here(
     pod: core.Pod, container: core.Container, isolation: str, lacks: Lacks
 ) -> Iterator[tuple[str, str]]:

@@ -15,7 +15,7 @@ from orchestra_agent.life.configs import NotKnownYet
 from orchestra_agent.life.environment import EnvironmentFailure, Origins, port_mismatch
 from orchestra_agent.life.image_settings import expects_port_variables
 from orchestra_agent.life.plans import NS, container_of
-from orchestra_agent.life.restrictions import ignored_fields, restricted
+from orchestra_agent.life.restrictions import ignored_fields, ignored_ids, restricted
 from orchestra_agent.life.security import SecurityFailure
 from orchestra_agent.life.service_variables import cluster_ip_variables, service_variables
 from orchestra_agent.life.status import container_id
@@ -163,10 +163,8 @@ class Runs:
         runtime = self._context.runtime
         groups = runtime.cgroups
         ignored = ignored_fields(self.pod, self.spec(container), runtime.isolation, runtime.lacks)
-        if has_own_users(self.pod.spec) and not self._directory.user_ids.exists():
-            ignored.append(
-                "hostUsers: it is ignored, because an earlier release has started the pod: replace it"
-            )
+        has_users = has_own_users(self.pod.spec) and self._directory.user_ids.exists()
+        ignored += ignored_ids(self.pod, self.spec(container), spec, has_users=has_users)
         warnings = [("PortNotTold", about_ports), *(("FieldIgnored", each) for each in ignored)]
         if self.spec(container).image and not spec.root.layers and not self._context.settings.ignores_images:
             warnings.append(("ImageIgnored", f"{self._context.why_no_images}: the node's own program runs"))

@@ -18,6 +18,7 @@ from orchestra_agent.pods.attachment import Attachment
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import Limits, RuntimeFailure, RuntimeLost, SandboxSpec
+from orchestra_agent.runtime.spawner import id_ranges
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.pod_volumes import PodVolumes
 
@@ -100,7 +101,7 @@ class PodSandbox:
         dns = ClusterDns(links.nameserver * network.has_cluster_ips, links.domain)
         spec = sandbox_spec(self.pod, network, dns, self._volumes.memory(), limits, leased=self.leased)
         if has_own_users(self.pod.spec):
-            spec = _with_own_users(spec, self.pod, self._directory.user_ids)
+            spec = _with_own_users(spec, self._directory.user_ids)
         await runtime.open_sandbox(spec)
         if not network.is_own:
             await self._context.write_names(self.pod)
@@ -166,12 +167,12 @@ def _own_network_sysctls() -> dict[str, str]:
     return {"net.ipv4.ip_unprivileged_port_start": "0", _PING: f"0 {last}"}
 
 
-def _with_own_users(spec: SandboxSpec, pod: core.Pod, record: Path) -> SandboxSpec:
-    """Adds a user namespace. The kernel refuses a range of groups for ping that goes beyond it."""
+def _with_own_users(spec: SandboxSpec, record: Path) -> SandboxSpec:
+    """Adds a user namespace. The kernel refuses a range of groups for ping that goes beyond its ids."""
     sysctls = dict(spec.sysctls)
-    asked = {each.name.replace("/", ".") for each in pod.spec.securityContext.sysctls}
-    if _PING in sysctls and _PING not in asked:
-        sysctls[_PING] = "0 65535"
+    match sysctls.get(_PING, "").split():
+        case [low, high] if high.isdecimal() and int(high[:16]) >= id_ranges.SIZE:
+            sysctls[_PING] = f"{low} {id_ranges.SIZE - 1}"
     return replace(spec, sysctls=sysctls, user_ids=str(record.absolute()))
 
 

@@ -148,7 +148,8 @@ def _make_by_fork(
             os.write(ready_w, b"+")
             os.read(done_r, 1)
         except BaseException as error:  # noqa: BLE001 - the parent reports every failure
-            os.write(ready_w, str(error).encode()[:500] or b"?")
+            text = error.strerror if isinstance(error, OSError) else None
+            os.write(ready_w, (text or str(error)).encode()[:500] or b"?")
         finally:
             os._exit(0)
     os.close(ready_w)

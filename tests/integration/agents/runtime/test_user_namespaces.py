@@ -14,6 +14,7 @@ from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.id_ranges import FIRST, SIZE
 from tests.images import busybox, layer
 from tests.integration.machine import SLEEP, Machine, exists, open_files
+from tests.integration.test_spawner_renewal import newer_version
 from tests.needs import needs_root
 
 pytestmark = needs_root
@@ -157,6 +158,34 @@ async def test_a_range_is_one_pods_and_outlasts_the_spawner(isolated: Machine, t
     await isolated.runtime.close_sandbox("p")
     (tmp_path / "q.ids").write_text(str(second))
     assert await own_users(isolated, "q") == second
+
+
+async def test_a_pushed_folder_keeps_its_owners(isolated: Machine, tmp_path: Path) -> None:
+    (tmp_path / "pushed/app").mkdir(parents=True)
+    (tmp_path / "pushed/app/main.py").touch()
+    await own_users(isolated)
+    root = Root("node", (str(tmp_path / "pushed"),))
+    await isolated.start("p", SLEEP, security=Security(capabilities=IMAGE_CAPABILITIES), root=root)
+    assert await sh(isolated, "echo >>/app/main.py; stat -c %u /app /app/main.py") == "0 0"
+
+
+async def test_a_newer_spawner_takes_the_namespace_over(
+    image: Root, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machine = Machine(await LocalRuntime.open(tmp_path, "namespaces"), tmp_path)
+    await machine.runtime.recover()
+    first = await own_users(machine)
+    await machine.start("p", SLEEP, security=USUAL, root=image)
+    await machine.runtime.close(stop=False)
+    newer_version(monkeypatch, tmp_path / "newer")
+    machine = Machine(await LocalRuntime.open(tmp_path, "namespaces"), tmp_path)
+    await machine.runtime.recover()
+    await machine.start("p", SLEEP, "second", security=USUAL, root=image)
+    for name in ("main", "second"):
+        assert await sh(machine, "cat /proc/self/uid_map", name) == f"0 {first} {SIZE}"
+    (tmp_path / "q.ids").write_text(str(first))
+    assert await own_users(machine, "q") != first
+    await machine.close()
 
 
 async def test_a_node_without_namespaces_says_so(tmp_path: Path) -> None:

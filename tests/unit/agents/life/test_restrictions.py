@@ -10,8 +10,8 @@ from orchestra.objects.pods.restrictions import APP_ARMOR
 from orchestra.pb import core
 from orchestra_agent.life.admission import refusal
 from orchestra_agent.life.plans import container_of
-from orchestra_agent.life.restrictions import ignored_fields, restricted
-from orchestra_agent.life.security import SecurityFailure
+from orchestra_agent.life.restrictions import ignored_fields, ignored_ids, restricted
+from orchestra_agent.life.security import SecurityFailure, security_of
 from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, ContainerSpec, Lacks, Root, Security
 
 ABLE, UNABLE = Lacks(apparmor=""), Lacks()
@@ -135,6 +135,25 @@ def test_a_node_that_makes_no_user_namespaces_says_why() -> None:
     assert refusal(pod(hostUsers=False), "namespaces", 0, lacks=Lacks(user_namespaces="it is old")) == (
         "NodeIsolation", "cannot make a user namespace for hostUsers: false: it is old",
     )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("made", "agent", "has_users", "fields"),
+    [
+        (pod(hostUsers=False), 0, True, []),
+        (pod(hostUsers=False), 0, False, ["hostUsers"]),
+        (pod({"runAsUser": 1000, "runAsGroup": 5}), 0, False, []),
+        (pod({"runAsUser": 1000, "runAsGroup": 5}), 1000, False, ["runAsGroup"]),
+        (pod({"runAsUser": 1000}), 1000, False, []),
+    ],
+)
+def test_ids_that_do_not_act_are_named(
+    made: core.Pod, agent: int, has_users: bool, fields: list[str]
+) -> None:
+    container = made.spec.containers[0]
+    spec = ContainerSpec("p/c/1", "p", ["true"], {}, "/", "log", security=security_of(made, container, agent))
+    said = ignored_ids(made, container, spec, has_users=has_users)
+    assert [each.partition(":")[0] for each in said] == fields
 
 
 def test_a_pod_for_windows_is_refused() -> None:
