@@ -234,3 +234,26 @@ async def test_a_pod_with_its_own_users(place):
     assert (inside, count, rest) == ("0", "65536", "value0:7")
     assert int(outside) > 65535
     assert await place.type("exec p -- cat /proc/sys/net/ipv4/ping_group_range") == "0\t65535\n"
+
+
+async def test_volumes_have_the_modes_of_the_kubelet(place):
+    """Not in Kubernetes' suite: the values are those of a kubelet."""
+    token = "/run/secrets/kubernetes.io/serviceaccount"
+    sources = {
+        "run": {"emptyDir": {}},
+        "memory": {"emptyDir": {"medium": "Memory"}},
+        "facts": {"downwardAPI": {}},
+    }
+    spec = {
+        "securityContext": {"runAsUser": 5, "fsGroup": 77},
+        "volumes": [{"name": name, **source} for name, source in sources.items()],
+    }
+    mounts = [{"name": name, "mountPath": f"/{name}"} for name in sources]
+    mounts[-1] |= {"readOnly": True, "recursiveReadOnly": "IfPossible"}
+    script = f"stat -c %a:%u:%g /run /memory /facts {token} {token}/..data/token; test -s {token}/token"
+    said = await place.output(of(BUSYBOX, script, spec=spec, volumeMounts=mounts))
+    assert said.split() == ["2777:0:77", *["3777:0:77"] * 3, "640:5:77"]
+    shown = (await place.until(POD, "p", is_over)).status.containerStatuses[0].volumeMounts
+    assert [(each.mountPath, each.recursiveReadOnly) for each in shown] == [
+        ("/run", ""), ("/memory", ""), ("/facts", "Enabled"),
+    ]  # fmt: skip

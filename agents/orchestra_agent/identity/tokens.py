@@ -5,8 +5,6 @@ which is filled later. No clock of the node matters: tokens are renewed when hal
 """
 
 import asyncio
-import contextlib
-import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -27,11 +25,16 @@ from orchestra.pb import identity_v1_pb2 as pb
 from orchestra_agent.identity.node import NodeIdentity
 from orchestra_agent.life.configs import NotKnownYet
 from orchestra_agent.link.registration import boot_time_ns
+from orchestra_agent.rootless import ids
+from orchestra_agent.volumes.atomic_writer import write_files
+from orchestra_agent.volumes.contents import File, token_file
 from orchestra_agent.volumes.directory import PodDirectory
+from orchestra_agent.volumes.empty_dir import fs_group, is_like_kubelet, provide_empty_dir
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.removal import remove_tree
 
 _CALL_SECONDS: Final = 3.0
+_FILE_MODE: Final = 0o644
 _RETRY_MS: Final = (500, 30_000)
 
 
@@ -79,6 +82,7 @@ class PodTokens:
         self._path = f"{spawner_root}{self._place}"
         # On a disk other users of the node could read it.
         self._mode = 0o755 if spawner_root else 0o700
+        self._is_like_kubelet = is_like_kubelet(pod, spawner_root)
         self._changed = changed
         self._warn = warn
         self._masters = masters
@@ -150,10 +154,14 @@ class PodTokens:
         """Returns the seconds that the shortest token lasts."""
         shortest = TOKEN_SECONDS
         if self._is_automatic:
-            self._prepare(identity, tls)
             is_unasked = not self._pod.spec.HasField("automountServiceAccountToken")
-            if token := (await self._ask(identity, automatic=is_unasked)).token:
-                self._write(pod_account.TOKEN, token.encode())
+            try:
+                token = (await self._ask(identity, automatic=is_unasked)).token.encode()
+            except CallError:
+                self._provide(identity, tls, self._read(pod_account.TOKEN) or b"")
+                raise
+            if token:
+                self._provide(identity, tls, token)
             else:
                 self._is_automatic, self.folder = False, None
         for wanted in projected_tokens(self._pod):
@@ -181,22 +189,35 @@ class PodTokens:
         answer: pb.TokenResponse = await identity.calls.CreateToken(request, timeout=_CALL_SECONDS)
         return answer
 
-    def _prepare(self, identity: NodeIdentity, tls: Tls) -> None:
-        os.makedirs(self._path, self._mode, exist_ok=True)
+    def _provide(self, identity: NodeIdentity, tls: Tls, token: bytes) -> None:
+        texts = {
+            pod_account.AUTHORITIES: tls.authorities,
+            pod_account.NAMESPACE: self._pod.metadata.namespace.encode(),
+            pod_account.SERVER: self._masters(identity.state.masters).encode(),
+            pod_account.TOKEN: token,
+        }
+        folder, own = Path(self._path), Path(self._path, pod_account.TOKEN)
+        # A pod of version 0.4.0 keeps its plain files.
+        if self._is_like_kubelet and (own.is_symlink() or not own.exists()):
+            files = {name: File(text, _FILE_MODE) for name, text in texts.items()}
+            # An ordinary user may lack the ids of the token's owner.
+            if not ids.machine_user():
+                files[pod_account.TOKEN] = token_file(token, self._pod.spec)
+            provide_empty_dir(core.EmptyDirVolumeSource(), folder, fs_group(self._pod), is_sticky=True)
+            write_files(folder, files, fs_group(self._pod))
+        else:
+            folder.mkdir(self._mode, parents=True, exist_ok=True)
+            for name, text in texts.items():
+                if text != self._read(name):
+                    (folder / ".next").write_bytes(text)
+                    (folder / ".next").replace(folder / name)
         self.folder = self._place
-        self._write(pod_account.AUTHORITIES, tls.authorities)
-        self._write(pod_account.NAMESPACE, self._pod.metadata.namespace.encode())
-        self._write(pod_account.SERVER, self._masters(identity.state.masters).encode())
-        os.close(os.open(f"{self._path}/{pod_account.TOKEN}", os.O_CREAT, 0o644))
 
-    def _write(self, name: str, data: bytes) -> None:
-        with contextlib.suppress(FileNotFoundError):
-            # A new file would end a mount on this one.
-            if Path(self._path, name).read_bytes() == data:
-                return
-        with open(f"{self._path}/.next", "wb") as file:
-            file.write(data)
-        os.replace(file.name, f"{self._path}/{name}")
+    def _read(self, name: str) -> bytes | None:
+        try:
+            return Path(self._path, name).read_bytes()
+        except FileNotFoundError:
+            return None
 
     def stop(self) -> None:
         """Renews no more. The files stay, for the pod and the next agent."""

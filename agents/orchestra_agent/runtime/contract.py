@@ -134,8 +134,8 @@ class VolumeMount:
     # Whether later mounts of the host below `source` appear in the container too (HostToContainer).
     follows_host: bool = False
     # `node` for a path of the node, `remote` for a file system that is mounted for the pod, `disk` and
-    # `memory` for an emptyDir, `files` for what the agent writes, `token` for the token that a pod gets
-    # unasked; "" for anything else.
+    # `memory` for an emptyDir, `files` and `secrets` for what the agent writes, `token` for the token that
+    # a pod gets unasked; "" for anything else.
     kind: str = ""
     # Whether the container's own mounts below `target` appear wherever the volume is (Bidirectional).
     is_bidirectional: bool = False

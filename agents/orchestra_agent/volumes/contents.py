@@ -129,13 +129,16 @@ def _bundle(wanted: core.ClusterTrustBundleProjection, default: File, of: Source
 
 
 def _token(wanted: core.ServiceAccountTokenProjection, default: File, of: Sources) -> File:
+    if wanted.HasField("user") or default.user >= 0:
+        return File(of.tokens(wanted), default.mode, wanted.user if wanted.HasField("user") else default.user)
+    return token_file(of.tokens(wanted), of.pod.spec, default.mode)
+
+
+def token_file(token: bytes, spec: core.PodSpec, mode: int = _MODE_DEFAULT) -> File:
     """Returns the file for a ServiceAccount token.
 
     It is closed to other users if the pod says who reads it: one user, or its fsGroup.
     """
-    spec = of.pod.spec
-    if wanted.HasField("user") or default.user >= 0:
-        return File(of.tokens(wanted), default.mode, wanted.user if wanted.HasField("user") else default.user)
     usual = spec.securityContext.runAsUser if spec.securityContext.HasField("runAsUser") else -1
     users = {
         each.securityContext.runAsUser if each.securityContext.HasField("runAsUser") else usual
@@ -143,7 +146,7 @@ def _token(wanted: core.ServiceAccountTokenProjection, default: File, of: Source
     }
     user = users.pop() if len(users) == 1 else -1
     is_closed = user >= 0 or spec.securityContext.HasField("fsGroup")
-    return File(of.tokens(wanted), 0o600 if is_closed else default.mode, user)
+    return File(token, 0o600 if is_closed else mode, user)
 
 
 def _like(default: File, item: core.KeyToPath | core.DownwardAPIVolumeFile, data: bytes) -> File:

@@ -10,6 +10,9 @@ from typing import Final
 
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core
+from orchestra_agent.life.environment import NodeFacts
+from orchestra_agent.life.resources import limits_of_pod
+from orchestra_agent.rootless import ids
 from orchestra_agent.volumes.failures import VolumeFailure
 
 MEMORY: Final = "Memory"
@@ -17,6 +20,18 @@ MEMORY: Final = "Memory"
 _MODE: Final = 0o777
 # Set-group-ID: files made in the directory belong to its group.
 _KEEPS_GROUP: Final = 0o2000
+
+
+def is_like_kubelet(pod: core.Pod, spawner_root: str) -> bool:
+    """Whether a pod's volumes get the kubelet's modes and sizes: if they are mounted, and it has an image."""
+    return bool(spawner_root) and any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers))
+
+
+def fs_group(pod: core.Pod) -> int:
+    """The pod's fsGroup, -1 for none. Changing a file's group takes root."""
+    context = pod.spec.securityContext
+    can_give = not ids.machine_user() or context.fsGroup < ids.own.count
+    return context.fsGroup if context.HasField("fsGroup") and can_give else -1
 
 
 def provide_empty_dir(
@@ -36,13 +51,16 @@ def provide_empty_dir(
     directory.chmod(mode)
 
 
-def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod) -> int:
+def memory_limit(source: core.EmptyDirVolumeSource, pod: core.Pod, node: NodeFacts | None = None) -> int:
     """Returns the size limit of a volume in memory, in bytes, or 0 if it has none.
 
-    It is the lesser of its sizeLimit and the memory limits of all the pod's containers together.
+    It is the lesser of its sizeLimit and the memory limits of all the pod's containers together. With `node`
+    it is the kubelet's, for which init containers and the node's memory count too.
     """
     limits = [parse_quantity(source.sizeLimit.string).value()] if source.sizeLimit.string else []
     amounts = [container.resources.limits for container in pod.spec.containers]
-    if amounts and all("memory" in found for found in amounts):
+    if node is not None:
+        limits += [limits_of_pod(pod, 0).memory, node.memory_bytes]
+    elif amounts and all("memory" in found for found in amounts):
         limits.append(sum(parse_quantity(found["memory"].string).value() for found in amounts))
     return min((limit for limit in limits if limit > 0), default=0)

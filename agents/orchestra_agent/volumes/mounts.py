@@ -47,7 +47,7 @@ def _kind_of(volume: core.Volume, root: Path, pod: core.Pod, directory: PodDirec
     """The runtime's kind of a volume whose directory is `root`."""
     source = volume.volumeSource
     if has_contents(source):
-        return "files"
+        return "secrets" if is_secret(source) else "files"
     if source.HasField("emptyDir"):
         return "memory" if source.emptyDir.medium == MEMORY else "disk"
     if source.HasField("image"):
@@ -85,7 +85,7 @@ def mounts_of(
             _provide_source(mount, kind, root, subpath, spawner_root)
         except VolumeFailure as error:
             raise VolumeFailure(f'volumeMount "{mount.name}": {error}') from None
-        read_only = mount.readOnly or bool(image) or kind == "files"
+        read_only = mount.readOnly or bool(image) or has_contents(volume.volumeSource)
         found.append(
             VolumeMount(
                 str(root / subpath),

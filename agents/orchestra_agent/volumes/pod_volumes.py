@@ -13,7 +13,6 @@ from orchestra.objects.pods.references import content_references
 from orchestra.pb import core
 from orchestra_agent.life.configs import Configs, NotKnownYet
 from orchestra_agent.life.environment import NodeFacts
-from orchestra_agent.rootless import ids
 from orchestra_agent.volumes.atomic_writer import remove_replaced, write_files
 from orchestra_agent.volumes.contents import (
     File,
@@ -25,7 +24,13 @@ from orchestra_agent.volumes.contents import (
     no_tokens,
 )
 from orchestra_agent.volumes.directory import PodDirectory
-from orchestra_agent.volumes.empty_dir import MEMORY, memory_limit, provide_empty_dir
+from orchestra_agent.volumes.empty_dir import (
+    MEMORY,
+    fs_group,
+    is_like_kubelet,
+    memory_limit,
+    provide_empty_dir,
+)
 from orchestra_agent.volumes.failures import VolumeFailure, in_words
 from orchestra_agent.volumes.host_path import provide_host_path
 from orchestra_agent.volumes.mounts import is_persistent, volume_root
@@ -76,10 +81,7 @@ class PodVolumes:
         self._node = node
         self._configs = configs
         self._spawner_root = spawner_root
-        # Whether volumes get the kubelet's modes and sizes. Other pods keep those of earlier versions.
-        self._is_like_kubelet = bool(spawner_root) and any(
-            container.image for container in (*pod.spec.initContainers, *pod.spec.containers)
-        )
+        self._is_like_kubelet = is_like_kubelet(pod, spawner_root)
         self._changed = asyncio.Event()
         self._writing = asyncio.Lock()
         self._filled = False
@@ -108,7 +110,7 @@ class PodVolumes:
         try:
             for volume in filter(is_persistent, self.pod.spec.volumes):
                 with _named(volume):
-                    await asyncio.to_thread(self._persistent.provide, volume, self._group())
+                    await asyncio.to_thread(self._persistent.provide, volume, fs_group(self.pod))
         finally:
             self._persistent.report()
 
@@ -135,9 +137,7 @@ class PodVolumes:
         for volume in self.pod.spec.volumes:
             source = volume.volumeSource
             if source.HasField("emptyDir") and source.emptyDir.medium == MEMORY:
-                # A tmpfs without a size holds half of the node's memory, and the kubelet's holds all.
-                most = self._node.memory_bytes if self._is_like_kubelet else 0
-                size = memory_limit(source.emptyDir, self.pod) or most
+                size = memory_limit(source.emptyDir, self.pod, self._node if self._is_like_kubelet else None)
                 found.append((str(self._directory.volume(volume.name)), size))
         if self._spawner_root and self._has_secrets():
             found.append((str(self._directory.secrets), 0))
@@ -220,7 +220,9 @@ class PodVolumes:
             with _named(volume):
                 if source.HasField("emptyDir"):
                     is_sticky = self._is_like_kubelet and source.emptyDir.medium == MEMORY
-                    provide_empty_dir(source.emptyDir, self._root(volume), self._group(), is_sticky=is_sticky)
+                    provide_empty_dir(
+                        source.emptyDir, self._root(volume), fs_group(self.pod), is_sticky=is_sticky
+                    )
                 elif has_contents(source):
                     if self._is_like_kubelet:
                         self._open_like_empty_dir(volume)
@@ -231,19 +233,13 @@ class PodVolumes:
         root, is_sticky = self._root(volume), not volume.volumeSource.HasField("configMap")
         # No other user of the node may reach a directory that everybody can write to.
         root.parent.chmod(_OWNER_ONLY)
-        provide_empty_dir(core.EmptyDirVolumeSource(), root, self._group(), is_sticky=is_sticky)
+        provide_empty_dir(core.EmptyDirVolumeSource(), root, fs_group(self.pod), is_sticky=is_sticky)
 
     def _sources(self) -> Sources:
         return Sources(self.pod, self._node, self._configs.lookup(self.pod.metadata.namespace), self._tokens)
 
-    def _group(self) -> int:
-        """The pod's fsGroup, -1 for none. Changing a file's group takes root."""
-        context = self.pod.spec.securityContext
-        can_give = not ids.machine_user() or context.fsGroup < ids.own.count
-        return context.fsGroup if context.HasField("fsGroup") and can_give else -1
-
     def _write(self, volume: core.Volume) -> bool:
-        files, group = contents_of(volume.volumeSource, self._sources()), self._group()
+        files, group = contents_of(volume.volumeSource, self._sources()), fs_group(self.pod)
         if is_secret(volume.volumeSource) and not self._spawner_root:
             kept = _GROUP_TOO if group >= 0 else _OWNER_ONLY
             files = {path: File(file.data, file.mode & kept, file.user) for path, file in files.items()}

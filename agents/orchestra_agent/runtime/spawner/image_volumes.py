@@ -14,6 +14,7 @@ import stat
 from collections.abc import Mapping, Sequence
 
 from orchestra_agent.runtime.spawner import syscalls
+from orchestra_agent.runtime.spawner.overlay import remove_upper
 from orchestra_agent.runtime.spawner.volume_sources import VolumeMount
 
 TYPE_CHECKING = False
@@ -36,6 +37,8 @@ def make(request: Mapping[str, Any], upper: str, others: Sequence[VolumeMount]) 
         mount.flags = syscalls.MS_NODEV if request.get("no_devices_in_volumes") else 0
         if mount.target not in taken:
             taken.add(mount.target)
+            # A start that failed may have left it.
+            remove_upper(folder)
             os.makedirs(folder, 0o755)
             made.append(mount)
     return made

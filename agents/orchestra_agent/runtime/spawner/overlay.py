@@ -45,8 +45,9 @@ def make_upper(directory: str) -> None:
 
 def remove_upper(directory: str) -> None:
     """Removes a writable layer in which no program has run."""
-    for folder, _, files in os.walk(directory, topdown=False):
-        for name in files:
+    for folder, folders, files in os.walk(directory, topdown=False):
+        # Of the folders only links to folders are left.
+        for name in (*files, *(name for name in folders if os.path.islink(f"{folder}/{name}"))):
             os.unlink(f"{folder}/{name}")
         os.rmdir(folder)
 

@@ -229,10 +229,13 @@ def _cover_private(node: NodeRootfs, at: str) -> None:
 def _stage_host_mounts(node: NodeRootfs) -> None:
     """Binds the host's other file systems read-only, without the directories that are to be hidden."""
     for path, staged in _host_mounts(node):
-        if os.path.isdir(path):
-            os.makedirs(staged, exist_ok=True)
-        else:
+        try:
+            # Not stat(2): that fails for a FUSE mount whose program has ended.
+            os.close(os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC))
+        except NotADirectoryError:
             os.close(os.open(staged, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600))
+        else:
+            os.makedirs(staged, exist_ok=True)
         mount(path, staged, "", MS_BIND | MS_REC)
         syscalls.mount_read_only(staged)
         for hidden in node.hidden:

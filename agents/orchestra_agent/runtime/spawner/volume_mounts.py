@@ -24,6 +24,9 @@ _IN_PROC = (
     "cpuinfo", "diskstats", "loadavg", "meminfo", "slabinfo", "stat", "swaps", "uptime",
     "sys/crypto/fips_enabled", "sys/kernel/ns_last_pid",
 )  # fmt: skip
+# Kinds of volumes.
+_WRITTEN_BY_AGENT = ("files", "secrets", "token")
+_IN_MEMORY = ("memory", "secrets", "token")
 
 
 class _Mounted:
@@ -39,7 +42,7 @@ class _Mounted:
     def takes_mount_points(self) -> bool:
         """Whether mount points are made in it although it is read-only. runc does that in /dev."""
         mount = self.mount
-        is_written_by_agent = mount.kind in ("files", "token") and mount.source == mount.volume
+        is_written_by_agent = mount.kind in _WRITTEN_BY_AGENT and mount.source == mount.volume
         return mount.read_only and (
             is_written_by_agent
             or mount.kind in ("disk", "memory")
@@ -80,10 +83,11 @@ def _set_options(mounted: _Mounted) -> None:
     else:
         propagation = syscalls.MS_SLAVE if mount.follows_host else syscalls.MS_PRIVATE
     syscalls.mount("", opened, "", propagation | MS_REC)
-    if mount.in_image and mount.kind == "memory":
-        syscalls.change_mount(opened, clear=MS_NOSUID | MS_NODEV)
-    if mount.read_only and not mount.is_recursive:
-        syscalls.change_mount(opened, add=MS_RDONLY)
+    # The kubelet's tmpfs has neither flag.
+    clear = MS_NOSUID | MS_NODEV if mount.in_image and mount.kind in _IN_MEMORY else 0
+    add = MS_RDONLY if mount.read_only and not mount.is_recursive else 0
+    if add or clear:
+        syscalls.change_mount(opened, add=add, clear=clear)
     if flags := mount.flags | (MS_RDONLY if mount.read_only and mount.is_recursive else 0):
         syscalls.restrict_mounts(opened, mounted.path, flags)
 
@@ -138,7 +142,7 @@ def _in_place_of_key(mount: VolumeMount, is_directory: bool, done: Sequence[_Mou
     The link leads to a directory that the next update removes, and with it every mount there.
     """
     above = next((each for each in reversed(done) if mount.target.startswith(f"{each.mount.target}/")), None)
-    if above is None or above.mount.kind != "files" or not above.takes_mount_points:
+    if above is None or above.mount.kind not in _WRITTEN_BY_AGENT or not above.takes_mount_points:
         return ""
     name, _, rest = mount.target.removeprefix(f"{above.mount.target}/").partition("/")
     link = f"{above.opened}/{name}"

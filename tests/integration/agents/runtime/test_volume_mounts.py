@@ -3,6 +3,7 @@
 import contextlib
 import os
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -228,6 +229,23 @@ async def test_the_end_of_a_pod_unmounts_nothing_of_the_node(
     assert not (tmp_path / "p").exists()
     assert (host / "disk/data").exists()
     assert "p/empty" not in mounts_of(isolated.runtime.spawner_pid)
+
+
+async def test_containers_start_beside_a_fuse_mount_whose_program_has_ended(
+    tmp_path: Path, mounted: contextlib.ExitStack
+) -> None:
+    place = mounted.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp"))
+    fd = os.open("/dev/fuse", os.O_RDWR)
+    syscalls.mount("driver", place, "fuse", 0, f"fd={fd},rootmode=40000,user_id=0,group_id=0")
+    mounted.callback(syscalls.unmount, place)
+    os.close(fd)
+    machine = Machine(await LocalRuntime.open(tmp_path, "namespaces"), tmp_path)
+    try:
+        await machine.pod("p")
+        await machine.start("p", ["true"])
+        assert (await machine.exit()).code == 0
+    finally:
+        await machine.close()
 
 
 def test_only_a_shared_mount_passes_mounts_on(tmp_path: Path, mounted: contextlib.ExitStack) -> None:

@@ -139,3 +139,26 @@ def test_sub_path_expr_needs_existing_variables(place: PodDirectory) -> None:
         mounts_of(found, found.spec.containers[0], place, {})
     with pytest.raises(VolumeFailure, match="leads out"):
         mounts_of(found, found.spec.containers[0], place, {"NAME": "/etc"})
+
+
+@pytest.mark.parametrize(
+    ("mode", "in_image", "is_recursive"),
+    [("", True, False), ("Disabled", True, False), ("IfPossible", True, True), ("Disabled", False, True)],
+)
+def test_only_an_image_has_to_ask_for_recursive_read_only(
+    place: PodDirectory, mode: str, in_image: bool, is_recursive: bool
+) -> None:
+    found = pod()
+    found.spec.containers[0].volumeMounts[0].recursiveReadOnly = mode
+    (mount,) = mounts_of(found, found.spec.containers[0], place, {}, in_image=in_image)
+    assert mount.is_recursive == is_recursive
+
+
+@pytest.mark.parametrize(
+    ("option", "why"), [("sync", "use nodev, noexec or nosuid"), ("noexec", "no namespaces")]
+)
+def test_a_mount_option_that_cannot_act_is_refused(place: PodDirectory, option: str, why: str) -> None:
+    found = pod()
+    found.spec.containers[0].volumeMounts[0].bindMountOptions.append(option)
+    with pytest.raises(VolumeFailure, match=why):
+        mounts_of(found, found.spec.containers[0], place, {})
