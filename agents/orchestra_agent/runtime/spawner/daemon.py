@@ -56,7 +56,7 @@ class Spawner(state.Serializable):
         self._poller = Poller()
         self._agent = AgentLink(self._poller, self._answer, self._agent_left)
         self._standby = Standby()
-        self._stale_mounts = StaleMounts(self._poller, self._node_mounts_changed)
+        self._stale_mounts = StaleMounts(self._poller)
         self._supervisor = Supervisor(
             self._poller, self._agent, forker, self._standby.expect_start, self._container_ended
         )
@@ -165,10 +165,6 @@ class Spawner(state.Serializable):
         self._supervisor.hang_up_all()
         if not self._supervisor.is_stopping and not self._supervisor.all_ended:
             self._death_notice.schedule()
-
-    def _node_mounts_changed(self) -> None:
-        # They have copies of the node's mounts too.
-        self._forker.preforked.end()
 
     def _container_ended(self, pod: str) -> None:
         """Closes the pod's sandbox if that was asked for and no other container is left."""
@@ -339,7 +335,7 @@ class Spawner(state.Serializable):
         node, groups = self._forker.node_rootfs, self._forker.cgroups
         processes = self._supervisor.processes.values()
         if node is not None and request.get("agent"):
-            self._stale_mounts.follow(request["agent"], node.data)
+            self._stale_mounts.follow(request["agent"], node, self._forker.preforked)
         why_no_users = "this node's agent has no namespaces"
         if node is not None and request.get("try_users"):
             why_no_users = why_unavailable(node.directory, node.data)

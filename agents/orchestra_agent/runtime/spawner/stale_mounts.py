@@ -10,29 +10,35 @@ import contextlib
 import os
 import select
 import sys
-from collections.abc import Callable
 
 from orchestra_agent.runtime.spawner import own_program, syscalls
+from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.poller import Poller
+from orchestra_agent.runtime.spawner.prefork import PreforkedProcesses
 
 
 class StaleMounts:
-    """Watches the mounts of the agent. changed: is called after each change."""
+    """Watches the mounts of the agent."""
 
-    def __init__(self, poller: Poller, changed: Callable[[], None]) -> None:
+    def __init__(self, poller: Poller) -> None:
         self._poller = poller
-        self._changed = changed
-        self._data = ""
         # The agent's mountinfo, -1 if there is none. It still works when that agent has ended.
         self._mountinfo = -1
 
-    def follow(self, agent: str, data: str) -> None:
-        """Begins to watch. agent: its directory in /proc. data: its data directory. Raises: OSError."""
+    def follow(self, agent: str, node: NodeRootfs, preforked: PreforkedProcesses) -> None:
+        """Begins to watch. agent: its directory in /proc. Raises: OSError."""
+
+        def changed() -> None:
+            shown, has_detached = node.host_mounts, self._detach_stale(node.data)
+            node.read_mounts()
+            # These processes have copies too. They stay otherwise, because runc mounts a file at each start.
+            if has_detached or shown != node.host_mounts:
+                preforked.end()
+
         self.close()
-        self._data = data
         self._mountinfo = os.open(f"{agent}/mountinfo", os.O_RDONLY | os.O_CLOEXEC)
-        self._poller.watch(self._mountinfo, self._node_changed, select.EPOLLPRI)
-        self._detach_stale()
+        self._poller.watch(self._mountinfo, changed, select.EPOLLPRI)
+        changed()
 
     def close(self) -> None:
         """Stops watching."""
@@ -41,15 +47,12 @@ class StaleMounts:
             os.close(self._mountinfo)
             self._mountinfo = -1
 
-    def _node_changed(self) -> None:
-        self._changed()
-        self._detach_stale()
-
-    def _detach_stale(self) -> None:
+    def _detach_stale(self, data: str) -> bool:
+        """Returns whether there was any."""
         before = syscalls.mount_table()
         of_node = {each[1:] for each in syscalls.mount_table(self._mountinfo)}
-        own = (f"{self._data}/spawner/", f"{self._data}/pods/", "/proc/", "/sys/")
-        needed = [f"{path}/" for path in (self._data, own_program.path(), sys.prefix, __file__, "/dev")]
+        own = (f"{data}/spawner/", f"{data}/pods/", "/proc/", "/sys/")
+        needed = [f"{path}/" for path in (data, own_program.path(), sys.prefix, __file__, "/dev")]
         stale = [
             (number, point)
             for number, device, root, point in before
@@ -64,3 +67,4 @@ class StaleMounts:
                 # It is gone if it was below another one.
                 with contextlib.suppress(OSError):
                     syscalls.unmount(point)
+        return bool(stale)

@@ -176,6 +176,18 @@ async def test_disks_come_and_go_after_the_spawners_start(
             await machine.close()
 
 
+async def test_a_passing_mount_of_the_node_leaves_the_preforked_process(
+    isolated: Machine, tmp_path: Path
+) -> None:
+    await isolated.pod("p")
+    preforked = await isolated.preforked()
+    with contextlib.ExitStack() as passing:
+        disk(tmp_path / "passing", passing)
+        await isolated.runtime.stats()
+    await isolated.runtime.stats()
+    assert await isolated.preforked() == preforked
+
+
 async def test_a_host_path_may_have_the_file_of_a_mount_namespace(
     isolated: Machine, image: Root, tmp_path: Path, mounted: contextlib.ExitStack
 ) -> None:
