@@ -1,8 +1,7 @@
 """Mounts volumes in a container's root, between fork and exec, in its own mount namespace.
 
-The order is containerd's: by the number of names in the path, so that a volume may be inside another one. A
-missing mount point is made in the container's writable layer, or in the volume above it. Where the node's own
-files are read-only, a small tmpfs covers the directory, which shows each of its entries (by bind mounts;
+A missing mount point is made in the container's writable layer, or in the volume above it. Where the node's
+own files are read-only, a small tmpfs covers the directory, which shows each of its entries (by bind mounts;
 symlinks are copied) and has room for mount points.
 """
 
@@ -65,7 +64,7 @@ def mount_all(sources: Sequence[tuple[int, VolumeMount]]) -> None:
     ]
     wanted = [pair for pair in wanted if pair[0] >= 0]
     done: list[_Mounted] = []
-    for fd, mount in sorted(wanted, key=lambda pair: pair[1].target.count("/")):
+    for fd, mount in wanted:
         if path := _place_for(mount, stat.S_ISDIR(os.fstat(fd).st_mode), done):
             folder, name = os.path.split(path)
             with _opened(folder) as above:

@@ -10,6 +10,7 @@ Source: mount_namespaces(7), "Shared subtrees".
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -79,12 +80,17 @@ def requested(request: Mapping[str, Any]) -> list[VolumeMount]:
 
 
 def open_sources(mounts: Sequence[VolumeMount]) -> list[tuple[int, VolumeMount]]:
-    """Copies each source, before the root changes: then its path would lead elsewhere. Raises: OSError."""
-    fds: dict[VolumeMount, int] = {}
-    for process in {mount.seen_by for mount in mounts}:
+    """Copies each source, before the root changes: then its path would lead elsewhere. Raises: OSError.
+
+    The order is containerd's, by the number of names in the target, so that a volume may be inside another.
+    /proc/mounts lists mounts in the order in which they were copied.
+    """
+    found = []
+    in_order = sorted(mounts, key=lambda mount: mount.target.count("/"))
+    for process, some in itertools.groupby(in_order, lambda mount: mount.seen_by):
         with _mounts_of(process) if process else contextlib.nullcontext():
-            fds |= {mount: _open_current(mount) for mount in mounts if mount.seen_by == process}
-    return [(fds[mount], mount) for mount in mounts]
+            found += [(_open_current(mount), mount) for mount in some]
+    return found
 
 
 @contextlib.contextmanager

@@ -92,6 +92,7 @@ async def test_volumes_are_mounted_from_the_outside_in(
     assert await sh(isolated, f"cat {TOKEN}/token /etc/hosts") == ["token", "of-the-pod"]
     assert await sh(isolated, "touch /a/b/file /a/file 2>/dev/null; ls /a /up 2>/dev/null") == ["/a:", "b"]
     assert (tmp_path / "inner/file").exists()
+    assert await sh(isolated, "cut -d' ' -f2 /proc/mounts | grep ^/a") == ["/a", "/a/b"]
     assert "noexec" in (await sh(isolated, "grep ' /etc ' /proc/mounts"))[3]
 
 
