@@ -53,12 +53,15 @@ def _reset_signals() -> None:
     _signal.pthread_sigmask(_signal.SIG_SETMASK, ())
 
 
-def _use_own_null() -> None:
-    """Replaces the node's /dev/null as stdin: through /proc/self/fd, root could change its mode."""
+def _use_own_null(*, as_pipe: bool) -> None:
+    """Replaces the node's /dev/null as stdin: through /proc/self/fd, root could change its mode.
+
+    as_pipe: stdin becomes an empty pipe, as containerd's commands have.
+    """
     try:
         fd = os.open("/dev/null", os.O_PATH | os.O_NOFOLLOW)
         # The container may have replaced it by anything.
-        is_null = os.fstat(fd).st_rdev == os.fstat(0).st_rdev
+        is_null = not as_pipe and os.fstat(fd).st_rdev == os.fstat(0).st_rdev
         os.close(fd)
         fd = os.open("/dev/null", os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK) if is_null else -1
     except OSError:
@@ -160,8 +163,9 @@ def run(
             streams.use_own_terminal()
         # Through /proc/self/fd, an image's working directory or program could lead to the host's files.
         close_others(status, *(users.descriptors(request) if users else ()))
+        of_image = bool((request.get("security") or {}).get("of_image"))
         if pod is not None and stdio[0] < 0:
-            _use_own_null()
+            _use_own_null(as_pipe=of_image and enter >= 0)
         stage = "user"
         privilege.use_image_user(request.get("security") or {})
         if users is not None:
@@ -192,7 +196,7 @@ def run(
         argv: list[str] = request["argv"]
         environment: dict[str, str] = request["env"]
         # runc also replaces an empty one.
-        if "HOME" not in environment or (not environment["HOME"] and request.get("base") == "image"):
+        if "HOME" not in environment or (of_image and not environment["HOME"]):
             environment["HOME"] = privilege.home_of(os.geteuid())
         exec_program(argv, environment)
     except BaseException as error:  # noqa: BLE001 - the spawner reports every failure to the agent

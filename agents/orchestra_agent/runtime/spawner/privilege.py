@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from typing import Any
 
 _CAPABILITIES_MAX = 64
-# Compiled default filters by capabilities; nearly all containers have the same.
-_filters: dict[int, bytes] = {}
+# Compiled default filters by (capabilities, whether for an image); nearly all containers have the same.
+_filters: dict[tuple[int, bool], bytes] = {}
 _FILTERS_MAX = 64
 _FILE_BYTES_MAX = 16 << 20
 
@@ -72,12 +72,12 @@ def profile_of(security: Mapping[str, Any] | None, data: str) -> bytes:
     if not security or not wanted:
         return b""
     if wanted == "default":
-        capabilities = security["capabilities"]
-        if capabilities not in _filters:
+        kind = (security["capabilities"], bool(security.get("of_image")))
+        if kind not in _filters:
             if len(_filters) == _FILTERS_MAX:
                 _filters.clear()
-            _filters[capabilities] = seccomp.default_filter(os.uname().machine, capabilities)
-        return _filters[capabilities]
+            _filters[kind] = seccomp.default_filter(os.uname().machine, *kind)
+        return _filters[kind]
     # Imported when it is needed, to keep the spawner small. After an upgrade of the package a running spawner
     # imports the new file: `compiled` has to stay there, as it is.
     from orchestra_agent.runtime.spawner.seccomp_profiles import compiled

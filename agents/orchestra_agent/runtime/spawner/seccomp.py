@@ -58,6 +58,28 @@ _REFUSED: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
     # syslog
     (34, {"x86_64": (103,), "i386": (103,), "aarch64": (116,), "arm": (103,)}),
 )  # fmt: skip
+# An image has all of containerd's profile, which refuses these too.
+_REFUSED_TO_IMAGES: tuple[tuple[int, dict[str, tuple[int, ...]]], ...] = (
+    # pivot_root swapon swapoff kexec_load kexec_file_load migrate_pages move_pages, and unimplemented calls
+    (-1, {
+        "x86_64": (155, 167, 168, 174, 177, 178, 181, 182, 183, 184, 185, 236, 246, 256, 279, 320),
+        "i386": (87, 115, 217, 283, 294, 317), "aarch64": (41, 104, 224, 225, 238, 239, 294),
+        "arm": (87, 115, 218, 344, 347, 400, 401),
+    }),
+    # chroot
+    (18, {"x86_64": (161,), "i386": (61,), "aarch64": (51,), "arm": (61,)}),
+    # kcmp pidfd_getfd process_madvise
+    (19, {
+        "x86_64": (312, 438, 440), "i386": (349, 438, 440), "aarch64": (272, 438, 440),
+        "arm": (378, 438, 440),
+    }),
+    # mbind get_mempolicy set_mempolicy set_mempolicy_home_node
+    (23, {
+        "x86_64": (237, 238, 239, 450), "i386": (274, 275, 276, 450), "aarch64": (235, 236, 237, 450),
+        "arm": (319, 320, 321, 450),
+    }),
+)  # fmt: skip
+_PERSONALITY = {"x86_64": 135, "i386": 136, "aarch64": 92, "arm": 136}
 # (AUDIT_ARCH_*, the numbers of clone and socket). clone3 is 435 everywhere.
 _ARCHITECTURES = {
     "x86_64": (0xC000003E, 56, 41),
@@ -70,11 +92,13 @@ _FAMILIES = {
     "x86_64": ("x86_64", "i386"), "i686": ("i386",), "aarch64": ("aarch64", "arm"),
     "armv8l": ("aarch64", "arm"), "armv7l": ("arm",), "armv6l": ("arm",),
 }  # fmt: skip
-# Calls that a second capability allows too: bpf by BPF, perf_event_open by PERFMON, syslog by SYS_ADMIN.
+# Calls that a further capability allows: bpf by BPF, perf_event_open by PERFMON, syslog and lookup_dcookie by
+# SYS_ADMIN.
 _ALSO_ALLOWED = (
     (39, {"x86_64": 321, "i386": 357, "aarch64": 280, "arm": 386}),
     (38, {"x86_64": 298, "i386": 336, "aarch64": 241, "arm": 364}),
     (_SYS_ADMIN, {"x86_64": 103, "i386": 103, "aarch64": 116, "arm": 103}),
+    (_SYS_ADMIN, {"x86_64": 212, "i386": 253, "aarch64": 18, "arm": 249}),
 )
 _CLONE3 = 435
 _X32 = 0x40000000
@@ -96,21 +120,33 @@ _NO_SUCH_CALL = _step(_RETURN, 0x00050000 | _ENOSYS)
 _NO_NAMESPACES = _step(_LOAD, _FIRST) + _step(_ANY_BIT, _NEW_NAMESPACES, 0, 1) + _REFUSED_CALL + _ALLOWED
 # No network namespace confines these sockets, which lead to a virtual machine's host and to the node.
 _AF_VSOCK = 40
-_NO_VSOCK = _step(_LOAD, _FIRST) + _step(_EQUAL, _AF_VSOCK, 0, 1) + _REFUSED_CALL + _ALLOWED
+# These sockets lead to the kernel's ciphers.
+_AF_ALG = 38
+# Linux and 32-bit Linux, each also with UNAME26, and the query. Source: personality(2).
+_PERSONALITIES = (0, 0x8, 0x20000, 0x20008, 0xFFFFFFFF)
 
 
-def _rules(architecture: str, capabilities: int) -> bytes:
+def _by_first(values: tuple[int, ...], answer: bytes, otherwise: bytes) -> bytes:
+    """The instructions that give `answer` to a call whose first argument is one of the values."""
+    tests = (_step(_EQUAL, value, len(values) - index) for index, value in enumerate(values))
+    return _step(_LOAD, _FIRST) + b"".join(tests) + otherwise + answer
+
+
+def _rules(architecture: str, capabilities: int, of_image: bool) -> bytes:
     """The instructions for one architecture: each has its own numbers."""
     answers = {
         number: _REFUSED_CALL
-        for capability, found in _REFUSED
+        for capability, found in (*_REFUSED, *(_REFUSED_TO_IMAGES if of_image else ()))
         if capability < 0 or not capabilities >> capability & 1
         for number in found[architecture]
     }
     for capability, numbers in _ALSO_ALLOWED:
         if capabilities >> capability & 1:
             answers.pop(numbers[architecture], None)
-    answers[_ARCHITECTURES[architecture][2]] = _NO_VSOCK
+    families = (_AF_VSOCK, _AF_ALG) if of_image else (_AF_VSOCK,)
+    answers[_ARCHITECTURES[architecture][2]] = _by_first(families, _REFUSED_CALL, _ALLOWED)
+    if of_image:
+        answers[_PERSONALITY[architecture]] = _by_first(_PERSONALITIES, _ALLOWED, _REFUSED_CALL)
     if not capabilities >> _SYS_ADMIN & 1:
         answers[_ARCHITECTURES[architecture][1]] = _NO_NAMESPACES
         # clone3 passes its flags in memory, which a filter cannot read. On ENOSYS the C library uses clone.
@@ -139,16 +175,16 @@ def _search(ranges: list[tuple[int, bytes]]) -> bytes:
     return _step(_AT_LEAST, ranges[middle][0], len(below) // 8, 0) + below + _search(ranges[middle:])
 
 
-def default_filter(machine: str, capabilities: int) -> bytes:
+def default_filter(machine: str, capabilities: int, of_image: bool = False) -> bytes:
     """The filter for a container with these capabilities (a bit for each); empty for an unknown machine.
 
-    machine: as uname(2) names it.
+    machine: as uname(2) names it. of_image: whether the container's root is an image's.
     """
     if machine not in _FAMILIES:
         return b""
     program = _step(_LOAD, _ARCHITECTURE)
     for architecture in _FAMILIES[machine]:
-        rules = _rules(architecture, capabilities)
+        rules = _rules(architecture, capabilities, of_image)
         number, *_ = _ARCHITECTURES[architecture]
         program += _step(_EQUAL, number, 1, 0) + _step(_JUMP, len(rules) // 8) + rules
     return program + _REFUSED_CALL

@@ -118,6 +118,9 @@ def for_command(request: dict[str, Any], root: str) -> Stdio:
         return _one_pipe()
     if asked["tty"]:
         request["env"] = {"TERM": "xterm", **request["env"]}
+        if (request["security"] or {}).get("of_image"):
+            # containerd sets it over the container's own, which is often "dumb".
+            request["env"]["TERM"] = "xterm"
         return _terminal(asked["rows"], asked["columns"], root)
     return _pipes(stdin=asked["stdin"], large=True)
 

@@ -79,6 +79,29 @@ def test_a_capability_allows_its_calls() -> None:
     assert answer(program, X86_64, add_key) == REFUSED
 
 
+@pytest.mark.parametrize(
+    ("machine", "architecture", "chroot", "pivot_root", "personality", "socket"),
+    [
+        ("x86_64", X86_64, 161, 155, 135, 41),
+        ("x86_64", I386, 61, 217, 136, 359),
+        ("aarch64", AARCH64, 51, 41, 92, 198),
+        ("aarch64", ARM, 61, 218, 136, 281),
+    ],
+)
+def test_an_image_is_refused_what_containerd_refuses(
+    machine: str, architecture: int, chroot: int, pivot_root: int, personality: int, socket: int
+) -> None:
+    fixed_addresses, ciphers, inet, linux32, question = 0x40000, 38, 2, 8, 0xFFFFFFFF
+    calls = [(chroot, 0), (pivot_root, 0), (personality, fixed_addresses), (socket, ciphers)]
+    admin = capability_mask(["SYS_ADMIN"])
+    image, other = default_filter(machine, admin, of_image=True), default_filter(machine, admin)
+    assert [answer(image, architecture, *call) for call in calls] == [REFUSED] * 4
+    assert [answer(other, architecture, *call) for call in calls] == [ALLOWED] * 4
+    usual = default_filter(machine, DEFAULT_CAPABILITIES, of_image=True)
+    calls = [(chroot, 0), (personality, 0), (personality, linux32), (personality, question), (socket, inet)]
+    assert [answer(usual, architecture, *call) for call in calls] == [ALLOWED] * 5
+
+
 def test_calls_of_x32_and_of_another_architecture_are_refused() -> None:
     program = default_filter("x86_64", DEFAULT_CAPABILITIES)
     x32 = 0x40000000
@@ -93,5 +116,6 @@ def test_an_unknown_machine_has_no_filter() -> None:
 def test_every_jump_is_within_the_bpf_limit() -> None:
     # The kernel checks everything else when a filter is installed.
     for machine in ("x86_64", "aarch64", "armv7l", "i686"):
-        assert len(default_filter(machine, 0)) % 8 == 0
-        assert len(default_filter(machine, 0)) // 8 < 4096
+        for of_image in (False, True):
+            assert len(default_filter(machine, 0, of_image)) % 8 == 0
+            assert len(default_filter(machine, 0, of_image)) // 8 < 4096
