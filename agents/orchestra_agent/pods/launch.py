@@ -130,7 +130,10 @@ def container_spec(
     run = int(name.rpartition("/")[2])
     message_path, message_mounts = make_message_file(container, context.directory, run, mounted=mounted)
     environment.setdefault(VARIABLE, message_path)
-    if context.account is not None and not (mounted and _covers_account(mounts, in_image)):
+    # Kubernetes mounts the token when a pod is created, so that an ephemeral container has none.
+    late = (each.ephemeralContainerCommon.name for each in pod.spec.ephemeralContainers)
+    is_late = in_image and container.name in late
+    if context.account is not None and not is_late and not (mounted and _covers_account(mounts, in_image)):
         source = str(context.account)
         mounts.append(VolumeMount(source, pod_account.MOUNT_PATH, True, source, kind="token"))
         environment.setdefault(pod_account.VARIABLE, pod_account.MOUNT_PATH if mounted else source)
