@@ -12,6 +12,7 @@ class Poller:
     def __init__(self) -> None:
         self._epoll = select.epoll()
         self._handlers: dict[int, Callable[[], None]] = {}
+        self._edge_triggered: set[int] = set()
 
     def fileno(self) -> int:
         """The epoll's descriptor."""
@@ -26,9 +27,16 @@ class Poller:
         """Whether the handler is also called when there is room to write."""
         self._epoll.modify(fd, select.EPOLLIN | (select.EPOLLOUT if wanted else 0))
 
+    def watch_edges(self, fd: int, wanted: bool) -> None:
+        """Whether the handler is called only at news, and not all the time that the other end is closed."""
+        if wanted != (fd in self._edge_triggered):
+            self._edge_triggered ^= {fd}
+            self._epoll.modify(fd, select.EPOLLIN | (select.EPOLLET if wanted else 0))
+
     def forget(self, fd: int) -> None:
         """Stops watching; has to come before the descriptor is closed. May be repeated."""
         if self._handlers.pop(fd, None) is not None:
+            self._edge_triggered.discard(fd)
             self._epoll.unregister(fd)
 
     def wait(self, seconds: float | None) -> bool:

@@ -142,7 +142,11 @@ class Supervisor(StatePart):
                 self._on_start()
 
     def _read_log(self, capture: Capture) -> None:
-        if not capture.read():
+        is_open = capture.read()
+        if is_open or os.isatty(capture.fd):
+            # A terminal may be opened again: systemd closes /dev/console after each message.
+            self._poller.watch_edges(capture.fd, not is_open)
+        else:
             self._poller.forget(capture.fd)
 
     def _read_output(self, process: Process) -> None:

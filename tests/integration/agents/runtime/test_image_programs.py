@@ -1,5 +1,6 @@
 """The program of an image: it is PID 1, is stopped, has a terminal, a user and capabilities as under runc."""
 
+import asyncio
 import os
 import signal
 import subprocess
@@ -15,7 +16,7 @@ from tests.images import busybox, layer
 from tests.integration.machine import SLEEP, Machine, comm, exists
 from tests.integration.test_spawner_renewal import newer_version
 from tests.needs import needs_root, require
-from tests.waiting import until
+from tests.waiting import DEADLINE_SECONDS, until
 
 pytestmark = needs_root
 
@@ -183,6 +184,17 @@ async def test_the_terminal_is_the_containers_own_and_belongs_to_its_user(machin
     visit = await machine.runtime.exec("p/main/1", ["sh", "-c", ": >/dev/stderr"], CommandStreams(tty=True))
     assert await visit.ended == 0
     os.close(visit.streams[0])
+
+
+async def test_a_terminal_that_all_have_closed_is_logged_when_it_is_opened_again(machine, root):
+    await machine.start("p", ["sh", "-c", "exec sleep 1d <&- >&- 2>&-"], root=root, security=USUAL, tty=True)
+    # The second command writes more than the terminal holds.
+    for script in ("while [ -e /proc/1/fd/2 ]; do sleep .01; done", "seq 30000 >/dev/console"):
+        visit = await machine.runtime.exec("p/main/1", ["sh", "-c", script], CommandStreams())
+        assert await asyncio.wait_for(visit.ended, DEADLINE_SECONDS) == 0
+        for stream in visit.streams:
+            os.close(stream)
+    await machine.until_said("p", "30000")
 
 
 async def test_users_and_groups_are_those_of_the_image(machine, root):
