@@ -17,6 +17,7 @@ import shutil
 import ssl
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -100,7 +101,7 @@ PINNED = {
     # Debian builds its own without the discovery of Kubernetes.
     "prometheus": "prometheus ==2.34.0",
 }
-NAMES = [*DEBIAN, *GO_PROGRAMS, *PINNED, "grpc-js", "conformance-suite"]
+NAMES = [*DEBIAN, *GO_PROGRAMS, *PINNED, "grpc-js", "debian-root", "conformance-suite"]
 _FOR_BENCHMARKS = ("http", "etcd-benchmark", "etcd-3.6", "rest-load")
 _NOT_FOR_TESTS = (*_FOR_BENCHMARKS, "vm", "vm-arm64", "conformance-images", "conformance-suite")
 # The name `tests` stands for these.
@@ -112,6 +113,8 @@ _CONDA = {
     "node": ("nodejs 22.*", "--version", (20,)),
     "etcd": ("etcd 3.4.*", "--version", (3, 4)),
 }
+# A machine that has just started may be looking for its updates.
+_APT = ("apt-get", "-qq", "-o", "DPkg::Lock::Timeout=300", "-o", "Acquire::Retries=5")
 _UNOPTIMIZED = "-N -l -dwarf=false"
 # Services are called as their programs are, except these.
 _SERVICES = {"pg_ctlcluster": "postgresql", "sshd": "ssh"}
@@ -140,8 +143,8 @@ def _say(text: str) -> None:
     print(f"install: {text}", file=sys.stderr, flush=True)
 
 
-def _run(*words: object, **options: object) -> None:
-    """Runs a program, and shows its output only if it fails."""
+def _run(*words: object, **options: object) -> str:
+    """Runs a program and returns its output, which is shown only if it fails."""
     command = [str(word) for word in words]
     done = subprocess.run(
         command,
@@ -154,6 +157,7 @@ def _run(*words: object, **options: object) -> None:
     )
     if done.returncode:
         raise NotInstalled(f"`{' '.join(command)}` failed:\n{done.stdout.rstrip()}")
+    return done.stdout
 
 
 def _missing(groups: Iterable[str]) -> dict[str, str]:
@@ -182,12 +186,10 @@ def _from_debian(groups: list[str]) -> None:
     missing = _missing(groups)
     packages = sorted(set(missing.values()))
     if packages and os.geteuid() == 0 and shutil.which("apt-get") and _is_allowed(packages):
-        # A machine that has just started may be looking for its updates.
-        apt = ("apt-get", "-qq", "-o", "DPkg::Lock::Timeout=300", "-o", "Acquire::Retries=5")
         environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
         with _no_services_started():
-            _run(*apt, "update", env=environment)
-            _run(*apt, "install", "-y", "--no-install-recommends", *packages, env=environment)
+            _run(*_APT, "update", env=environment)
+            _run(*_APT, "install", "-y", "--no-install-recommends", *packages, env=environment)
         if Path("/run/systemd/system").is_dir():
             for program in missing:
                 # Most programs have no service, so a failure is the usual case.
@@ -337,6 +339,40 @@ def _grpc_js() -> None:
     _make("grpc-js", sources, install)
 
 
+def _debian_root() -> None:
+    """Unpacks packages for the images of tests into one folder. The machine gets neither them nor their services."""
+    source, root = _JUDGES / "debian-packages.txt", TOOLS / "debian-root"
+    wanted = re.findall(r"^[a-z]\S*", source.read_text(), re.MULTILINE)
+
+    def unpack() -> None:
+        if not shutil.which("apt-get"):
+            raise NotInstalled(
+                "the images of some tests are made of Debian's packages, and apt-get is missing"
+            )
+        _say(f"unpacking Debian's {', '.join(wanted)} into {root} (once)")
+        if os.geteuid() == 0:
+            _run(*_APT, "update")
+        on_an_empty_machine = ("-o", "Dir::State::status=/dev/null", "-o", "Dir::Cache::pkgcache=")
+        plan = _run(*_APT, *on_an_empty_machine, "--simulate", "install", "--no-install-recommends", *wanted)
+        # Perl and ICU are large, and no program of the images loads them.
+        libraries = re.findall(r"^Inst (z?lib(?!perl|icu)\S+)", plan, re.MULTILINE)
+        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
+            _run(*_APT, "download", *{*wanted, *libraries}, cwd=work)
+            made = Path(work, "root")
+            for name in ("bin", "sbin", "lib", "lib64"):
+                (made / "usr" / name).mkdir(parents=True)
+                (made / name).symlink_to(f"usr/{name}")
+            # No file keeps its set-uid bit.
+            each = (
+                'dpkg-deb --fsys-tarfile "$deb" | tar -xC root --keep-directory-symlink --no-same-permissions'
+            )
+            _run("bash", "-eo", "pipefail", "-c", f"for deb in *.deb; do {each}; done", cwd=work)
+            shutil.rmtree(root, ignore_errors=True)
+            made.rename(root)
+
+    _make(root.name, [source], unpack)
+
+
 def main() -> int:
     """Installs all that it can. The status is 1 if something is missing afterwards."""
     parser = argparse.ArgumentParser("./scripts/install", description=__doc__)
@@ -352,6 +388,7 @@ def main() -> int:
     steps += [partial(_pinned, name) for name in names if name in PINNED]
     steps += [_conformance_suite] * ("conformance-suite" in names)
     steps += [_grpc_js] * ("grpc-js" in names)
+    steps += [_debian_root] * ("debian-root" in names)
     TOOLS.mkdir(parents=True, exist_ok=True)
     status = 0
     with (TOOLS / "lock").open("w") as lock:

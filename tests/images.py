@@ -9,6 +9,7 @@ import json
 import os
 import re
 import shutil
+import struct
 import subprocess
 import tarfile
 import threading
@@ -45,6 +46,22 @@ def layer(entries):
                 data = what.read_bytes() if isinstance(what, Path) else what.encode()
                 info.size, info.mode = len(data), 0o755
             archive.addfile(info, io.BytesIO(data))
+    return made.getvalue()
+
+
+def special_programs(program, *, setuid="", capable=""):
+    """A layer with copies of a program at these paths: one is set-uid root, and one may bind low ports."""
+    # This is cap_net_bind_service=ep. Source: capabilities(7).
+    low_ports = {
+        "SCHILY.xattr.security.capability": struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0).decode()
+    }
+    made = io.BytesIO()
+    with tarfile.open(fileobj=made, mode="w") as archive:
+        for path, mode, headers in ((setuid, 0o4755, {}), (capable, 0o755, low_ports)):
+            if path:
+                info = tarfile.TarInfo(path.lstrip("/"))
+                info.size, info.mode, info.pax_headers = program.stat().st_size, mode, headers
+                archive.addfile(info, io.BytesIO(program.read_bytes()))
     return made.getvalue()
 
 
