@@ -36,7 +36,9 @@ umount -l /sys; mount -t sysfs sysfs /sys; mount -t tmpfs tmpfs /sys/fs/cgroup
 for each in $(cut -d: -f2 /proc/self/cgroup); do
   mount -m -t cgroup -o ${{each/name=/none,name=}} cgroup /sys/fs/cgroup/${{each#name=}}
 done
-for each in /run /var/lib /var/log; do mount -t tmpfs tmpfs $each; done
+for each in /run /var/log; do mount -t tmpfs tmpfs $each; done
+# Its volumes are on the same file system as those of Orchestra's node.
+mkdir lib; mount --bind lib /var/lib
 # The kubelet sets these for the whole kernel, so it gets copies.
 for each in vm/{{overcommit_memory,panic_on_oom}} kernel/{{panic,panic_on_oops,keys/root_max{{keys,bytes}}}}; do
   cat /proc/sys/$each >/run/${{each##*/}}; mount --bind /run/${{each##*/}} /proc/sys/$each
@@ -54,6 +56,9 @@ disabled_plugins = ["io.containerd.internal.v1.opt"]
 sandbox_image = "docker.io/{pause}"
 restrict_oom_score_adj = true
 disable_apparmor = true
+# These are the defaults of containerd 2.
+enable_unprivileged_ports = true
+enable_unprivileged_icmp = true
 cni = {{bin_dir = "/usr/lib/cni", conf_dir = "{folder}/networks"}}
 registry = {{mirrors = {{"docker.io" = {{endpoint = ["http://{registry}"]}}}}}}
 """

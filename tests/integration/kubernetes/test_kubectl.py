@@ -1,7 +1,8 @@
-"""kubectl prints and exits alike against real Kubernetes and against Orchestra.
+"""kubectl prints and exits alike against real Kubernetes and against Orchestra, and containers find the same.
 
 Both clusters run here, each with one node that runs real containers. `kubectl_commands.txt` has the commands.
 Only `kubectl top` has no peer, because the real cluster lacks a metrics-server: it is compared with its known form.
+`containers/` has the probe and the pods that run it. The two comparisons share a file so that they share the clusters.
 """
 
 import asyncio
@@ -16,8 +17,10 @@ import pytest
 import pytest_asyncio
 
 from orchestra_agent.kernel import netns
+from orchestra_agent.runtime.spawner import syscalls
 from tests.images import busybox, layer, registry
 from tests.integration.clusters import cluster_of
+from tests.integration.kubernetes.containers import allowed, surroundings
 from tests.integration.kubernetes.kubectl import Kubectl, Said
 from tests.integration.kubernetes.kubectl_masks import masked
 from tests.integration.kubernetes.real_kubernetes import PAUSE, real_kubernetes, require_kubernetes
@@ -107,6 +110,10 @@ def images(tmp_path_factory):
 async def admins(images, tmp_path_factory):
     """The administrators of real Kubernetes and of Orchestra."""
     folder = tmp_path_factory.mktemp("clusters")
+    # Both nodes have shared mounts, as under systemd. None of them reaches the machine's namespace.
+    syscalls.unshare(syscalls.CLONE_NEWNS)
+    for propagation in (syscalls.MS_SLAVE, syscalls.MS_SHARED):
+        syscalls.mount("", "/", "", propagation | syscalls.MS_REC)
     async with (
         cluster_of(1, keep=False, agent_flags=[f"--registries={images.mirrors}"]) as (cluster, client),
         real_kubernetes(folder / "real", images.address) as real,
@@ -128,6 +135,33 @@ async def found(admins, request):
 async def test_kubectl_prints_and_exits_alike(found, story):
     if found[story]:
         pytest.fail("\n\n".join(found[story]), pytrace=False)
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def probed(images, admins, tmp_path_factory):
+    """What the probe finds to differ, with the runs that show it."""
+    folder = tmp_path_factory.mktemp("probe")
+    surroundings.push_probe(images, folder)
+    (folder / "shared").mkdir()
+    return allowed.differences(
+        *await asyncio.gather(*(surroundings.of(each, folder / "shared") for each in admins))
+    )
+
+
+async def test_containers_differ_only_as_the_manual_says(probed):
+    entries = allowed.entries()
+    unlisted = [
+        f"{found.name}: {found.real!r} under containerd, but {found.ours!r} here, in {', '.join(runs[:3])}"
+        for found, runs in probed.items()
+        if not any(entry.covers(found) for entry in entries)
+    ]
+    if unlisted:
+        pytest.fail("\n".join(sorted(unlisted)), pytrace=False)
+
+
+async def test_each_difference_in_the_manual_still_exists(probed):
+    outdated = [entry.pattern for entry in allowed.entries() if not any(map(entry.covers, probed))]
+    assert not outdated, f"docs/containers.md lists what no longer differs in this way: {', '.join(outdated)}"
 
 
 async def test_top_shows_the_node_and_its_pods(admins):
