@@ -23,6 +23,8 @@ _IN_PROC = (
     "cpuinfo", "diskstats", "loadavg", "meminfo", "slabinfo", "stat", "swaps", "uptime",
     "sys/crypto/fips_enabled", "sys/kernel/ns_last_pid",
 )  # fmt: skip
+# A volume there replaces an image's own mount, which programs would otherwise find in /proc/mounts.
+_REPLACED = ("/dev", "/dev/mqueue", "/dev/pts", "/dev/shm", "/sys", "/sys/fs/cgroup")
 # Kinds of volumes.
 _WRITTEN_BY_AGENT = ("files", "secrets", "token")
 _IN_MEMORY = ("memory", "secrets", "token")
@@ -36,6 +38,10 @@ class _Mounted:
         self.mount = mount
         self.path = path
         self.opened = f"/proc/self/fd/{fd}"
+
+    def has(self, path: str) -> bool:
+        """Whether a path without links is this volume or in it."""
+        return f"{path}/".startswith(f"{self.path}/")
 
     @property
     def takes_mount_points(self) -> bool:
@@ -66,6 +72,10 @@ def mount_all(sources: Sequence[tuple[int, VolumeMount]]) -> None:
     done: list[_Mounted] = []
     for fd, mount in wanted:
         if path := _place_for(mount, stat.S_ISDIR(os.fstat(fd).st_mode), done):
+            if mount.in_image and path in _REPLACED and not any(each.has(path) for each in done):
+                # The node may have no control groups.
+                with contextlib.suppress(OSError):
+                    syscalls.unmount(path)
             folder, name = os.path.split(path)
             with _opened(folder) as above:
                 # A link is not followed here.
@@ -98,7 +108,7 @@ def _place_for(mount: VolumeMount, is_directory: bool, done: Sequence[_Mounted])
     # The container's own symlinks count.
     path = os.path.realpath(mount.target)
     _check_target(path, mount)
-    above = next((each for each in reversed(done) if path.startswith(f"{each.path}/")), None)
+    above = next((each for each in reversed(done) if each.has(os.path.dirname(path))), None)
     if os.path.exists(path):
         if os.path.isdir(path) != is_directory:
             wanted, found = ("directory", "file") if is_directory else ("file", "directory")

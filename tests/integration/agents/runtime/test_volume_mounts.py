@@ -84,6 +84,7 @@ async def test_volumes_are_mounted_from_the_outside_in(
         volume(tmp_path / "token", TOKEN, "token", read_only=True),
         volume(tmp_path / "inner", "a/b", "disk"),
         volume(tmp_path / "outer", "/up/..//a/", "disk", read_only=True),
+        volume(tmp_path / "shm", "/dev/shm", "disk"),
         volume(tmp_path / "run", "/var/run", "node"),
         volume(tmp_path / "etc", "/etc", "disk", options=("noexec",)),
     )
@@ -92,7 +93,11 @@ async def test_volumes_are_mounted_from_the_outside_in(
     assert await sh(isolated, f"cat {TOKEN}/token /etc/hosts") == ["token", "of-the-pod"]
     assert await sh(isolated, "touch /a/b/file /a/file 2>/dev/null; ls /a /up 2>/dev/null") == ["/a:", "b"]
     assert (tmp_path / "inner/file").exists()
-    assert await sh(isolated, "cut -d' ' -f2 /proc/mounts | grep ^/a") == ["/a", "/a/b"]
+    assert await sh(isolated, "cut -d' ' -f2 /proc/mounts | grep -E '^/(a|dev/shm)'") == [
+        "/a",
+        "/a/b",
+        "/dev/shm",
+    ]
     assert "noexec" in (await sh(isolated, "grep ' /etc ' /proc/mounts"))[3]
 
 
