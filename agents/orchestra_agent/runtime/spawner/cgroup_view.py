@@ -57,7 +57,10 @@ class Hierarchies(StatePart):
         self.in_all_hierarchies: set[str] = set()
 
     def find(self, own: Mapping[str, tuple[str, str]], used: Mapping[str, str], name: str) -> None:
-        """own: see cgroupfs.own_groups. used: the node's groups by controller. name: the node's group's."""
+        """Finds the hierarchies of control groups.
+
+        own: see cgroupfs.own_groups. used: the node's groups by controller. name: the node's group's.
+        """
         found: dict[str, _Hierarchy] = {}
         for key, (point, of_agent) in own.items():
             each = found.setdefault(point, _Hierarchy(point, of_agent, f"{of_agent}/{name}", not key))

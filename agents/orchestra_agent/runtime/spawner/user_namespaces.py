@@ -38,7 +38,7 @@ class UserNamespace(Serializable):
 
     @classmethod
     def make(cls, pod: str, record: str) -> Self:
-        """record: see id_ranges.claim. Raises: OSError."""
+        """Makes the user namespace of a pod. record: see id_ranges.claim. Raises: OSError."""
         first, lock = id_ranges.claim(pod, record)
         try:
             return cls(first, _new(first), lock)
