@@ -33,7 +33,7 @@ from orchestra_agent.runtime.contract import ContainerSpec, RuntimeFailure, Runt
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.env_files import env_files
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.mounts import is_persistent
+from orchestra_agent.volumes.mounts import covered_claims, is_persistent
 from orchestra_agent.volumes.removal import remove_tree
 
 log = get_logger("agent.pod")
@@ -166,6 +166,8 @@ class Runs:
         has_users = has_own_users(self.pod.spec) and self._directory.user_ids.exists()
         ignored += ignored_ids(self.pod, self.spec(container), spec, has_users=has_users)
         warnings = [("PortNotTold", about_ports), *(("FieldIgnored", each) for each in ignored)]
+        covered = covered_claims(self.pod, self.spec(container), spec.root.image_volumes)
+        warnings += [("VolumeCovered", each) for each in covered]
         if self.spec(container).image and not spec.root.layers and not self._context.settings.ignores_images:
             warnings.append(("ImageIgnored", f"{self._context.why_no_images}: the node's own program runs"))
         if names := not_enforced(spec.limits, groups.missing_controllers):

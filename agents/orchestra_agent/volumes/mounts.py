@@ -5,7 +5,7 @@ is set in both cases, so that one manifest works everywhere.
 """
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from orchestra.pb import core
@@ -26,6 +26,20 @@ def is_persistent(volume: core.Volume) -> bool:
     """Whether a volume is that of a claim, or an NFS export."""
     source = volume.volumeSource
     return source.HasField("persistentVolumeClaim") or source.HasField("ephemeral") or source.HasField("nfs")
+
+
+def covered_claims(pod: core.Pod, container: core.Container, image_volumes: Sequence[str]) -> Iterator[str]:
+    """A warning for each VOLUME of an image that lies in a claim, whose user expects those files to last."""
+    claims = {volume.name for volume in pod.spec.volumes if is_persistent(volume)}
+    mounts = {Path("/", mount.mountPath): mount for mount in container.volumeMounts}
+    for path in (Path("/", each) for each in image_volumes):
+        nearest = next((each for each in (path, *path.parents) if each in mounts), path)
+        if nearest != path and mounts[nearest].name in claims and not mounts[nearest].readOnly:
+            yield (
+                f'the image\'s VOLUME {path} covers that part of the volume "{mounts[nearest].name}", unless '
+                f"it has files there already. What is written there ends with the container: to keep it, "
+                f"mount the volume at {path}"
+            )
 
 
 def volume_root(volume: core.Volume, directory: PodDirectory) -> Path:

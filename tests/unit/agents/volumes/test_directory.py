@@ -9,7 +9,7 @@ from orchestra.pb import core
 from orchestra_agent.volumes.directory import PodDirectory, remove_others
 from orchestra_agent.volumes.empty_dir import provide_empty_dir
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.mounts import mounts_of
+from orchestra_agent.volumes.mounts import covered_claims, mounts_of
 from orchestra_agent.volumes.subpath import read_subpath
 
 
@@ -162,3 +162,23 @@ def test_a_mount_option_that_cannot_act_is_refused(place: PodDirectory, option: 
     found.spec.containers[0].volumeMounts[0].bindMountOptions.append(option)
     with pytest.raises(VolumeFailure, match=why):
         mounts_of(found, found.spec.containers[0], place, {})
+
+
+@pytest.mark.parametrize(
+    ("mounts", "is_covered"),
+    [
+        ({"/data/": "claim"}, True),
+        ({"/data/db": "claim"}, False),
+        ({"/data": "scratch"}, False),
+        ({"/data": "claim", "/data/db/": "scratch"}, False),
+        ({"/dat": "claim"}, False),
+    ],
+)
+def test_a_volume_of_the_image_in_a_claim_is_warned_of(mounts, is_covered):
+    found = core.Pod()
+    found.spec.volumes.add(name="claim").volumeSource.persistentVolumeClaim.claimName = "c"
+    container = found.spec.containers.add()
+    for path, name in mounts.items():
+        container.volumeMounts.add(name=name, mountPath=path)
+    warnings = list(covered_claims(found, container, ["/data/db/"]))
+    assert [each.endswith("mount the volume at /data/db") for each in warnings] == [True] * is_covered
