@@ -20,6 +20,7 @@ from orchestra.objects.pods.dns import (
 from orchestra.pb import core
 
 _MANAGED = "# Kubernetes-managed hosts file.\n"
+_MANAGED_ON_NODE = "# Kubernetes-managed hosts file (host network).\n"
 _LOCAL = (
     "127.0.0.1\tlocalhost\n"
     "::1\tlocalhost ip6-localhost ip6-loopback\n"
@@ -57,7 +58,9 @@ def pod_files(
     if aliases:
         aliases = f"\n# Entries added by HostAliases.\n{aliases}"
     if pod.spec.hostNetwork:
-        if aliases or any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers)):
+        if any(each.image for each in (*pod.spec.initContainers, *pod.spec.containers)):
+            files["/etc/hosts"] = _MANAGED_ON_NODE + node_hosts + aliases
+        elif aliases:
             files["/etc/hosts"] = node_hosts + aliases
         return files
     name = hostname_of(pod, dns.domain)

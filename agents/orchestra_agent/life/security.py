@@ -5,6 +5,7 @@ A container on the node's own files has stricter ones: the node's set-uid progra
 cannot make devices, and it has a seccomp filter.
 """
 
+import posixpath
 from collections.abc import Iterable
 
 from orchestra.base.errors import OrchestraError
@@ -99,7 +100,12 @@ def security_of(
         image_user=image_user,
         confined=is_confined(pod),
         of_image=of_image,
+        hides_accounts=of_image and any(map(_hides_accounts, container.volumeMounts)),
     )
+
+
+def _hides_accounts(mount: core.VolumeMount) -> bool:
+    return posixpath.normpath(mount.mountPath).lstrip("/") in ("etc", "etc/passwd", "etc/group")
 
 
 def _capabilities(wanted: core.Capabilities, of_image: bool) -> int:

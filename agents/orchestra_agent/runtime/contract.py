@@ -77,6 +77,8 @@ class Security:
     of_image: bool = False
     # The name of an AppArmor profile that the kernel has, "" for none.
     apparmor: str = ""
+    # Whether a volume hides the image's /etc/passwd or /etc/group, which still decide the user and groups.
+    hides_accounts: bool = False
 
 
 @dataclass(frozen=True, slots=True)

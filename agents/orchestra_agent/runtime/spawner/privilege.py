@@ -6,6 +6,7 @@ capabilities(7).
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import stat
@@ -86,11 +87,30 @@ def profile_of(security: Mapping[str, Any] | None, data: str) -> bytes:
 
 
 def use_image_user(security: dict[str, Any]) -> None:
-    """Sets the ids of the image's USER[:GROUP], which may be names. Raises: OSError."""
+    """Sets the ids of the image's USER[:GROUP], which may be names. Raises: OSError.
+
+    Where a volume hides the image's accounts it also sets the groups, because containerd reads the image's.
+    """
+    root = None
+    if security.get("hides_accounts"):
+        # This is the root without the mounts in it. Before Linux 5.2 the volume's files count.
+        with contextlib.suppress(OSError):
+            root = sys.clone_mount("/")
+    try:
+        _use_ids(security, root)
+        if root is not None and security["user"] is not None:
+            security["group"], security["groups"] = _all_groups(security, root)
+            security["named_groups"] = False
+    finally:
+        if root is not None:
+            os.close(root)
+
+
+def _use_ids(security: dict[str, Any], root: int | None) -> None:
     user, _, group = security.get("image_user", "").partition(":")
     for key, name, path in (("user", user, "/etc/passwd"), ("group", group, "/etc/group")):
         if name and security[key] is None:
-            known = (fields[2] for fields in _entries(path) if len(fields) > 2 and fields[0] == name)
+            known = (fields[2] for fields in _entries(path, root) if len(fields) > 2 and fields[0] == name)
             number = name if name.isdecimal() else next(known, "0" if name == "root" else "")
             if not number.isdecimal() or int(number) >= 1 << 31:
                 raise OSError(
@@ -103,16 +123,13 @@ def _become(security: Mapping[str, Any]) -> int:
     """Sets user and groups; the user's id. An agent without root can run containers as its own user only."""
     user, group = security["user"], security["group"]
     asked = user is not None or group is not None
-    groups = [*security["groups"], *_device_groups(security["devices"])]
+    groups, of_devices = security["groups"], _device_groups(security["devices"])
     if os.geteuid() != 0:
         if asked and (user not in (None, os.geteuid()) or group not in (None, os.getegid())):
             raise _not_root(user)
         return os.geteuid()
     if user is not None:
-        primary, named = _groups_of(user, security.get("image_user", "").partition(":")[0])
-        group = primary if group is None else group
-        if security["named_groups"]:
-            groups += named
+        group, groups = _all_groups(security)
     group = os.getegid() if group is None else group
     for fd in (0, 1, 2):
         # Programs open /dev/stderr by name, also after they have given up root themselves.
@@ -120,7 +137,7 @@ def _become(security: Mapping[str, Any]) -> int:
             os.fchmod(fd, 0o666)
     try:
         if not security.get("keeps_groups"):
-            os.setgroups(sorted({group, *groups}))
+            os.setgroups(sorted({group, *groups, *of_devices}))
     except PermissionError:
         # A user namespace with one id has no other groups, and denies setgroups: user_namespaces(7).
         if _read("/proc/self/setgroups") != b"deny\n":
@@ -158,29 +175,38 @@ def home_of(user: int) -> str:
     return next((f[5] for f in _entries("/etc/passwd") if len(f) > 5 and f[2] == str(user) and f[5]), "/")
 
 
-def _groups_of(user: int, wanted_name: str) -> tuple[int, list[int]]:
+def _all_groups(security: Mapping[str, Any], root: int | None = None) -> tuple[int, list[int]]:
+    """(the group of a container that has a user, its further groups). root: see `_read`."""
+    primary, named = _groups_of(security["user"], security.get("image_user", "").partition(":")[0], root)
+    group = primary if security["group"] is None else security["group"]
+    return group, [*security["groups"], *(named if security["named_groups"] else ())]
+
+
+def _groups_of(user: int, wanted_name: str, root: int | None) -> tuple[int, list[int]]:
     """(the user's primary group, 0 for an unknown user; the groups that list the user by name).
 
     wanted_name: which user is meant, if several have this id.
     """
-    found = [fields for fields in _entries("/etc/passwd") if len(fields) > 3 and fields[2] == str(user)]
+    found = [fields for fields in _entries("/etc/passwd", root) if len(fields) > 3 and fields[2] == str(user)]
     if not found:
         return 0, []
     name, _, _, primary, *_ = next((fields for fields in found if fields[0] == wanted_name), found[0])
-    groups = (fields for fields in _entries("/etc/group") if len(fields) > 3 and fields[2].isdecimal())
+    groups = (fields for fields in _entries("/etc/group", root) if len(fields) > 3 and fields[2].isdecimal())
     named = [int(fields[2]) for fields in groups if name in fields[3].split(",")]
     return int(primary) if primary.isdecimal() else 0, named
 
 
-def _entries(path: str) -> list[list[str]]:
-    lines = (line.strip() for line in _read(path).decode(errors="replace").splitlines())
+def _entries(path: str, root: int | None = None) -> list[list[str]]:
+    lines = (line.strip() for line in _read(path, root).decode(errors="replace").splitlines())
     return [line.split(":") for line in lines if not line.startswith("#")]
 
 
-def _read(path: str) -> bytes:
+def _read(path: str, root: int | None = None) -> bytes:
+    """A file's content, empty if there is none. root: an open directory that stands for `/`."""
+    path = path if root is None else path.lstrip("/")
     try:
         # In an image it may be a pipe, or a link to /dev/zero.
-        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as file:
+        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK, dir_fd=root), "rb", buffering=0) as file:
             return file.read(min(os.fstat(file.fileno()).st_size or 4096, _FILE_BYTES_MAX)) or b""
     except OSError:
         return b""

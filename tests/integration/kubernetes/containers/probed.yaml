@@ -17,6 +17,7 @@ plain:
     - {name: bare, image: "probe:bare", exec: [plain]}
     - {name: odd, image: "probe:odd", exec: [plain, tty]}
     - {name: run-as-group, image: "probe:named", securityContext: {runAsGroup: 4343}}
+    - {name: run-as-root, image: "probe:named", securityContext: {runAsUser: 0}}
     - {name: run-as-known, securityContext: {runAsUser: 999}}
     - {name: run-as-unknown, securityContext: {runAsUser: 4242, runAsGroup: 4343}}
     - {name: read-only, image: "probe:named", securityContext: {readOnlyRootFilesystem: true}}
@@ -56,6 +57,9 @@ privileged:
   containers:
     - {name: root, securityContext: {privileged: true}, exec: [plain, tty]}
     - {name: user, image: "probe:named", securityContext: {privileged: true, readOnlyRootFilesystem: true}}
+    - name: restricted-in-vain
+      tty: true
+      securityContext: {privileged: true, capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}
     - {name: beside}
 
 # This pod is of the level `restricted` of Pod Security. The pod `plain` is of the level `baseline`.
@@ -92,6 +96,30 @@ volumes:
   volumes: *volumes
   containers:
     - {name: kinds, volumeMounts: *mounts}
+
+group-of-volumes:
+  securityContext: {fsGroup: 2000}
+  volumes:
+    - {name: parts, emptyDir: {}}
+    - {name: etc, emptyDir: {}}
+    - {name: config, configMap: {name: files, defaultMode: 0400}}
+  containers:
+    - name: parts
+      image: probe:named
+      env: [{name: PART, value: a/b}]
+      volumeMounts:
+        - {name: parts, mountPath: /vol/part, subPathExpr: $(PART)}
+        - {name: config, mountPath: /data/deep/a.txt, subPath: a.txt}
+    - name: over-etc
+      image: probe:named
+      exec: [plain]
+      volumeMounts:
+        - {name: etc, mountPath: /etc}
+        - {name: config, mountPath: /run/secrets/own/}
+    - name: over-the-groups
+      volumeMounts: [{name: config, mountPath: /etc/group, subPath: a.txt}]
+    - name: over-the-token
+      volumeMounts: [{name: config, mountPath: /var/run/secrets/kubernetes.io/serviceaccount}]
 
 mounts:
   volumes:
@@ -183,7 +211,8 @@ host-processes:
 host-network:
   hostNetwork: true
   dnsPolicy: ClusterFirstWithHostNet
-  ofTheNode: [sysctl net/*, file /sys/class/net/eth0, text /etc/hosts]
+  hostAliases: [{ip: 192.0.2.1, hostnames: [one]}]
+  ofTheNode: [sysctl net/*, file /sys/class/net/eth0]
   containers:
     - {name: main}
 
@@ -193,7 +222,6 @@ node:
   hostPID: true
   hostIPC: true
   ofTheNode:
-    [process 1, "* /dev/shm*", "* /dev/mqueue*", sysctl net/*, file /sys/class/net/eth0, text /etc/hosts,
-     text /etc/resolv.conf]
+    [process 1, "* /dev/shm*", "* /dev/mqueue*", sysctl net/*, file /sys/class/net/eth0, text /etc/resolv.conf]
   containers:
     - {name: main, securityContext: {privileged: true}}

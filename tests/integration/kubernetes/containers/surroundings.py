@@ -174,8 +174,8 @@ def facts(printed: dict[str, str]) -> dict[str, Facts]:
     node_name, found = parsed["node/main"].get("sysctl kernel/hostname"), {}
     for run, own in parsed.items():
         pod, container, *_ = run.split("/")
-        # The real node has no hierarchy of version 2 beside those of version 1.
-        left_out = [*rows[pod].get("ofTheNode", ()), "*unified*"]
+        # The real node has no hierarchy of version 2 beside those of version 1. Other tests make loop devices.
+        left_out = [*rows[pod].get("ofTheNode", ()), "*unified*", "file /dev/loop[1-9]*"]
         # The kernel gives the numbers of an ended container's namespaces to others.
         left_out += ["namespace *"] * (container == _INIT)
         is_left_out = re.compile("|".join(map(fnmatch.translate, left_out))).match
