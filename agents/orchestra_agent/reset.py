@@ -12,7 +12,7 @@ from orchestra.objects.volumes import VOLUMES_FOLDER
 from orchestra_agent.main import stop_leftovers
 from orchestra_agent.network import devices
 from orchestra_agent.network.layout import Names
-from orchestra_agent.node.data_dir import locked
+from orchestra_agent.node.data_dir import NETWORK_FILE, locked
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner import process_tags, syscalls
 from orchestra_agent.volumes import node_logs
@@ -34,7 +34,7 @@ _FOLDERS: Final = (
 )
 _FILES: Final = (
     "spawner.sock", "spawner.tag", "spawner.tag.copy", "spawner.log", "spawner.partial", "pause.lock",
-    "agent.lock",
+    "agent.lock", NETWORK_FILE,
 )  # fmt: skip
 
 

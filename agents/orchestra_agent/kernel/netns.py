@@ -12,7 +12,7 @@ from functools import wraps
 from ipaddress import ip_address
 from typing import Final, ParamSpec, TypeVar
 
-from orchestra_agent.kernel.ip import Range
+from orchestra_agent.kernel.ip import Ip, Range
 from orchestra_agent.runtime.spawner import syscalls
 
 # Source: netdevice(7).
@@ -30,6 +30,8 @@ class NodeNamespace:
     namespace: int = -1
     # The addresses that are reached only from that namespace.
     ranges: Sequence[Range] = ()
+    # If it has a tunnel to other machines, the address that slirp4netns turns into the machine's.
+    tunnel_source: Ip | None = None
     # Why an ordinary user's agent has none.
     why_not: str = ""
 

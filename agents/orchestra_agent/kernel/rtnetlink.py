@@ -42,6 +42,7 @@ _RTA_METRICS, _RTAX_LOCK, _RTAX_MTU = 8, 1, 2
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD = 1, 3, 4, 18, 20, 28
 _INFO_KIND, _INFO_DATA, _VETH_PEER = 1, 2, 1
 _VXLAN_ID, _VXLAN_LOCAL, _VXLAN_LEARNING, _VXLAN_PORT, _VXLAN_LOCAL6 = 1, 4, 7, 15, 17
+_VXLAN_PORT_RANGE = 10
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY, _RTA_PREFSRC = 1, 4, 5, 6, 7
 _NDA_DST, _NDA_LLADDR, _NDA_VNI = 1, 2, 7
 _IFA_LOCAL, _IFA_F_NODAD = 2, 2
@@ -147,11 +148,18 @@ class Rtnetlink(Netlink):
         )
         self._add_link(here, "veth", attribute(_VETH_PEER, there + attribute(_IFLA_NET_NS_FD, namespace)))
 
-    def add_vxlan(self, name: str, mac: bytes, vni: int, local: Ip, port: int) -> None:
-        """Makes a VXLAN device that sends only to the machines that `set_neighbour` names."""
+    def add_vxlan(
+        self, name: str, mac: bytes, vni: int, local: Ip, port: int, *, one_flow: bool = False
+    ) -> None:
+        """Makes a VXLAN device that sends only to the machines that `set_neighbour` names.
+
+        With `one_flow` all packets have the same source port.
+        """
         data = attribute(_VXLAN_ID, vni) + attribute(_VXLAN_LEARNING, b"\0")
         data += attribute(_VXLAN_LOCAL if local.version == 4 else _VXLAN_LOCAL6, local.packed)
         data += attribute(_VXLAN_PORT, port.to_bytes(2, "big"))
+        if one_flow:
+            data += attribute(_VXLAN_PORT_RANGE, struct.pack("!HH", port + 1, port + 2))
         self._add_link(_named(name) + attribute(_IFLA_ADDRESS, mac), "vxlan", data)
 
     def _add_link(self, head: bytes, kind: str, data: bytes) -> None:

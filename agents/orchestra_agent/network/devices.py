@@ -4,9 +4,13 @@ Each pod has a veth pair and a route to it. There is no bridge between pods: eve
 answers from a Service pass connection tracking without the module br_netfilter.
 """
 
+import array
 import contextlib
 import errno
+import fcntl
 import os
+import socket
+import struct
 from collections.abc import Iterator
 from ipaddress import ip_network
 from pathlib import Path
@@ -23,6 +27,8 @@ log = get_logger("agent.network")
 
 _SETTINGS = Path("/proc/sys/net")
 _IN_POD = "eth0"
+# Source: linux/sockios.h and ethtool.h.
+_SIOCETHTOOL, _ETHTOOL_STXCSUM = 0x8946, 0x17
 
 
 @netns.of_node
@@ -81,6 +87,16 @@ def prepare_link(name: str, layout: Layout) -> None:
         # The kernel may have no IPv6.
         with contextlib.suppress(FileNotFoundError):
             set_setting(f"ipv6/conf/{name}/disable_ipv6", 1)
+
+
+def offload_checksums(name: str, is_allowed: bool) -> None:
+    """Says whether a device may leave checksums and the splitting of packets to the device below it.
+
+    A virtual network never does that work, because kernels do not need it. But slirp4netns does.
+    """
+    value = array.array("I", (_ETHTOOL_STXCSUM, is_allowed))
+    with socket.socket(type=socket.SOCK_DGRAM) as control:
+        fcntl.ioctl(control, _SIOCETHTOOL, struct.pack("16sP16x", name.encode(), value.buffer_info()[0]))
 
 
 @netns.of_node

@@ -84,7 +84,8 @@ class NodeNetwork:
         self._firewall = Firewall(self.pods, self._report)
         self._unable = obstacles.missing_privilege(settings.network, runtime.isolation)
         # The value of the Node's network label.
-        self.label = HOST if self._unable else VXLAN if settings.network == VXLAN else PODS
+        needs_tunnel = settings.network == VXLAN or netns.node.tunnel_source is not None
+        self.label = HOST if self._unable else VXLAN if needs_tunnel else PODS
         self._changing = asyncio.Lock()
         peers = PeerRoutes(always_vxlan=self.label == VXLAN)
         self._routes = NodeRoutes(
@@ -114,7 +115,7 @@ class NodeNetwork:
         if self.pods.layout is None:
             return condition.host_network(self._why_not)
         layout, routes = self.pods.layout, self._routes
-        if netns.node.is_apart and not self._rules.error:
+        if netns.node.is_apart and not (self._rules.error or routes.faults or routes.paths.error):
             return condition.user_network(layout)
         return condition.pod_network(
             layout, routes.paths, self._rules.error, self._firewall.problem, routes.faults, routes.deaf_nodes
@@ -133,22 +134,24 @@ class NodeNetwork:
         """Starts the network's background tasks. `synced` is set once a master has sent all Services."""
         self._servers.start(supervisor, synced)
         supervisor.start("network-fallback", self._fallback.run)
-        for name, run in (("rules", self._rules.run), ("peers", self._routes.follow_kernel)):
-            supervisor.start(f"network-{name}", partial(self._with_layout, run))
+        tasks: dict[str, Callable[[], Awaitable[None]]] = {
+            "rules": self._rules.run,
+            "peers": self._routes.follow_kernel,
+            "probes": self._routes.check_paths,
+            "paths": self._routes.follow_checks,
+        }
         if netns.node.is_apart:
             from orchestra_agent.rootless.joining import keep_network
 
-            # The other tasks deal with the machine's network.
             supervisor.start("network-keeper", keep_network)
-            return
-        for name, run in (
-            ("host", self._routes.serve_host),
-            ("probes", self._routes.check_paths),
-            ("paths", self._routes.follow_checks),
-            ("firewall", partial(self._firewall.run, self._changing)),
-            ("covered-ports", self._covered.run),
-            ("loopback", self.pods.loopback.run),
-        ):
+        else:
+            tasks |= {
+                "host": self._routes.serve_host,
+                "firewall": partial(self._firewall.run, self._changing),
+                "covered-ports": self._covered.run,
+                "loopback": self.pods.loopback.run,
+            }
+        for name, run in tasks.items():
             supervisor.start(f"network-{name}", partial(self._with_layout, run))
 
     async def _with_layout(self, run: Callable[[], Awaitable[None]]) -> None:
@@ -239,8 +242,8 @@ class NodeNetwork:
         except ValueError as error:
             self._why_not = str(error)
             return None
-        if netns.node.is_apart and not (layout.address.is_loopback and layout.address.version == 4):
-            self._why_not = obstacles.ONE_MACHINE
+        if why := obstacles.unfit_address(layout):
+            self._why_not = why
             return None
         if layout.families == self._refused:
             return None

@@ -10,14 +10,16 @@ from typing import TYPE_CHECKING, Final
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.path_faults import Fault
+from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.kernel import netlink, netns, rtnetlink
 from orchestra_agent.kernel.rtnetlink import Rtnetlink
-from orchestra_agent.network import mending
+from orchestra_agent.network import devices, mending
 from orchestra_agent.network.host_claim import claim_host
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.network.peers import Paths, PeerRoutes, Ways
 from orchestra_agent.network.pod_links import PodLinks
 from orchestra_agent.network.topology import Topology
+from orchestra_agent.node.address import is_assigned
 
 if TYPE_CHECKING:
     from orchestra_agent.network.paths.checks import PathChecks
@@ -53,7 +55,7 @@ class NodeRoutes:
         self._is_connected = is_connected
         self._changed = changed
         self.paths = Paths()
-        self._serves_host = False
+        self._serves_host = self._had_rootless = False
         # None until there is a node on another machine.
         self._checks: PathChecks | None = None
         # The layout for the checks' sockets, or None while there is nothing to check.
@@ -86,8 +88,14 @@ class NodeRoutes:
             return
         ways = dict(self._checks.ways) if self._checks is not None else None
         async with self._pods.changing:
+            nodes = list(self._topology.nodes.values())
+            if netns.node.is_apart:
+                # The nodes of this machine need no routes, and from there they look like any other.
+                nodes = [each for each in nodes if netns.node.tunnel_source and not is_assigned(each.address)]
             try:
-                self.paths, names = await in_thread(self._sync, layout, self._pods.numbers(layout), ways)
+                self.paths, names = await in_thread(
+                    self._sync, layout, nodes, self._pods.numbers(layout), ways
+                )
             except OSError as error:
                 # For example, a device has just gone.
                 self.paths = replace(self.paths, error=f"routes cannot be set ({error.strerror or error})")
@@ -97,12 +105,17 @@ class NodeRoutes:
         self._check(layout if self.paths.each else None)
 
     @netns.of_node
-    def _sync(self, layout: Layout, numbers: list[int], ways: Ways | None) -> tuple[Paths, set[str]]:
-        # The nodes that share a network which is apart need no routes, and others cannot be reached.
-        nodes, names = [] if netns.node.is_apart else list(self._topology.nodes.values()), layout.names
+    def _sync(
+        self, layout: Layout, nodes: list[wire.NodeNetwork], numbers: list[int], ways: Ways | None
+    ) -> tuple[Paths, set[str]]:
+        names = layout.names
         with Rtnetlink() as kernel:
             found = mending.mend(kernel, layout, numbers)
             paths = self._peers.sync(kernel, found, layout, nodes, ways, serves_host=self._serves_host)
+        has_rootless = any(each.is_rootless for each in nodes)
+        if paths.tunnelled and (has_rootless or self._had_rootless):
+            devices.offload_checksums(names.tunnel, not has_rootless)
+            self._had_rootless = has_rootless
         own = (names.pods, names.tunnel)
         self._own_links = {link.number for name, link in found.links.items() if name.startswith(own)}
         return paths, set(found.links)

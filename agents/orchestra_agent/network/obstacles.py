@@ -17,7 +17,6 @@ from orchestra_agent.runtime.spawner.syscalls import is_host_root
 
 # Routes with shorter prefixes count as default routes, which VPNs split in halves.
 _NETWORK_BITS_MIN: Final = 8
-ONE_MACHINE: Final = "an ordinary user's pod network serves only a cluster on one machine, at 127.0.0.1"
 
 
 def missing_privilege(wanted: str, isolation: str) -> str:
@@ -33,6 +32,15 @@ def missing_privilege(wanted: str, isolation: str) -> str:
         return "the agent runs pods without namespaces"
     if not nftables.program():
         return "the program nft is missing: install the package nftables, and restart the agent"
+    return ""
+
+
+def unfit_address(layout: Layout) -> str:
+    """Checks that an ordinary user's pod network can serve a node at the layout's address."""
+    if netns.node.is_apart and layout.address.version == 6:
+        return "an ordinary user's pod network needs a node with an IPv4 address"
+    if netns.node.is_apart and not layout.address.is_loopback and netns.node.tunnel_source is None:
+        return "the node has left the machine's loopback: restart the agent with its pods"
     return ""
 
 

@@ -11,6 +11,7 @@ from ipaddress import ip_network
 from typing import Final, NamedTuple
 
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.ip import Ip, Range
 from orchestra_agent.kernel.rtnetlink import BLACKHOLE, LOCAL, OUR_PROTOCOL, Link, Neighbour, Route, Rtnetlink
 from orchestra_agent.network import devices
@@ -210,7 +211,9 @@ def _open_tunnel(kernel: Rtnetlink, found: Snapshot, layout: Layout, mtu: int) -
     link = found.links.get(name)
     if link is None or link.alias != alias:
         kernel.delete_link(name)
-        kernel.add_vxlan(name, mac, tunnel_id(primary.own), layout.address, VXLAN_PORT)
+        # slirp4netns would open a socket for each source port.
+        source, vni = netns.node.tunnel_source, tunnel_id(primary.own)
+        kernel.add_vxlan(name, mac, vni, source or layout.address, VXLAN_PORT, one_flow=source is not None)
         link = kernel.link(name)
         kernel.set_alias(link.number, alias)
     elif found.is_whole(link, layout) and (link.mtu, link.mac) == (mtu, mac):

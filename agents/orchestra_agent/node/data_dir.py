@@ -15,6 +15,8 @@ log = get_logger("agent")
 # Containers of any user reach their volumes through it, but cannot list it.
 DATA_DIR_MODE = 0o711
 FILES_UMASK = 0o022
+# Names the pod network of an ordinary user's agent.
+NETWORK_FILE = "network"
 
 
 @contextlib.contextmanager

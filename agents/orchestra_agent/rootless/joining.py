@@ -6,6 +6,7 @@ Unix socket, at which the first of them starts the keeper.
 """
 
 import asyncio
+import contextlib
 import errno
 import os
 import socket
@@ -22,14 +23,16 @@ from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.network import HOST
 from orchestra_agent.kernel import netns
-from orchestra_agent.network.obstacles import ONE_MACHINE
-from orchestra_agent.rootless import ids
+from orchestra_agent.node.data_dir import FILES_UMASK, NETWORK_FILE, locked
+from orchestra_agent.rootless import ids, uplink
 from orchestra_agent.rootless.keeper import is_trusted
 from orchestra_agent.runtime import launcher
 from orchestra_agent.settings import AgentSettings
 
 log = get_logger("agent.network")
 
+_TUNNEL: Final = "tunnel"
+_NAME_CHARS: Final = 8
 _TRIES, _PAUSE_S = 20, 0.05
 _ANSWER_S: Final = 60.0
 _AGAIN_S: Final = 5.0
@@ -37,38 +40,59 @@ _AGAIN_S: Final = 5.0
 
 @dataclass
 class _Membership:
-    # The name of the keeper's socket.
-    name: str = ""
+    # The user's id on the machine, and which of the user's networks the agent is in.
+    user: int = 0
+    network: str = ""
     connection: socket.socket | None = None
+
+    @property
+    def name(self) -> str:
+        """The name of the keeper's socket."""
+        return f"\0orchestra-network-{self.user}-{self.network}"
 
 
 _membership: Final = _Membership()
 
 
 def join(settings: AgentSettings) -> None:
-    """Enters the namespaces. `ids.own` and `netns.node` tell the outcome. It needs a single thread."""
+    """Enters the namespaces. `ids.own` and `netns.node` tell the outcome. It needs a single thread.
+
+    Raises: OrchestraError if the data directory cannot be used.
+    """
     if settings.runtime == "host":
         ids.own.why_not = "the agent runs with --runtime=host"
         return
-    places = [host_port(settings.address, 1)] if settings.address else settings.masters
-    netns.node.why_not = rootless.why_no_network() if all(map(is_loopback, places)) else ONE_MACHINE
+    netns.node.why_not = rootless.why_no_network()
     if netns.node.why_not or settings.network == HOST:
         ids.enter_for(settings.data_dir)
         return
-    cluster = zlib.crc32(",".join(sorted(settings.masters)).encode())
-    _membership.name = f"\0orchestra-network-{os.geteuid()}-{cluster:08x}"
+    _membership.user, _membership.network = os.geteuid(), _network_of(settings)
+    kept = settings.data_dir / NETWORK_FILE
     try:
         if (namespace := ids.of_spawner(settings.data_dir)) is not None:
             ids.enter(namespace)
             os.close(namespace)
+            # Running pods stay in their network, also if the masters have other addresses now.
+            with contextlib.suppress(FileNotFoundError):
+                _membership.network = kept.read_text(errors="replace")[:_NAME_CHARS] or _membership.network
         elif why := rootless.why_no_ids():
             raise ids.Unavailable(why)
+        os.umask(FILES_UMASK)
+        with locked(settings.data_dir):
+            kept.write_text(_membership.network)
         _meet()
     except ids.Unavailable as error:
         ids.own.why_not = str(error)
     except OSError as error:
         netns.node.why_not = str(error)
         ids.enter_for(settings.data_dir)
+
+
+def _network_of(settings: AgentSettings) -> str:
+    """Each cluster on loopback has a network. The others share one, since the tunnel has only one port."""
+    places = [host_port(settings.address, 1)] if settings.address else settings.masters
+    cluster = zlib.crc32(",".join(sorted(settings.masters)).encode())
+    return f"{cluster:08x}" if all(map(is_loopback, places)) else _TUNNEL
 
 
 def _meet() -> None:
@@ -107,6 +131,7 @@ def _start_keeper(connection: socket.socket) -> None:
         try:
             given = (listener.fileno(), network)
             words = [sys.executable, "-P", "-m", "orchestra_agent.rootless.keeper", *map(str, given)]
+            words += [_TUNNEL] * (_membership.network == _TUNNEL)
             quiet = subprocess.DEVNULL
             # It outlives this agent, and must not keep the agent's output open.
             subprocess.call(
@@ -127,6 +152,7 @@ def _take(said: str, user: int, network: int) -> None:
             raise OSError(said)
         if not node.is_apart:
             node.namespace = os.dup(network)
+            node.tunnel_source = uplink.ADDRESS if _membership.network == _TUNNEL else None
 
 
 async def keep_network() -> None:

@@ -2,7 +2,7 @@
 
 It hands the user namespace and the network namespace to each agent that connects. It ends with the last
 connection, and spawners inherit those of their agents: so pods keep their network while agents restart.
-Its arguments are the descriptors of a listening socket and of the network namespace.
+Its arguments are the descriptors of a listening socket and of the network namespace, and perhaps `tunnel`.
 """
 
 import contextlib
@@ -14,6 +14,7 @@ import sys
 import time
 from typing import Final
 
+from orchestra.base.descriptors import raise_open_files_limit
 from orchestra_agent.rootless import uplink
 from orchestra_agent.runtime.spawner import process_tags, syscalls
 
@@ -36,7 +37,8 @@ def _depth(pid: int | str) -> int:
 
 
 class _Keeper:
-    def __init__(self, listener: socket.socket, network: int) -> None:
+    def __init__(self, listener: socket.socket, network: int, *, with_tunnel: bool) -> None:
+        self._with_tunnel = with_tunnel
         self._listener = listener
         self._namespaces = [os.open("/proc/self/ns/user", os.O_RDONLY), network]
         # The other end stays open until this process ends.
@@ -68,7 +70,7 @@ class _Keeper:
 
     def _start_uplink(self) -> None:
         try:
-            self._process = uplink.start(self._namespaces[1], self._alive)
+            self._process = uplink.start(self._namespaces[1], self._alive, with_tunnel=self._with_tunnel)
         except OSError as error:
             self._error = str(error)
         else:
@@ -92,11 +94,13 @@ def main() -> None:
         os._exit(0)
     # slirp4netns inherits the tag: masters must not take pods' connections for the user's own.
     process_tags.tag_as_relay(True)
+    # slirp4netns has a socket for each connection.
+    raise_open_files_limit()
     syscalls.set_process_name("orchestra-net")
     listener = socket.socket(fileno=int(sys.argv[1]))
     # Agents see the process that has called listen() last.
     listener.listen(socket.SOMAXCONN)
-    _Keeper(listener, int(sys.argv[2])).run()
+    _Keeper(listener, int(sys.argv[2]), with_tunnel="tunnel" in sys.argv[3:]).run()
 
 
 if __name__ == "__main__":

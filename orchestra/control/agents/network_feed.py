@@ -9,6 +9,7 @@ from typing import Final
 from orchestra.control.agents.sessions import Sessions
 from orchestra.objects.kinds import NODE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
+from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import NETWORK_LABEL, VXLAN, ZONE_LABEL, gives_addresses
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
@@ -43,6 +44,7 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
         zone=labels.get(ZONE_LABEL, ""),
         why_no_cidrs=why_no_cidrs,
         is_awake=is_awake(node),
+        is_rootless=IDS_LABEL in labels and labels.get(NETWORK_LABEL) == VXLAN,
     )
     return agent.OrderedObject(node_network=network)
 

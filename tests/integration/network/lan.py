@@ -63,16 +63,15 @@ class Lan(NetnsCluster):
         until(lambda: self.log_of("m"), lambda found: "serving" in found)
         self._join = self.orchestra("m", "token", "create").strip()
 
-    def start_agent(self, machine: str, *flags: str, root: bool = True) -> None:
+    def start_agent(self, machine: str, *flags: str, root: bool = True, equipped: bool = False) -> None:
         data = self.directory / machine
         if not root:
             self.directory.chmod(0o755)
             data.mkdir(exist_ok=True)
             os.chown(data, as_nobody.NOBODY, as_nobody.NOBODY)
         own = (f"--name={machine}", f"--master={self._server}", f"--data-dir={data}", f"--join={self._join}")
-        self.start(
-            machine, "agent", *own, *flags, through=() if root else (sys.executable, as_nobody.__file__)
-        )
+        through = () if root else (sys.executable, as_nobody.__file__, *["--equipped"] * equipped)
+        self.start(machine, "agent", *own, *flags, through=through)
 
     def orchestra(self, machine: str, *words: str) -> str:
         return super().orchestra(machine, f"--server={self._server}", *words)

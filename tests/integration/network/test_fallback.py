@@ -1,4 +1,7 @@
-"""Nodes without a pod network: `a` and `b` of an ordinary user, `h` of root. The node `r` has one."""
+"""Nodes without a pod network: `a` and `b` of an ordinary user, `h` of root.
+
+The node `r` has one. So has `u`, whose ordinary user has subordinate ids, for pods that ask for it.
+"""
 
 import re
 import signal
@@ -9,10 +12,11 @@ import pytest
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import until
 from tests.integration.network.lan import Lan, pod, service
-from tests.needs import needs_pod_network
+from tests.needs import needs, needs_pod_network
 
 pytestmark = [
     needs_pod_network,
+    needs("newuidmap", "slirp4netns"),
 ]
 NODES = ("a", "b", "h", "r")
 _ASK = """
@@ -26,19 +30,20 @@ for target in sys.argv[1:]:
 @pytest.fixture(scope="module")
 def lan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lan]:
     """Each node runs the pod `on-NODE`."""
-    with Lan(tmp_path_factory.mktemp("lan"), ("m", *NODES)) as found:
+    with Lan(tmp_path_factory.mktemp("lan"), ("m", "u", *NODES)) as found:
         found.start_master(PATIENT)
         found.start_agent("a", "--stop-pods", root=False)
         found.start_agent("b", "--stop-pods", root=False)
         found.start_agent("h", "--stop-pods", "--network=host")
         found.start_agent("r", "--stop-pods")
-        found.wait_for_nodes(len(NODES))
+        found.start_agent("u", "--stop-pods", root=False, equipped=True)
+        found.wait_for_nodes(len(NODES) + 1)
         found.apply(
             service("backend", "b", 8080),
             service("low", "b", 80),
             service("rooted", "r", 8081, type="NodePort"),
         )
-        until(lambda: found.events("rooted"), lambda seen: seen.count("serves port") == 3)
+        until(lambda: found.events("rooted"), lambda seen: seen.count("serves port") == 4)
         found.apply(*(pod(f"on-{node}", node, node) for node in NODES))
         found.orchestra("m", "wait", "--for=condition=Ready", "--timeout=120s", "pods", "--all")
         yield found
@@ -94,3 +99,19 @@ def test_a_pod_with_an_address_of_its_own_is_reached_through_a_node_port(lan: La
     reaches(lan, "on-a", "on-r", "rooted:8081", f"{lan.network.address('a')}:$ROOTED_SERVICE_PORT")
     lan.apply(service("inner", "r", 8085))
     until(lambda: lan.events("inner"), lambda found: "Give the Service the type NodePort" in found)
+
+
+def test_an_ordinary_users_pod_network_reaches_other_machines_through_the_tunnel(lan: Lan) -> None:
+    inside = pod("inside", "u", "inside", ports=[{"name": "main", "containerPort": 80}])
+    inside["spec"]["securityContext"] = {"sysctls": [{"name": "net.ipv4.tcp_syncookies", "value": "1"}]}
+    lan.apply(service("inside", "inside", 8085, type="NodePort"), inside, pod("beside", "u", "beside"))
+    lan.orchestra("m", "wait", "--for=condition=Ready", "--timeout=120s", "pod/inside", "pod/beside")
+    here, there = (lan.get("m", "pod", name)["status"]["podIP"] for name in ("inside", "on-r"))
+    reaches(lan, "on-r", "inside", f"{here}:80", "inside:8085")
+    reaches(lan, "inside", "on-r", f"{there}:8080", "rooted:8081")
+    reaches(lan, "inside", "on-b", "backend:8080")
+    reaches(lan, "beside", "on-r", "rooted:8081")
+    reaches(lan, "on-a", "inside", "inside:8085")
+    for node in ("u", "r"):
+        conditions = {each["type"]: each for each in lan.get("m", "node", node)["status"]["conditions"]}
+        assert conditions["PodNetwork"]["status"] == "True", conditions["PodNetwork"]

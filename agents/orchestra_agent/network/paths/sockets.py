@@ -7,6 +7,7 @@ import struct
 from collections.abc import Callable, Iterator
 from typing import Final, Self
 
+from orchestra_agent.kernel import netns
 from orchestra_agent.kernel import socket_filter as bpf
 from orchestra_agent.kernel.ip import Ip
 from orchestra_agent.kernel.rtnetlink import family_of
@@ -22,6 +23,7 @@ _PMTUDISC_PROBE: Final = 3
 _READ_BYTES: Final = 128
 # One turn reads at most this many packets, so that a flood does not stop the agent.
 _READS_MAX: Final = 64
+_socket: Final = netns.of_node(socket.socket)
 
 
 class ProbeSockets:
@@ -43,7 +45,7 @@ class ProbeSockets:
 
     def __enter__(self) -> Self:
         with contextlib.ExitStack() as stack:
-            self._udp = stack.enter_context(socket.socket(family_of(self._layout.address), socket.SOCK_DGRAM))
+            self._udp = stack.enter_context(_socket(family_of(self._layout.address), socket.SOCK_DGRAM))
             self._udp.setblocking(False)
             for version in {self._layout.address.version, *self._gateways}:
                 self._open(stack, version)
@@ -59,14 +61,12 @@ class ProbeSockets:
             if version == 4
             else (socket.AF_INET6, socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER)
         )
-        raw = self._raw[version] = stack.enter_context(
-            socket.socket(family, socket.SOCK_RAW, probes.ICMP[version])
-        )
+        raw = self._raw[version] = stack.enter_context(_socket(family, socket.SOCK_RAW, probes.ICMP[version]))
         raw.setsockopt(level, option, _PMTUDISC_PROBE)
         bpf.attach_filter(raw, _answers_only(version))
         # A packet socket gets a call before the machine's firewall does.
         ether_type = socket.htons(probes.ETHER_TYPES[version])
-        calls = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, ether_type))
+        calls = stack.enter_context(_socket(socket.AF_PACKET, socket.SOCK_DGRAM, ether_type))
         bpf.attach_filter(calls, _calls_only(version))
         loop = asyncio.get_running_loop()
         for made, read in ((raw, self._read_answers), (calls, self._read_calls)):
@@ -76,7 +76,8 @@ class ProbeSockets:
 
     def send(self, path: Path, probe: Probe, size: int = 0, *, answers: Kind | None = None) -> None:
         """Sends a probe the way that its kind says, or an answer the way of the kind that it answers."""
-        way, own = probe.kind if answers is None else answers, self._layout.address
+        way = probe.kind if answers is None else answers
+        own = netns.node.tunnel_source or self._layout.address
         source, to = self._gateways[path.to.version], gateway_of(path.to)
         if way is Kind.MACHINE:
             source, to = own, path.address

@@ -40,6 +40,7 @@ def enter_own() -> None:
     if os.fork():
         os._exit(0)
     os.setsid()
+    os.environ[_ENTERED] = str(os.getpid())
     syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
     syscalls.mount("proc", "/proc", "proc", syscalls.MS_NOSUID | syscalls.MS_NODEV | syscalls.MS_NOEXEC)
 

@@ -24,7 +24,9 @@ def protect(*, has_own_mounts: bool) -> None:
     has_own_mounts: whether the process has its own mount namespace already.
     """
     program = path()
-    if os.statvfs(program).f_flag & os.ST_RDONLY or not syscalls.is_host_root():
+    # Root of an ordinary user's namespace can change only that user's files, such as a Python of uv.
+    can_change = syscalls.is_host_root() or os.geteuid() == os.stat(program).st_uid == 0
+    if os.statvfs(program).f_flag & os.ST_RDONLY or not can_change:
         return
     try:
         if not has_own_mounts:

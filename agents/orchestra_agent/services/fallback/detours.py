@@ -1,6 +1,6 @@
 """Lets a node without routes to pod addresses reach the pods of other nodes, through node ports. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
 from orchestra.pb import agent_v1_pb2 as wire
@@ -10,18 +10,22 @@ from orchestra_agent.services.routes import Address
 class Detours:
     """Knows which other node each pod address belongs to, and sends connections to that node instead.
 
-    `nodes` are all nodes that have ranges, and `own` is this node's name. With `shares_network`, the pods of
-    the nodes on this machine's loopback need no detour.
+    `nodes` are all nodes that have ranges, and `own` is this node's name. `reaches` takes a node's
+    address, and says whether its pods need no detour.
     """
 
     def __init__(
-        self, nodes: Iterable[wire.NodeNetwork] = (), own: str = "", *, shares_network: bool = False
+        self,
+        nodes: Iterable[wire.NodeNetwork] = (),
+        own: str = "",
+        *,
+        reaches: Callable[[str], bool] = lambda node: False,
     ) -> None:
         self._owners: dict[IPv4Network | IPv6Network, str] = {}
         self._nodes: set[str] = set()
         for node in nodes:
             self._nodes.add(node.address)
-            if node.name != own and not (shares_network and node.address.startswith("127.")):
+            if node.name != own and not reaches(node.address):
                 self._owners |= dict.fromkeys(map(ip_network, node.pod_cidrs), node.address)
         self._sizes = {(network.version, network.prefixlen) for network in self._owners}
 

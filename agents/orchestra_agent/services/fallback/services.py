@@ -87,7 +87,7 @@ class LoopbackServices:
 
     def set_nodes(self, nodes: Collection[wire.NodeNetwork]) -> None:
         """Takes the ranges of all nodes. The caller must then `sync` the proxy."""
-        self._detours = Detours(nodes, self._node, shares_network=bool(netns.node.ranges))
+        self._detours = Detours(nodes, self._node, reaches=_is_reached)
         self._zone = next((node.zone for node in nodes if node.name == self._node), "")
         self._proxy.route_by(self._routes)
 
@@ -204,6 +204,11 @@ class LoopbackServices:
             self._proxy.reroute(key)
         if keys:
             await self._proxy.sync()
+
+
+def _is_reached(node: str) -> bool:
+    """Whether the proxy reaches the pods of the node at this address, through a pod network that is apart."""
+    return bool(netns.node.ranges) and (netns.node.tunnel_source is not None or node.startswith("127."))
 
 
 def _needs_address(service: core.Service, slices: Collection[discovery.EndpointSlice]) -> bool:
