@@ -8,7 +8,7 @@ from typing import Final
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
-from orchestra_agent.kernel import netlink
+from orchestra_agent.kernel import netlink, netns
 from orchestra_agent.kernel.ip import Ip
 from orchestra_agent.network import conntrack, nftables
 from orchestra_agent.network.frontends import Frontend, Target, frontends_of
@@ -125,7 +125,15 @@ class KernelServices:
 
     async def _commit(self, rules: Ruleset) -> str:
         """Commits the pending changes. Returns why that failed, or "" if it succeeded."""
-        changed, self._changed = self._changed, set()
+        changed, self._changed = list(self._changed), set()
+        # Without root, nft cannot enlarge its socket's buffer, which has to hold a whole transaction.
+        step = _PER_TURN if netns.node.is_apart else len(changed) + 1
+        for first in range(0, len(changed) or 1, step):
+            if why := await self._commit_part(rules, changed[first : first + step]):
+                return why
+        return ""
+
+    async def _commit_part(self, rules: Ruleset, changed: list[Owner]) -> str:
         for count, owner in enumerate(changed, 1):
             rules.claim(owner, self._frontends(owner, rules.layout))
             if count % _PER_TURN == 0:

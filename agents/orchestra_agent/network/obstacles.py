@@ -40,7 +40,7 @@ def unfit_address(layout: Layout) -> str:
     if netns.node.is_apart and layout.address.version == 6:
         return "an ordinary user's pod network needs a node with an IPv4 address"
     if netns.node.is_apart and not layout.address.is_loopback and netns.node.tunnel_source is None:
-        return "the node has left the machine's loopback: restart the agent with its pods"
+        return "the node has left the machine's loopback: run the agent once with --stop-pods"
     return ""
 
 

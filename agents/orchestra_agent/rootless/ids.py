@@ -64,7 +64,7 @@ def of_spawner(data_dir: Path) -> int | None:
         os.close(namespace)
         raise Unavailable(
             rootless.why_no_ids()
-            or "the agent's pods are older than its subordinate ids: restart it with its pods"
+            or "the agent's pods are older than its subordinate ids: run it once with --stop-pods"
         )
     return None
 

@@ -147,7 +147,7 @@ def _take(said: str, user: int, network: int) -> None:
             ids.enter(user)
         node = netns.node
         if not ids.is_own(user) or (node.is_apart and not os.path.sameopenfile(network, node.namespace)):
-            raise OSError("other agents have made a new pod network: restart this one with its pods")
+            raise OSError("other agents have made a new pod network: run this one once with --stop-pods")
         if said != "+":
             raise OSError(said)
         if not node.is_apart:
