@@ -1,10 +1,14 @@
 """Connects the node's images with the cluster: reports them, shares them, and follows the masters' tags."""
 
+import asyncio
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.base.log import get_logger
+from orchestra.images.oci import labels
+from orchestra.images.oci.errors import FormatError
+from orchestra_agent.life.image_settings import stands_on_node
 from orchestra.images.oci.references import parse_reference
 from orchestra.objects.nodes.images import SHARED_MAX, largest_images
 from orchestra.objects.pods.images import images_of
@@ -21,6 +25,7 @@ if TYPE_CHECKING:
     from orchestra_agent.images.blob_server import BlobServer
 
 log = get_logger("agent.images")
+_ASKING_S: Final = 20.0
 
 
 class ClusterImages(NodeImages):
@@ -93,6 +98,34 @@ class ClusterImages(NodeImages):
         for worker in pods.open():
             if not names.isdisjoint(images_of(worker.pod.spec)):
                 worker.retry_refused()
+
+    async def stands_on_node(self, reference: str) -> bool:
+        """Returns whether a name stands for a pushed folder. It may ask the masters, but fetches no layer."""
+        try:
+            wanted = parse_reference(reference)
+            wanted = wanted._replace(tag="") if wanted.digest else wanted
+            record = self._find(wanted)
+            if wanted.host or (
+                record and record.names.get(str(wanted), 0) >= self._forgotten.get(str(wanted), 0)
+            ):
+                return record is not None and stands_on_node(record.image)
+            addresses, tls_files = self._masters()
+            self._layout.create()
+            async with (
+                asyncio.timeout(_ASKING_S),
+                self._puller.job(
+                    pull=str(wanted),
+                    masters=list(addresses),
+                    tls_files=list(tls_files),
+                    only_masters=True,
+                    only_folders=False,
+                ) as job,
+            ):
+                return bool((await job.receive()).get("base") == labels.NODE)
+        except (OSError, FormatError, ImageFailure) as error:
+            # The pull will fail likewise, and tell the pod.
+            log.info("cannot ask the masters about an image", image=reference, error=repr(error))
+            return False
 
     def _listen(self, address: str) -> None:
         if self._server is not None and self._server.address != address:

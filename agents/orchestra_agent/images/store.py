@@ -36,7 +36,6 @@ _LINGER_S: Final = 60.0
 # New images are synced to the disk after this delay, so that their pods start first.
 _SYNC_DELAY_S: Final = 2.0
 _PEERS_TIMEOUT_S: Final = 1.0
-_ASKING_S: Final = 20.0
 
 
 class _Pull:
@@ -149,33 +148,6 @@ class NodeImages:
         elif record.names.get(str(wanted), 0) < self._forgotten.get(str(wanted), 0):
             record = await self._join(wanted, secrets, progress, record)
         return self._hold(record, holder)
-
-    async def stands_on_node(self, reference: str) -> bool:
-        """Returns whether a name stands for a pushed folder. It may ask the masters, but fetches no layer."""
-        try:
-            wanted = _parse(reference)
-            record = self._find(wanted)
-            if wanted.host or (
-                record and record.names.get(str(wanted), 0) >= self._forgotten.get(str(wanted), 0)
-            ):
-                return record is not None and stands_on_node(record.image)
-            addresses, tls_files = self._masters()
-            self._layout.create()
-            async with (
-                asyncio.timeout(_ASKING_S),
-                self._puller.job(
-                    pull=str(wanted),
-                    masters=list(addresses),
-                    tls_files=list(tls_files),
-                    only_masters=True,
-                    only_folders=False,
-                ) as job,
-            ):
-                return bool((await job.receive()).get("base") == labels.NODE)
-        except (OSError, ImageFailure) as error:
-            # The pull will fail likewise, and tell the pod.
-            log.info("cannot ask the masters about an image", image=reference, error=repr(error))
-            return False
 
     def forget_tag(self, name: str) -> None:
         """Marks a tag as out of date, so that the next `ensure` asks the masters again.

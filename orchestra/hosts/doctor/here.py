@@ -51,11 +51,14 @@ def user_findings(purpose: Purpose) -> list[Finding]:
     """Returns what an agent would lack if this process's user ran it. An installed agent is root's."""
     if not os.geteuid() or AGENT not in purpose.roles or os.path.isdir(Layout(AGENT).config.parent):
         return []
-    found = []
+    found, why_no_ids, why_no_network = [], rootless.why_no_ids(), rootless.why_no_network()
+    if "install" in why_no_ids and "install" in why_no_network:
+        # The first sentence names all packages.
+        why_no_network = ""
     for why, follows in (
         (rootless.why_no_namespaces(), "images are ignored"),
-        (rootless.why_no_ids(), "images cannot change their user"),
-        (rootless.why_no_network() * purpose.has_pod_network, "pods get no addresses of their own"),
+        (why_no_ids, "images cannot change their user"),
+        (why_no_network * purpose.has_pod_network, "pods get no addresses of their own"),
     ):
         problem, _, remedy = why.partition(": ")
         if why:

@@ -309,7 +309,7 @@ class LocalCluster:
 
     def kill_machine(self, member: LocalProcess) -> None:
         """Kills the process and all its child processes with SIGKILL, as a power failure would."""
-        for pid in (member.pid, *descendants(member.pid)) if member.pid else ():
+        for pid in self._processes_of(member):
             try:
                 os.kill(pid, signal.SIGKILL)
             except ProcessLookupError:
@@ -317,8 +317,18 @@ class LocalCluster:
 
     def pids(self) -> list[int]:
         """The ids of all processes of the cluster, with those of pods."""
-        members = [member for member in (*self.masters.values(), *self.agents.values()) if member.pid]
-        return [pid for member in members for pid in (member.pid, *descendants(member.pid))]
+        members = (*self.masters.values(), *self.agents.values())
+        return [pid for member in members for pid in self._processes_of(member)]
+
+    def _processes_of(self, member: LocalProcess) -> list[int]:
+        """A process and its descendants. An ordinary user's spawner is no child of its agent."""
+        from orchestra_agent.runtime.launcher import SpawnerFiles
+        from orchestra_agent.runtime.spawner.process_tags import spawners
+
+        roots, files = [member.pid] if member.pid else [], SpawnerFiles(self.data_dir / member.name)
+        if roots and os.geteuid() and files.tag.exists():
+            roots += spawners(files.node_tag())
+        return list(dict.fromkeys(pid for root in roots for pid in (root, *descendants(root))))
 
     async def restart(self, member: LocalProcess) -> None:
         """Starts a process that has ended and is not restarted automatically."""
