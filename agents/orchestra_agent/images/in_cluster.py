@@ -8,7 +8,6 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.base.log import get_logger
 from orchestra.images.oci import labels
 from orchestra.images.oci.errors import FormatError
-from orchestra_agent.life.image_settings import stands_on_node
 from orchestra.images.oci.references import parse_reference
 from orchestra.objects.nodes.images import SHARED_MAX, largest_images
 from orchestra.objects.pods.images import images_of
@@ -17,6 +16,7 @@ from orchestra.pb import core
 from orchestra_agent.identity.node import NodeIdentity
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.images.store import NodeImages
+from orchestra_agent.life.image_settings import stands_on_node
 from orchestra_agent.link.session import MasterSession
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.settings import AgentSettings

@@ -11,7 +11,6 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.room import Room
-from orchestra.images.oci import labels
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
@@ -27,7 +26,6 @@ from orchestra_agent.images.contract import (
 from orchestra_agent.images.layout import FILES, Layout, entries
 from orchestra_agent.images.puller_process import DiskFull, Job, PullerProcess
 from orchestra_agent.images.records import Record
-from orchestra_agent.life.image_settings import stands_on_node
 from orchestra_agent.node.pressure import Signal, disk_thresholds
 
 log = get_logger("agent.images")
