@@ -65,6 +65,13 @@ async def test_override_image_arguments(place):
     assert await place.output(of("echo:1", name="q", command=["echo", "only"])) == "only\n"
 
 
+@pytest.mark.beyond
+async def test_a_server_that_reads_host_unasked_listens_on_every_address(place):
+    assert "\nHOST=0.0.0.0\n" in await place.output(of(BUSYBOX, "echo; env"))
+    told = await place.output(of(BUSYBOX, "echo $HOST; hostname -i", "q"))
+    assert len(set(told.split())) == 1
+
+
 async def test_image_volume(place, images):
     """image volume"""
     spec = {"volumes": [{"name": "v", "image": {"reference": "data:1", "pullPolicy": "Always"}}]}

@@ -1,5 +1,6 @@
 """Merges what an image says with a container's manifest, which overrides it as in Kubernetes."""
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -51,6 +52,18 @@ def expects_port_variables(container: core.Container, config: ImageConfig) -> bo
     texts = (*container.args, *(entry.value for entry in container.env))
     is_named = any("$(PORT" in text or "$(HOST" in text.replace("$(HOSTNAME)", "") for text in texts)
     return is_named or bool(container.command) or config.labels.get(labels.BUILT_BY) == labels.PUSH
+
+
+def listening_address(container: core.Container, pod_address: str) -> str:
+    """Returns the HOST of an image's program in a network of its own.
+
+    A server that reads it unasked has to listen on localhost too, as it does without the variable. A manifest
+    that refers to it may also hand it to others, and gets the pod's address.
+    """
+    texts = (*container.command, *container.args, *(entry.value for entry in container.env))
+    if any(re.search(r"\bHOST\b", text) for text in texts):
+        return pod_address
+    return "::" if ":" in pod_address else "0.0.0.0"
 
 
 def with_image_command(container: core.Container, config: ImageConfig, words: list[str]) -> list[str]:

@@ -111,6 +111,9 @@ def container_spec(
     security = _security(pod, container, config.user, of_image=root.base == "image")
     check_node_has(security, context.settings.data_dir)
     node = _with_base_variables(pod, context, security)
+    if node.of_image and ports is not None and node.pod_address != node.address:
+        variables = {"HOST": image_settings.listening_address(container, node.pod_address), **node.base}
+        node = replace(node, base=variables, of_image=variables)
     plain = environment_of(pod, container, node, ports, {}, context.origins)
     in_image = image is not None and not image_settings.stands_on_node(image)
     mounts = mounts_of(
