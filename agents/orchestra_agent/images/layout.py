@@ -50,13 +50,18 @@ class Layout:
         ):
             each.mkdir(parents=True, exist_ok=True)
 
+    @property
+    def has_unmarked_images(self) -> bool:
+        """Whether it has images that 0.4.0 has unpacked, which knew no maps of ids."""
+        return not (self.root / _ID_MAPS).exists() and any(self.records.glob("*"))
+
     def use_ids(self, maps: str) -> bool:
         """Discards what was unpacked under other maps of ids, and returns whether there was any.
 
         `maps` is "" for an agent that has no user namespace. Raises: OSError.
         """
         file = self.root / _ID_MAPS
-        if (file.read_text(errors="replace") if file.exists() else "") == maps:
+        if self.has_unmarked_images or (file.exists() and file.read_text(errors="replace") == maps):
             return False
         self.create()
         self.discard(stale := entries(self.records, self.flat, self.layers))

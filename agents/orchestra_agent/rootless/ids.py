@@ -12,6 +12,7 @@ from typing import Final
 
 from orchestra.base import rootless
 from orchestra.base.errors import OrchestraError
+from orchestra_agent.images.layout import Layout
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner import namespaces, process_tags, syscalls
 
@@ -47,8 +48,15 @@ def machine_user() -> int:
 def of_spawner(data_dir: Path) -> int | None:
     """Opens the user namespace of a living spawner, which its agent has to share. None if there is none.
 
-    Raises: Unavailable if that spawner has only one id.
+    Raises: Unavailable if that spawner has only one id, or if the node has to stay with one.
     """
+    if Layout(data_dir / "images").has_unmarked_images:
+        # With more ids the node would have to pull them again, and their users could not write their volumes.
+        raise Unavailable(
+            rootless.why_no_ids()
+            or "the agent's images are older than its subordinate ids: stop their pods, run "
+            "`orchestra image prune`, and start the agent again"
+        )
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():
         return None

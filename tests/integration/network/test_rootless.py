@@ -276,10 +276,17 @@ def test_layers_of_one_id_get_their_owners_and_a_reset_removes_all(
     laptop = new_laptop(tmp_path, hub)
     script = "mkdir -m 700 /data/own; touch /data/own/file; exec sleep 1000"
     flags = ("--agents=1", "--data-dir=cluster")
-    for name, equipped, owner in (("old", False, "0"), ("new", True, "999")):
+    marker = tmp_path / "cluster/n1/images/id-maps"
+    for name, equipped, owner in (("old", False, "0"), ("kept", True, "0"), ("new", True, "999")):
+        if name == "kept":
+            # So 0.4.0 leaves its images, which stay as they are.
+            marker.rename(tmp_path / "marker")
+        elif name == "new":
+            (tmp_path / "marker").rename(marker)
         manifests = [pod(name, "n1", {"image": "redis:7", "command": ["sh", "-c", script]})]
         with laptop.up(manifests, *flags, equipped=equipped):
             assert laptop.said.count("sudo usermod --add-subuids") == (not equipped)
+            assert ("orchestra image prune" in laptop.said) == (name == "kept")
             assert laptop.sh(name, "stat -c %u /data") == owner
     with laptop.as_user("agent", "--reset", "--data-dir=cluster/n1") as reset:
         reset.communicate()
