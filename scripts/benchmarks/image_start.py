@@ -8,8 +8,9 @@ import time
 from pathlib import Path
 from statistics import median
 
-from orchestra_agent.life.security import DEFAULT_CAPABILITIES
-from orchestra_agent.runtime.contract import ContainerSpec, Root, SandboxSpec, Security
+from orchestra.pb import core
+from orchestra_agent.life.security import security_of
+from orchestra_agent.runtime.contract import ContainerSpec, Root, SandboxSpec
 from orchestra_agent.runtime.local import LocalRuntime
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.tools import install
@@ -50,7 +51,8 @@ def _unpack(place: Path) -> tuple[str, ...]:
 async def _pod(runtime: LocalRuntime, place: Path, root: Root) -> tuple[float, float]:
     """Milliseconds until `true` runs in a new pod, and until that pod is removed."""
     place.mkdir()
-    pod, security = place.name, Security(capabilities=DEFAULT_CAPABILITIES)
+    pod, manifest = place.name, core.Pod()
+    security = security_of(manifest, manifest.spec.containers.add(), 0, of_image=root.base == "image")
     spec = ContainerSpec(
         f"{pod}/c/1",
         pod,

@@ -58,7 +58,7 @@ class Spawner(state.Serializable):
         self._standby = Standby()
         self._stale_mounts = StaleMounts(self._poller)
         self._supervisor = Supervisor(
-            self._poller, self._agent, forker, self._standby.expect_start, self._container_ended
+            self._poller, self._agent, forker, self._standby.expect_more, self._container_ended
         )
         # Descriptors that the next version of the code does not get.
         self._own_fds: set[int] = set()

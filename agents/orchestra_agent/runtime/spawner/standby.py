@@ -11,34 +11,46 @@ from orchestra_agent.runtime.spawner.forker import Forker
 _IDLE_S = 10.0
 # From the end of the preforked process until code pages are released: reaping it uses some of them.
 _REAP_S = 0.1
+# From a container's start until the next is prepared: a fork would slow down the program's first moments.
+_SETTLE_S = 0.01
 
 
 class Standby:
     """Decides when the spawner prepares for the next start, and when it frees memory instead."""
 
     def __init__(self) -> None:
-        # Whether there is something to prepare.
-        self.is_due = False
+        # When there is something to prepare, by the monotonic clock; 0 for never.
+        self._due_at = 0.0
         # When memory is freed, by the monotonic clock; 0 once it is.
         self._idle_at = time.monotonic() + _IDLE_S
+
+    @property
+    def is_due(self) -> bool:
+        """Whether there is something to prepare."""
+        return 0 < self._due_at <= time.monotonic()
 
     def started(self) -> None:
         """A process was started."""
         self._idle_at = time.monotonic() + _IDLE_S
 
     def expect_start(self) -> None:
-        """More containers are likely to follow."""
-        self._idle_at = time.monotonic() + _IDLE_S
-        self.is_due = True
+        """A pod's first container is about to start."""
+        self.started()
+        self._due_at = time.monotonic()
+
+    def expect_more(self) -> None:
+        """A container's program runs, and more containers are likely to follow."""
+        self.started()
+        self._due_at = self._due_at or time.monotonic() + _SETTLE_S
 
     def prepare(self, forker: Forker) -> None:
         """Does in advance what the next container needs."""
-        self.is_due = False
+        self._due_at = 0.0
         forker.prepare_next()
 
     def timeouts(self) -> list[float]:
-        """Seconds until `free_when_idle` has something to do."""
-        return [self._idle_at - time.monotonic()] if self._idle_at else []
+        """Seconds until `prepare` or `free_when_idle` has something to do."""
+        return [moment - time.monotonic() for moment in (self._due_at, self._idle_at) if moment]
 
     def free_when_idle(self, forker: Forker) -> None:
         """After 10 s without a start: ends the preforked process, then releases code pages."""

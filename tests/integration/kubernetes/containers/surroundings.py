@@ -152,6 +152,13 @@ def _parsed(output: str) -> Facts:
     found = {name: address.sub("ADDRESS", value) for name, value in found.items()}
     if "mountinfo" in found:
         found |= _mounts(found.pop("mountinfo"))
+    if "text /etc/resolv.conf" in found:
+        # The kubelet takes the options from a map, in any order.
+        found["text /etc/resolv.conf"] = re.sub(
+            r"(?<=options )[^|]*",
+            lambda words: " ".join(sorted(words[0].split())),
+            found["text /etc/resolv.conf"],
+        )
     for unordered in found.keys() & {"text /etc/resolv.conf", "cgroup devices/devices.list"}:
         found[unordered] = "|".join(sorted(found[unordered].split("|")))
     return found
