@@ -86,13 +86,15 @@ def _data_dir(options: Any) -> Path:
 def _node_log_dir(options: Any) -> Path | None:
     """Only the machine's own agent writes to /var/log unasked: others may share the machine, or be tests."""
     from orchestra.hosts.services.layout import AGENT, DATA_DIRS
-    from orchestra_agent.rootless import ids
 
     if options.node_log_dir:
         return None if options.node_log_dir == "none" else _data_dir(options) / str(options.node_log_dir)
-    return (
-        Path("/var/log") if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not ids.machine_user() else None
-    )
+    if _data_dir(options) != Path(DATA_DIRS[AGENT]):
+        return None
+    # Not earlier: it needs Linux, and `fleet` checks an agent's flags on other systems too.
+    from orchestra_agent.rootless import ids
+
+    return None if ids.machine_user() else Path("/var/log")
 
 
 def settings_of(options: Any, given: set[str]) -> "AgentSettings":
