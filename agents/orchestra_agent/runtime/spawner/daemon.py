@@ -227,6 +227,7 @@ class Spawner(state.Serializable):
             if process.pod == pod and not process.ended:
                 self._supervisor.kill(process)
         self._closing[pod] = request["id"]
+        self._standby.stop_waiting()
         self._container_ended(pod)
         return None
 

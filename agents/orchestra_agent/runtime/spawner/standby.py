@@ -43,6 +43,10 @@ class Standby:
         self.started()
         self._due_at = self._due_at or time.monotonic() + _SETTLE_S
 
+    def stop_waiting(self) -> None:
+        """A pod is removed, so nothing is gained by leaving the processors to its program."""
+        self._due_at = min(self._due_at, time.monotonic())
+
     def prepare(self, forker: Forker) -> None:
         """Does in advance what the next container needs."""
         self._due_at = 0.0
