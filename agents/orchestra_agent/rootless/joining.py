@@ -24,7 +24,7 @@ from orchestra.base.log import get_logger
 from orchestra.objects.pods.network import HOST
 from orchestra_agent.kernel import netns
 from orchestra_agent.node.data_dir import FILES_UMASK, NETWORK_FILE, locked
-from orchestra_agent.rootless import ids, uplink
+from orchestra_agent.rootless import ids, uplink, user_namespace
 from orchestra_agent.rootless.keeper import is_trusted
 from orchestra_agent.runtime import launcher
 from orchestra_agent.settings import AgentSettings
@@ -64,28 +64,28 @@ def join(settings: AgentSettings) -> None:
         return
     netns.node.why_not = rootless.why_no_network()
     if netns.node.why_not or settings.network == HOST:
-        ids.enter_for(settings.data_dir)
+        user_namespace.enter_for(settings.data_dir)
         return
     _membership.user, _membership.network = os.geteuid(), _network_of(settings)
     kept = settings.data_dir / NETWORK_FILE
     try:
-        if (namespace := ids.of_spawner(settings.data_dir)) is not None:
-            ids.enter(namespace)
+        if (namespace := user_namespace.of_spawner(settings.data_dir)) is not None:
+            user_namespace.enter(namespace)
             os.close(namespace)
             # Running pods stay in their network, also if the masters have other addresses now.
             with contextlib.suppress(FileNotFoundError):
                 _membership.network = kept.read_text(errors="replace")[:_NAME_CHARS] or _membership.network
         elif why := rootless.why_no_ids():
-            raise ids.Unavailable(why)
+            raise user_namespace.Unavailable(why)
         os.umask(FILES_UMASK)
         with locked(settings.data_dir):
             kept.write_text(_membership.network)
         _meet()
-    except ids.Unavailable as error:
+    except user_namespace.Unavailable as error:
         ids.own.why_not = str(error)
     except OSError as error:
         netns.node.why_not = str(error)
-        ids.enter_for(settings.data_dir)
+        user_namespace.enter_for(settings.data_dir)
 
 
 def _network_of(settings: AgentSettings) -> str:
@@ -125,8 +125,8 @@ def _start_keeper(connection: socket.socket) -> None:
         listener.listen(socket.SOMAXCONN)
         connection.connect(_membership.name)
         if not ids.own.count:
-            with open(ids.make(), "rb", buffering=0) as namespace:
-                ids.enter(namespace.fileno())
+            with open(user_namespace.make(), "rb", buffering=0) as namespace:
+                user_namespace.enter(namespace.fileno())
         network = os.dup(netns.node.namespace) if netns.node.is_apart else netns.new()
         try:
             given = (listener.fileno(), network)
@@ -144,9 +144,11 @@ def _start_keeper(connection: socket.socket) -> None:
 def _take(said: str, user: int, network: int) -> None:
     with open(user, "rb", buffering=0), open(network, "rb", buffering=0):
         if not ids.own.count:
-            ids.enter(user)
+            user_namespace.enter(user)
         node = netns.node
-        if not ids.is_own(user) or (node.is_apart and not os.path.sameopenfile(network, node.namespace)):
+        if not user_namespace.is_own(user) or (
+            node.is_apart and not os.path.sameopenfile(network, node.namespace)
+        ):
             raise OSError("other agents have made a new pod network: run this one once with --stop-pods")
         if said != "+":
             raise OSError(said)

@@ -15,7 +15,7 @@ from pathlib import Path
 import orchestra
 from orchestra_agent.runtime import spawner
 from orchestra_agent.runtime.contract import RuntimeFailure
-from orchestra_agent.runtime.spawner import cgroups, process_tags
+from orchestra_agent.runtime.spawner import process_tags
 
 _BOOTSTRAP = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
@@ -127,6 +127,9 @@ def clear_leftovers(data_dir: Path) -> int:
     files = SpawnerFiles(data_dir)
     if not files.tag.exists() and not files.tag_copy.exists():
         return 0
+    # Only here does the agent need this large part of the spawner.
+    from orchestra_agent.runtime.spawner import cgroups
+
     node_tag = files.node_tag()
     killed: set[int] = set()
     give_up = time.monotonic() + _KILL_TIMEOUT_S

@@ -45,11 +45,11 @@ def process(session: Session) -> int:
     sources = FlagSources("agent", FLAGS, session.options, session.given)
     if session.options.reset:
         from orchestra_agent.reset import reset
-        from orchestra_agent.rootless import ids
+        from orchestra_agent.rootless import user_namespace
 
         options = sources.read().options
         logging.configure(options.v + 1)
-        ids.enter_for(_data_dir(options))
+        user_namespace.enter_for(_data_dir(options))
         asyncio.run(reset(_data_dir(options), session.say, _node_log_dir(options)))
         return 0
     config = Configuration(sources, settings_of, RELOADABLE)
@@ -86,15 +86,13 @@ def _data_dir(options: Any) -> Path:
 def _node_log_dir(options: Any) -> Path | None:
     """Only the machine's own agent writes to /var/log unasked: others may share the machine, or be tests."""
     from orchestra.hosts.services.layout import AGENT, DATA_DIRS
+    from orchestra_agent.rootless import ids
 
     if options.node_log_dir:
         return None if options.node_log_dir == "none" else _data_dir(options) / str(options.node_log_dir)
-    if _data_dir(options) != Path(DATA_DIRS[AGENT]):
-        return None
-    # Not earlier: it needs Linux, and `fleet` checks an agent's flags on other systems too.
-    from orchestra_agent.rootless import ids
-
-    return None if ids.machine_user() else Path("/var/log")
+    return (
+        Path("/var/log") if _data_dir(options) == Path(DATA_DIRS[AGENT]) and not ids.machine_user() else None
+    )
 
 
 def settings_of(options: Any, given: set[str]) -> "AgentSettings":
