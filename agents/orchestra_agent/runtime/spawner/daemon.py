@@ -226,8 +226,8 @@ class Spawner(state.Serializable):
         for process in self._supervisor.processes.values():
             if process.pod == pod and not process.ended:
                 self._supervisor.kill(process)
+                self._standby.stop_waiting()
         self._closing[pod] = request["id"]
-        self._standby.stop_waiting()
         self._container_ended(pod)
         return None
 

@@ -44,7 +44,7 @@ class Standby:
         self._due_at = self._due_at or time.monotonic() + _SETTLE_S
 
     def stop_waiting(self) -> None:
-        """A pod is removed, so nothing is gained by leaving the processors to its program."""
+        """A running pod is killed. The spawner has nothing else to do until its processes have ended."""
         self._due_at = min(self._due_at, time.monotonic())
 
     def prepare(self, forker: Forker) -> None:
