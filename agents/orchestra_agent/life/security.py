@@ -1,6 +1,6 @@
 """Merges the securityContexts of a pod and a container into what the runtime needs.
 
-The container's fields override the pod's. With an image the defaults are those of Kubernetes with containerd.
+The container's fields override the pod's. An image has the defaults of Kubernetes with containerd.
 A container on the node's own files has stricter ones: the node's set-uid programs do not work for it, it
 cannot make devices, and it has a seccomp filter.
 """
@@ -60,7 +60,7 @@ def security_of(
     image_user = "" if agent_user or user is not None else image_user
     name = image_user.partition(":")[0]
     if of_image and not agent_user and user is None:
-        # The kubelet drops the GROUP of USER:GROUP, and has root's groups looked up like those of any user.
+        # The kubelet drops the GROUP of USER:GROUP, and looks up root's groups as for any user.
         image_user = name or "0"
     default = int(name[:32]) if name.isdecimal() else agent_user
     if _either(own, shared, "runAsNonRoot") and not (default if user is None else user):

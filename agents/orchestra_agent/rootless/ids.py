@@ -1,4 +1,4 @@
-"""The ids that an agent has: those of the machine, or of the namespace that `user_namespace` enters."""
+"""The user ids that an agent can use: the machine's, or the ids of its user namespace."""
 
 import os
 from dataclasses import dataclass

@@ -1,7 +1,7 @@
 """The process that keeps the namespaces which one user's agents of a cluster share, and their way out.
 
 It hands the user namespace and the network namespace to each agent that connects. It ends with the last
-connection, and spawners inherit those of their agents: so pods keep their network while agents restart.
+connection, and each spawner inherits its agent's connection: so pods keep their network while agents restart.
 Its arguments are the descriptors of a listening socket and of the network namespace, and perhaps `tunnel`.
 """
 
@@ -89,7 +89,7 @@ class _Keeper:
 
 
 def main() -> None:
-    """Leaves the process tree of the agent, which is only one of those that it serves."""
+    """Runs the keeper. It leaves its agent's process tree, because it serves other agents too."""
     if os.fork():
         os._exit(0)
     # slirp4netns inherits the tag: masters must not take pods' connections for the user's own.

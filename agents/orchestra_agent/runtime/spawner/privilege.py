@@ -40,8 +40,8 @@ def restrict(security: Mapping[str, Any], profile: bytes) -> None:
         for capability in range(_CAPABILITIES_MAX):
             if not mask >> capability & 1 and not sys.drop_from_bounding_set(capability):
                 break
-    # Another user than root has no capabilities after exec. But with no_new_privs a program gets those of its
-    # file only if the process had them before.
+    # Only root keeps capabilities through exec. But with no_new_privs a program gets its file's capabilities
+    # only if the process had them before.
     keeps = privileged and security.get("of_image")
     if keeps:
         sys.keep_capabilities()
