@@ -53,11 +53,11 @@ int main(int count, char **words) {
 
 @pytest.fixture(scope="module")
 def root(tmp_path_factory):
-    require("gcc")
+    require("musl-gcc")
     folder = tmp_path_factory.mktemp("image")
     for each in (busybox(), layer(ACCOUNTS)):
         subprocess.run(["tar", "-xC", folder], input=each, check=True)
-    compiler = ["gcc", "-static", "-w", "-xc", "-", "-o", folder / "bin/signals"]
+    compiler = ["musl-gcc", "-static", "-w", "-xc", "-", "-o", folder / "bin/signals"]
     subprocess.run(compiler, input=SIGNALS.encode(), check=True)
     (folder / "opt").mkdir(exist_ok=True)
     capable = folder / "opt/busybox"
