@@ -122,7 +122,7 @@ class Agent:
             stored = await asyncio.to_thread(self._store.load, boot_id())
             self._images.only_folders = runtime.isolation != NAMESPACES
             idle = not recovered.running
-            await self._images.open(ids.own.maps if idle else None)
+            await self._images.open(ids.own.maps if idle and ids.machine_user() else None)
             self._address = NodeAddress(settings.address, settings.masters, stored.address, idle=idle)
             await self._address.find()
             self._proxy.use_sockets(runtime)

@@ -61,10 +61,12 @@ class Layout:
         `maps` is "" for an agent that has no user namespace. Raises: OSError.
         """
         file = self.root / _ID_MAPS
-        if self.has_unmarked_images or (file.exists() and file.read_text(errors="replace") == maps):
+        if self.has_unmarked_images or (file.is_file() and file.read_text(errors="replace") == maps):
             return False
         self.create()
         self.discard(stale := entries(self.records, self.flat, self.layers))
+        if file.is_dir():
+            self.discard([file])
         file.write_text(maps)
         return bool(stale)
 

@@ -92,7 +92,7 @@ class NodeImages:
     async def open(self, id_maps: str | None = None) -> None:
         """Finds the images of the previous agent. Raises: OSError.
 
-        `id_maps` are those of the agent's user namespace, or None while containers use the images.
+        `id_maps` are an ordinary user's maps of ids. Pass None for root, and while containers use the images.
         """
         if id_maps is not None and self._layout.use_ids(id_maps):
             log.warning("images are pulled again, because their files get other owners now")
