@@ -18,6 +18,8 @@ _NETWORK_PROGRAMS: Final = {"slirp4netns": "slirp4netns", "nft": "nftables"}
 _IDS_END, _FIRST, _USUAL_COUNT = (1 << 32) - 1, 100_000, 65_536
 # A map has to fit into one page.
 _RANGES_MAX: Final = 100
+# What an agent says of the pods or images for whose sake it stays with one id.
+OLDER_THAN_IDS: Final = "are older than its subordinate ids"
 
 
 class IdRange(NamedTuple):

@@ -32,7 +32,7 @@ def of_spawner(data_dir: Path) -> int | None:
         # With more ids the node would have to pull them again, and their users could not write their volumes.
         raise Unavailable(
             rootless.why_no_ids()
-            or "the agent's images are older than its subordinate ids: stop their pods, run "
+            or f"the agent's images {rootless.OLDER_THAN_IDS}: stop their pods, run "
             "`orchestra image prune`, and start the agent again"
         )
     files = SpawnerFiles(data_dir)
@@ -50,7 +50,7 @@ def of_spawner(data_dir: Path) -> int | None:
         os.close(namespace)
         raise Unavailable(
             rootless.why_no_ids()
-            or "the agent's pods are older than its subordinate ids: run it once with --stop-pods"
+            or f"the agent's pods {rootless.OLDER_THAN_IDS}: run it once with --stop-pods"
         )
     return None
 

@@ -210,7 +210,7 @@ async def _bring_up(cluster: LocalCluster, objects: Sequence[ApiObject], progres
         await wait_for_nodes(client, cluster, progress.show)
         progress.say(await _listeners(client, cluster))
         # Before the applications start, because they may fail for these reasons.
-        for text in await find_shortcomings(client):
+        for text in await find_shortcomings(client, cluster.data_dir):
             progress.say(f"warning: {text}")
         await deploy(client, cluster, objects, progress.show, progress.say)
         progress.clear()

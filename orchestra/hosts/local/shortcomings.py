@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from orchestra.base import rootless
@@ -51,19 +52,28 @@ def _of_node(node: core.Node, why_no_ids: str) -> Iterator[str]:
             yield "\n  ".join(f"{sentence}." for sentence in sentences if sentence)
 
 
-def _is_pending(node: ApiObject, condition: core.NodeCondition) -> bool:
+def _is_pending(node: ApiObject, condition: core.NodeCondition, data_dir: Path | None) -> bool:
     """Whether a node has yet to try. In a used data directory it has the last run's condition until then."""
     said = condition.message
     if condition.type == POD_NETWORK and USER_LABEL in node.metadata.labels and NO_RANGE not in said:
+        if data_dir is not None and f"images {rootless.OLDER_THAN_IDS}" in said:
+            from orchestra_agent.images.layout import Layout
+
+            return not Layout(data_dir / node.metadata.name / "images").has_unmarked_images
         return said.endswith(NOT_ROOT) or rootless.is_mended(said)
     return NO_RANGE in said
 
 
-async def find_shortcomings(client: "Client") -> list[str]:
-    """Returns `shortcomings` once each node has tried to make its pod network. Bound: 10 s."""
+async def find_shortcomings(client: "Client", data_dir: Path | None = None) -> list[str]:
+    """Returns `shortcomings` once each node has tried to make its pod network. Bound: 10 s.
+
+    `data_dir` is the cluster's, with a folder for each agent.
+    """
 
     def have_tried(nodes: Mapping[str, ApiObject]) -> bool:
-        return not any(_is_pending(node, each) for node in nodes.values() for each in node.status.conditions)
+        return not any(
+            _is_pending(node, each, data_dir) for node in nodes.values() for each in node.status.conditions
+        )
 
     # A node that still has no range is named in the result.
     with contextlib.suppress(TimeoutError):
