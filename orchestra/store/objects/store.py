@@ -21,6 +21,7 @@ from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.feeds import Feeds
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import Encoded, EncodedPage, Filter, Page
+from orchestra.store.objects.remote import Remote
 from orchestra.store.objects.watch import ObjectWatch
 
 
@@ -33,6 +34,7 @@ class ObjectStore(ApplyingWriter):
     guards: comparisons added to every write; a write whose guard fails raises Unavailable.
     kinds: the kinds that are served.
     plugins: further plugins of admission, after the built-in ones.
+    remote: calls webhooks and aggregated servers.
     """
 
     def __init__(
@@ -45,9 +47,11 @@ class ObjectStore(ApplyingWriter):
         decoder: Decoder | None = None,
         plugins: Sequence[Plugin] = (),
         kinds: Registry | None = None,
+        remote: Remote | None = None,
     ) -> None:
         self.store = store
         self.kinds = kinds or Registry()
+        self.remote = remote or Remote()
         self._plugins = plugins
         super().__init__(
             GuardedStore(store, guards),
@@ -72,6 +76,7 @@ class ObjectStore(ApplyingWriter):
             decoder=self.decoder,
             plugins=[each for each in self._plugins if not each.needs_caller],
             kinds=self.kinds,
+            remote=self.remote,
         )
 
     async def check_guards(self) -> None:

@@ -1,0 +1,188 @@
+"""Calls the servers that extend the API: admission webhooks, conversion webhooks and aggregated servers.
+
+This is the contract only. A master attaches the transport of `api/requests/outbound`, which finds a Service's
+pods and reaches them through their agents.
+"""
+
+import json
+import math
+from collections.abc import Sequence
+from contextlib import suppress
+from enum import Enum, auto
+from typing import Final, NamedTuple, Protocol
+from urllib.parse import quote, urlsplit
+
+from orchestra.base.addresses import host_port
+from orchestra.base.errors import OrchestraError
+from orchestra.objects.kinds import ApiObject
+
+Headers = Sequence[tuple[str, str]]
+
+ANSWER_BYTES_MAX: Final = 16 << 20
+_JSON: Final = (("content-type", "application/json"), ("accept", "application/json, */*"))
+_QUOTED_BYTES: Final = 2048
+_IN_PATHS: Final = "/%:@!$&'()*+,;="
+# What Kubernetes' client says of a response that has no Status.
+_BY_STATUS: Final = {
+    400: "the server rejected our request for an unknown reason",
+    401: "the server has asked for the client to provide credentials",
+    404: "the server could not find the requested resource",
+    405: "the server does not allow this method on the requested resource",
+    429: "the server has received too many requests and has asked us to try again later",
+    503: "the server is currently unable to handle the request",
+    504: "the server was unable to return a response in the time allotted, but may still be processing the "
+    "request",
+}
+
+
+class Why(Enum):
+    """The causes of a failed call. Each has another remedy."""
+
+    # The Service, or its port, does not exist.
+    NO_SERVICE = auto()
+    NO_ENDPOINTS = auto()
+    # The pod's agent is not connected, or no master leads.
+    NO_AGENT = auto()
+    # The name does not resolve, nothing listens, or the connection has ended early.
+    REFUSED = auto()
+    # The caBundle cannot be read, it does not vouch for the server, or the handshake has failed.
+    CERTIFICATE = auto()
+    TIMEOUT = auto()
+    # The server has answered, but with an error, a redirect, too many bytes, or no HTTP.
+    BAD_ANSWER = auto()
+
+
+class RemoteError(OrchestraError):
+    """A call has failed. The message begins as Kubernetes' does, and may go on with more."""
+
+    def __init__(self, why: Why, message: str) -> None:
+        super().__init__(message)
+        self.why = why
+
+
+class Server(NamedTuple):
+    """An HTTPS server. Calls to equal servers share connections."""
+
+    # The name that its certificate must have. Without a Service, it is also the one that is dialled.
+    host: str
+    port: int
+    # The namespace and the name of its Service.
+    service: tuple[str, str] | None = None
+    # Without one, the system's authorities vouch for the server.
+    ca_bundle: bytes = b""
+    skips_verification: bool = False
+    # An aggregated server is shown the front proxy's certificate.
+    is_aggregated: bool = False
+
+    @property
+    def address(self) -> str:
+        """HOST:PORT."""
+        return host_port(self.host, self.port)
+
+
+class Answer(NamedTuple):
+    """A whole response. Its body is not compressed."""
+
+    status: int
+    body: bytes = b""
+    headers: Headers = ()
+
+
+class Transport(Protocol):
+    """Carries requests to servers."""
+
+    async def send(
+        self,
+        server: Server,
+        method: str,
+        target: str,
+        headers: Headers,
+        body: bytes,
+        *,
+        seconds: float,
+        limit: int,
+    ) -> Answer:
+        """Returns the response, whatever its status. It may send the request again if a connection breaks.
+
+        Raises: RemoteError, also after `seconds` and for a body of more than `limit` bytes.
+        """
+        ...
+
+
+class Remote:
+    """A store's way to other servers. All guarded forms of the store share it."""
+
+    def __init__(self) -> None:
+        # A master sets it before it serves.
+        self.transport: Transport | None = None
+
+    async def post(
+        self, config: ApiObject, body: bytes, *, seconds: float, limit: int = ANSWER_BYTES_MAX
+    ) -> bytes:
+        """Sends JSON to a webhook, and returns the body of a successful response.
+
+        `config` is the WebhookClientConfig of an admission webhook or of a conversion. The call ends within
+        `seconds`. Raises: RemoteError, whose text Kubernetes puts after `failed to call webhook: `.
+        """
+        server, path = webhook_server(config)
+        target = f"{path}?timeout={math.ceil(seconds)}s"
+        answer = await self.send(server, "POST", target, _JSON, body, seconds=seconds, limit=limit)
+        if not 200 <= answer.status <= 206:
+            raise RemoteError(Why.BAD_ANSWER, failure_of(answer))
+        return answer.body
+
+    async def send(
+        self,
+        server: Server,
+        method: str,
+        target: str,
+        headers: Headers = (),
+        body: bytes = b"",
+        *,
+        seconds: float,
+        limit: int = ANSWER_BYTES_MAX,
+    ) -> Answer:
+        """Transport.send, with errors that name the request."""
+        try:
+            if self.transport is None:
+                raise RemoteError(Why.NO_AGENT, "this master does not serve yet")
+            return await self.transport.send(
+                server, method, target, headers, body, seconds=seconds, limit=limit
+            )
+        except RemoteError as error:
+            request = f'{method.title()} "https://{server.address}{target}"'
+            raise RemoteError(error.why, f"{request}: {error}") from None
+
+
+def service_server(reference: ApiObject, ca_bundle: bytes) -> Server:
+    """Returns the server behind a ServiceReference."""
+    namespace, name = reference.namespace, reference.name
+    return Server(f"{name}.{namespace}.svc", reference.port or 443, (namespace, name), ca_bundle)
+
+
+def webhook_server(config: ApiObject) -> tuple[Server, str]:
+    """Returns the server and the path that a WebhookClientConfig names. Raises: RemoteError."""
+    if config.HasField("service"):
+        return service_server(config.service, config.caBundle), quote(config.service.path or "/", _IN_PATHS)
+    try:
+        url = urlsplit(config.url)
+        host = (url.hostname or "").encode("idna").decode()
+        return Server(host, url.port or 443, None, config.caBundle), quote(url.path or "/", _IN_PATHS)
+    except ValueError as error:
+        raise RemoteError(Why.REFUSED, f"unparsable URL: {error}") from None
+
+
+def failure_of(answer: Answer) -> str:
+    """Returns what a response that is no success says, as Kubernetes' client words it."""
+    start = answer.body[:_QUOTED_BYTES]
+    with suppress(ValueError, RecursionError):
+        match json.loads(start):
+            case {"kind": "Status", "message": str(message)} if message:
+                return message
+    if known := _BY_STATUS.get(answer.status):
+        return known
+    text = json.dumps(start.decode(errors="replace").strip() or "unknown")
+    if answer.status >= 500:
+        return f"an error on the server ({text}) has prevented the request from succeeding"
+    more = "redirects are not followed" if 300 <= answer.status < 400 else text
+    return f"the server responded with the status code {answer.status}: {more}"
