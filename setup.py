@@ -7,6 +7,7 @@ import re
 import sys
 from importlib.metadata import requires, version
 from pathlib import Path
+from platform import libc_ver
 
 from setuptools import setup
 from setuptools.command.build_py import build_py
@@ -63,6 +64,24 @@ def dependencies() -> list[str]:
         "cronsim>=2.6,<3",
         "tzdata>=2025.2",
         "backports.zstd>=1,<2; python_version < '3.14'",
+        *expression_libraries(),
+    ]
+
+
+def expression_libraries() -> list[str]:
+    """What masters need for CEL and patterns, where it has wheels. Without it they refuse expressions.
+
+    The wheels need glibc 2.27. No marker says that, so a package that is built on another Linux lacks them.
+    """
+    libc, release = libc_ver()
+    if sys.platform == "linux" and (
+        libc != "glibc" or [int(part) for part in release.split(".")[:2]] < [2, 27]
+    ):
+        return []
+    marker = "sys_platform == 'linux' and (platform_machine == 'x86_64' or platform_machine == 'aarch64')"
+    return [
+        f"cel-expr-python>=0.1.4,<0.2; {marker} and python_version < '3.15'",
+        f"google-re2>=1.1.20250722,<2; {marker}",
     ]
 
 

@@ -27,7 +27,11 @@ _PIWHEELS: Final = "https://www.piwheels.org/simple"
 # Hosts do not need scripts, bytecode, files for compilers and type checkers, or the installer's records.
 _LEFT_OUT: Final = re.compile(
     r"^/|(^|/)\.\./|\.(pyc|pyi|pyx|pxd|pxi|c|cpp|h)$|\.dist-info/(INSTALLER|REQUESTED|direct_url\.json)$"
+    # These are 48 MB that no master loads.
+    r"|^cel_expr_python/ext/"
 )
+# Masters need these only for expressions. Their wheels need glibc 2.27, which no environment marker can say.
+_ONLY_WITH_GLIBC: Final = frozenset({"cel-expr-python", "google-re2"})
 
 
 async def libraries(source: Source, platform: Platform, place: Workplace) -> Part:
@@ -75,7 +79,10 @@ def _installed(requirements: Sequence[str], platform: Platform) -> tuple[list[Di
 
 def _applying(requirements: Iterable[str], platform: Platform, extra: str = "") -> Iterator[Requirement]:
     """Yields the requirements whose environment marker holds on the host, with the marker removed."""
+    has_glibc = platform.libc == "glibc" and platform.libc_version >= (2, 27)
     for each in map(Requirement, requirements):
+        if each.name in _ONLY_WITH_GLIBC and not has_glibc:
+            continue
         if each.marker is None or each.marker.evaluate({**platform.markers(), "extra": extra}):
             each.marker = None
             yield each
