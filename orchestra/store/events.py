@@ -15,7 +15,7 @@ from orchestra.base.errors import ApiError, DeadlineExceeded, Forbidden, NotFoun
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import ApiObject, api_version_of, kind_of
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
 from orchestra.store.objects import ObjectStore
@@ -186,7 +186,7 @@ class EventRecorder:
         event.metadata.uid = self._objects.new_uid()
         event.metadata.creationTimestamp.CopyFrom(now)
         involved = event.involvedObject
-        involved.kind, involved.apiVersion = kind.kind, kind.api_version
+        involved.kind, involved.apiVersion = kind.kind, api_version_of(obj)
         involved.name, involved.uid = metadata.name, metadata.uid
         if metadata.namespace:
             involved.namespace = metadata.namespace

@@ -102,11 +102,12 @@ class Watches:
             )
         watch = self._objects.watch(kind, namespace, **selection)
         kinds = self._objects.kinds
-        # A watch ends with its kind.
+        # A watch ends when the definition of its kind changes or goes.
+        defined = kinds.definition(kind)
         unfollow = (
             None
             if kind.is_built_in
-            else kinds.follow(lambda: None if kind in kinds.stored() else watch.close())
+            else kinds.follow(lambda: None if kinds.definition(kind) is defined else watch.close())
         )
         self.count += 1
         try:

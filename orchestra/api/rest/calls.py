@@ -147,7 +147,8 @@ class Call:
             raise unhandled(type_, f"strict decoding error: {', '.join(remarks)}")
         for remark in remarks if validation == "Warn" else ():
             self.warn(remark)
-        return obj
+        resource = self.route.resource
+        return resource.adopt(obj) if resource and resource.kind == type_.kind else obj
 
     def field_validation(self, options: str) -> str:
         """Returns Strict, Warn or Ignore. Raises: Invalid."""

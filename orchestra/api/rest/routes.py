@@ -110,7 +110,7 @@ class Routes:
         }
         served = [verb for verb in resource.verbs if (kind, verb) != (NAMESPACE, "deletecollection")]
         yield whole(resource.plural, {verb: verbs[verb] for verb in served})
-        for part in (*["status"] * kind.has_status, *strategy_of(kind).subresources):
+        for part in (*["status"] * resource.has_status, *strategy_of(kind).subresources):
             served = ["update"] if part == "finalize" else ["get", "patch", "update"]
             yield whole(f"{resource.plural}/{part}", {verb: verbs[verb] for verb in served})
         if resource.scalable:

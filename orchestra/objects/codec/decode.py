@@ -8,8 +8,9 @@ from typing import Any, Generic, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
-from orchestra.base.errors import Violation
+from orchestra.base.errors import BadRequest, Violation
 from orchestra.objects import intstr
+from orchestra.objects.codec.content import ENVELOPE, encoded_content
 from orchestra.objects.codec.json_schema import SchemaReader
 from orchestra.objects.codec.problems import (
     PROBLEMS_MAX,
@@ -56,10 +57,12 @@ def decode(message_type: type[M], data: Any, *, strict: bool = True) -> Decoded[
     """
     message = message_type()
     decoder = _Decoder(strict)
-    if isinstance(data, dict):
-        decoder.fill(schema_of(message_type), message, data, None)
-    else:
+    if not isinstance(data, dict):
         decoder.wrong(None, "an object", data)
+    elif (schema := schema_of(message_type)).is_custom:
+        decoder.fill_custom(schema, message, data)
+    else:
+        decoder.fill(schema, message, data, None)
     return Decoded(message, tuple(decoder.problems))
 
 
@@ -121,6 +124,14 @@ class _Decoder:
                 self.fill_field(field, field.holder(message) if field.via else message, value, (path, key))
                 if field.sensitive:
                     self.redact(first, value)
+
+    def fill_custom(self, schema: Schema, message: Any, data: dict[Any, Any]) -> None:
+        known = {name: data[name] for name in ENVELOPE if name in data}
+        self.fill(schema, message, known, None)
+        try:
+            message.content = encoded_content(data)
+        except BadRequest as error:
+            self.add(None, error.message)
 
     def redact(self, first: int, value: Any) -> None:
         """Removes Secret values from the problems since index `first`. value: the whole sensitive field."""

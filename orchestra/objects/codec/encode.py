@@ -10,6 +10,7 @@ from typing import Any, Literal, TypeAlias
 from google.protobuf.message import Message
 
 from orchestra.objects import intstr
+from orchestra.objects.codec.content import content_of
 from orchestra.objects.codec.json_schema import schema_to_json
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.objects.quantity import canonical
@@ -62,6 +63,15 @@ class _Plan:
         return {name: out[name] for name in self.order if name in out}
 
 
+class _CustomPlan(_Plan):
+    """Encodes a CustomObject: its metadata, and beside it the fields of its content."""
+
+    __slots__ = ()
+
+    def encode(self, message: Any) -> dict[str, Any]:
+        return {"metadata": self.fields[1][3](message.metadata), **content_of(message)}  # type: ignore[misc]
+
+
 _plans: dict[tuple[Schema, _Form], _Plan] = {}
 
 
@@ -104,7 +114,7 @@ def _plan_of(schema: Schema, form: _Form) -> _Plan:
     plan = _plans.get((schema, form))
     if plan is not None:
         return plan
-    plan = _plans[schema, form] = _Plan()
+    plan = _plans[schema, form] = _CustomPlan() if schema.is_custom else _Plan()
     served = form == "served"
     for number, field in schema.direct.items():
         omits_zero = served and field.plain and not field.written

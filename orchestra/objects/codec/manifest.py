@@ -15,6 +15,7 @@ from orchestra.objects.codec.problems import (
     FieldProblem,
     shown,
 )  # fmt: skip
+from orchestra.objects.codec.schema import schema_of
 from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.kinds.resources import VIEWS, view_for, view_of_message
 from orchestra.pb import autoscaling, core, meta
@@ -36,7 +37,8 @@ def type_meta(message_type: type[Message]) -> tuple[str, str] | None:
 def to_manifest(obj: Message, *, fill_required: bool = True) -> dict[str, Any]:
     """to_json(), with apiVersion and kind in front if the type has them. fill_required: see to_json()."""
     body = to_json(obj, fill_required=fill_required)
-    named = type_meta(type(obj))
+    custom: Any = obj
+    named = (custom.apiVersion, custom.kind) if schema_of(type(obj)).is_custom else type_meta(type(obj))
     if named is None:
         return body
     return {"apiVersion": named[0], "kind": named[1], **body}

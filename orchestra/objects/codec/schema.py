@@ -99,11 +99,13 @@ class Field:
 class Schema:
     """One message type: its direct fields by number, and its JSON fields by name."""
 
-    __slots__ = ("by_name", "direct", "message_type", "name", "scalars")
+    __slots__ = ("by_name", "direct", "is_custom", "message_type", "name", "scalars")
 
     def __init__(self, message_type: type[Message], name: str) -> None:
         self.message_type = message_type
         self.name = name
+        # Whether this is CustomObject, whose JSON is its metadata and its content.
+        self.is_custom = name == "CustomObject"
         # Protobuf's fields; an inlined sub-message is one of them.
         self.direct: dict[int, Field] = {}
         # JSON's fields, with those of inlined sub-messages.

@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError, Message
 from orchestra.base.varint import read_varint, varint
 from orchestra.objects.codec.encode import TYPED_FIELD, served_converter, served_json, served_zero
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
+from orchestra.pb import meta
 
 # When more than this is remembered, all is forgotten. What is common comes back with the next object.
 MEMORY_BYTES_MAX = 1 << 20
@@ -37,13 +38,24 @@ def json_of(message_type: type[Message], encoded: bytes) -> bytes:
 
     Nothing is remembered of a type that has a sensitive field, such as Secret. Raises: DecodeError.
     """
-    writer = _writer_for(schema_of(message_type))
+    schema = schema_of(message_type)
+    if schema.is_custom:
+        return _custom_json(message_type, encoded)
+    writer = _writer_for(schema)
     try:
         text = "" if writer is None else f"{{{writer.members(encoded)[1:]}}}"
     except (_Unusual, UnicodeDecodeError, RecursionError):
         text = ""
     # Raw JSON may hold half of a surrogate pair, which this writes as JSON's escape for it.
     return (text or _dumps(served_json(message_type.FromString(encoded)))).encode(errors="backslashreplace")
+
+
+def _custom_json(message_type: Any, encoded: bytes) -> bytes:
+    """Splices a custom object's content in as it is."""
+    size, start = read_varint(encoded, 1) if encoded[:1] == b"\n" else (0, 0)
+    content = message_type.FromString(encoded[start + size :]).content
+    metadata = json_of(meta.ObjectMeta, encoded[start : start + size])
+    return b"".join((b'{"metadata":', metadata, b"," if content else b"}", content[1:]))
 
 
 class _Mismatch(Exception):

@@ -11,6 +11,7 @@ from functools import cached_property, partial
 from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, TypeAlias
+from weakref import WeakValueDictionary
 
 from orchestra.base.errors import NotFound
 
@@ -119,6 +120,43 @@ class Kind:
     def new(self) -> ApiObject:
         """An empty object of the kind."""
         return self.message()
+
+
+class AddedKind(Kind):
+    """The names of a custom kind, from `added_kind`. Its keys have its group.
+
+    It has no version and no rules: masters of several clusters share it, and it outlasts changes of its
+    definition. `Registry.definition` has those. Its objects are CustomObjects, each with its own apiVersion.
+    """
+
+    is_built_in = False
+
+    @cached_property
+    def prefix(self) -> str:
+        return f"{REGISTRY}{self.group}/{self.plural}/"
+
+    @cached_property
+    def message(self) -> "type[Message]":
+        from orchestra.pb import custom
+
+        return custom.CustomObject
+
+    def new(self) -> ApiObject:
+        message: Any = self.message
+        return message(
+            apiVersion=self.api_version, kind=self.kind, plural=self.plural, namespaced=self.namespaced
+        )
+
+
+_added: WeakValueDictionary[tuple[str, str, str, bool], AddedKind] = WeakValueDictionary()
+
+
+def added_kind(group: str, kind: str, plural: str, namespaced: bool = True) -> AddedKind:
+    """The kind with these names. Equal names yield the same instance, which is freed when nothing uses it."""
+    found = _added.get(names := (group, kind, plural, namespaced))
+    if found is None:
+        found = _added[names] = AddedKind(0, kind, plural, f"{group}/", namespaced=namespaced)
+    return found
 
 
 # A new kind is a row here, a strategy named after it, its message, and its number in api.Kind and api.Object.
@@ -256,20 +294,23 @@ class _ByMessage(dict["type[Message]", "Kind | None"]):
 _BY_MESSAGE = _ByMessage()
 
 
-def register_message(message: "type[Message]", kind: Kind) -> None:
-    """Tells `kind_of` of a class that was made for a kind while the process runs."""
-    _BY_MESSAGE[message] = kind
-
-
-def kind_of(obj: "Message") -> Kind:
-    """The kind of an object.
+def kind_of(obj: ApiObject) -> Kind:
+    """The kind of an object. A CustomObject states its own.
 
     Raises: KeyError for a message that is only a part of objects.
     """
     kind = _BY_MESSAGE[type(obj)]
-    if kind is None:
+    if kind is not None:
+        return kind
+    if obj.DESCRIPTOR.name != "CustomObject":
         raise KeyError(type(obj))
-    return kind
+    return added_kind(obj.apiVersion.rpartition("/")[0], obj.kind, obj.plural, obj.namespaced)
+
+
+def api_version_of(obj: ApiObject) -> str:
+    """The apiVersion of an object: that of its kind, or a CustomObject's own."""
+    kind = kind_of(obj)
+    return kind.api_version if kind.is_built_in else obj.apiVersion
 
 
 def kind_of_message(message: "type[Message]") -> Kind | None:

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 
 from orchestra.base.errors import AlreadyExists, BadRequest
 from orchestra.objects.kinds import KINDS, Kind
+from orchestra.objects.kinds.added import Defined
 from orchestra.objects.kinds.resources import Resource, built_in
 
 # Kubernetes' order of groups in discovery. A client takes the first resource that has an ambiguous name.
@@ -42,6 +43,7 @@ class Registry:
     def __init__(self) -> None:
         self.version = 0
         self._followers: list[Callable[[], None]] = []
+        self._defined: dict[Kind, Defined] = {}
         self._set(KINDS, built_in())
 
     def find(self, group: str, version: str, plural: str) -> Resource | None:
@@ -60,25 +62,25 @@ class Registry:
         """The kinds that are stored: the built-in ones, and then the added ones."""
         return self._kinds
 
-    def add(self, kind: Kind, *forms: Resource) -> None:
-        """Serves a kind of `added_kind` in these forms, or else as it is stored. A second call replaces them.
+    def definition(self, kind: Kind) -> Defined | None:
+        """What defines an added kind now; None for a built-in kind, and for one that is removed."""
+        return self._defined.get(kind)
 
-        Raises: AlreadyExists if another kind has one of the names; BadRequest for a built-in kind.
+    def add(self, defined: Defined) -> None:
+        """Serves a custom kind. A second call for the same kind replaces its forms, and ends its watches.
+
+        Raises: AlreadyExists if another kind has one of the names.
         """
-        forms = forms or (Resource(kind),)
-        if kind.is_built_in or any(form.stored is not kind for form in forms):
-            raise BadRequest(
-                f"only an added kind can be added, and only with its own forms: not {kind.resource}"
-            )
+        kind = defined.kind
         others = [one for one in self._resources if one.stored is not kind]
         taken = {(one.group, name) for one in others for name in (one.plural, one.kind)}
         taken.update((one.stored.group, one.stored.plural) for one in others)
-        for group in sorted({kind.group, *(form.group for form in forms)}):
-            if not taken.isdisjoint({(group, kind.plural), (group, kind.kind)}):
-                raise AlreadyExists(
-                    f'{kind.resource} cannot be added: its names are taken in the group "{group}"'
-                )
-        self._set(self._kinds if kind in self._kinds else (*self._kinds, kind), (*others, *forms))
+        if not taken.isdisjoint({(kind.group, kind.plural), (kind.group, kind.kind)}):
+            raise AlreadyExists(
+                f'{kind.resource} cannot be added: its names are taken in the group "{kind.group}"'
+            )
+        self._defined[kind] = defined
+        self._set((*KINDS, *self._defined), (*others, *defined.forms))
 
     def remove(self, kind: Kind) -> None:
         """Stops serving an added kind. Its objects stay in the store, and are back if it is added again.
@@ -87,7 +89,7 @@ class Registry:
         """
         if kind.is_built_in:
             raise BadRequest(f"{kind.resource} are built in, and cannot be removed")
-        if kind in self._kinds:
+        if self._defined.pop(kind, None) is not None:
             kinds = [one for one in self._kinds if one is not kind]
             self._set(kinds, [one for one in self._resources if one.stored is not kind])
 
@@ -109,10 +111,10 @@ class Registry:
 def _place_in_discovery(resource: Resource) -> tuple[int, str, tuple[int, int, int], str, str]:
     group = resource.group
     rank = GROUP_ORDER.index(group) if group in GROUP_ORDER else len(GROUP_ORDER)
-    return rank, group, _version_rank(resource.version), resource.version, resource.plural
+    return rank, group, version_rank(resource.version), resource.version, resource.plural
 
 
-def _version_rank(version: str) -> tuple[int, int, int]:
+def version_rank(version: str) -> tuple[int, int, int]:
     """Orders versions as Kubernetes prefers them: v2, v1, v2beta1, v1beta2, v1alpha1, any other name."""
     parts = re.fullmatch(r"v(\d+)(?:(beta|alpha)(\d+))?", version)
     if parts is None:

@@ -46,8 +46,10 @@ class Resource:
     """One served form of a stored kind: a resource in one version of one API group.
 
     view: a View, or the name of the module in `orchestra.objects.views` that has it and loads at first use.
-    Another version without a view shows the stored fields under its own apiVersion.
     """
+
+    # What every request for this form is told: that it is deprecated.
+    warning = ""
 
     def __init__(
         self,
@@ -64,6 +66,7 @@ class Resource:
         self.is_view = view is not None
         self._view = view
         self.kind = stored.kind
+        self.list_kind = f"{stored.kind}List"
         self.plural = stored.plural
         self.singular = stored.singular
         # `deployments.apps`, and `pods` for the core group: the name used in errors.
@@ -89,6 +92,15 @@ class Resource:
     def message(self) -> "type[Message]":
         """The class of the objects in this form."""
         return self.stored.message if self.view is None else self.view.message
+
+    @property
+    def has_status(self) -> bool:
+        """Whether the form has the subresource status."""
+        return self.stored.has_status
+
+    def adopt(self, obj: ApiObject) -> ApiObject:
+        """Returns a newly decoded `message`, which knows its kind afterwards. Only a custom one does not."""
+        return obj
 
     def from_stored(self, obj: ApiObject) -> ApiObject:
         """A stored object in this form; `obj` itself unless this is a view."""

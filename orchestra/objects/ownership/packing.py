@@ -13,11 +13,12 @@ metadata, whose last byte is otherwise never MARK, so that `expanded` finds it w
 import struct
 import zlib
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
 from orchestra.base.varint import varint
+from orchestra.objects.copying import copy_of
 from orchestra.objects.ownership.entries import Entries, Entry, Owner, from_messages, in_order, to_message
 from orchestra.objects.ownership.memo import Memo
 from orchestra.objects.ownership.vocabulary import WORDS
@@ -123,6 +124,17 @@ def expanded(metadata: bytes) -> bytes:
 def encoded_entries(pack: bytes) -> bytes:
     """An encoded ObjectMeta with nothing but the pack's entries, in Kubernetes' form."""
     return _expansions[pack][1]
+
+
+def public(obj: Any) -> Any:
+    """A decoded object as a door sends it: with its managed fields in Kubernetes' form."""
+    pack = pack_of(obj.metadata)
+    if not pack:
+        return obj
+    shown = copy_of(obj)
+    shown.metadata.ClearField("managedFields")
+    shown.metadata.MergeFromString(encoded_entries(pack))
+    return shown
 
 
 def _records(pack: bytes) -> Iterator[tuple[int, bytes]]:

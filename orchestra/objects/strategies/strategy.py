@@ -5,7 +5,6 @@ correspond to Kubernetes' registry strategies, printers and describers.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from functools import cache
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, NamedTuple, TypeVar
 
 from orchestra.objects.kinds import ApiObject, Kind
@@ -177,7 +176,6 @@ class WorkloadStrategy(Strategy[T]):
         return template
 
 
-@cache
 def strategy_of(kind: Kind) -> Strategy[Any]:
     """The strategy of a kind, from the kind's module, which loads at the first call."""
     found: Strategy[Any] = kind.module.STRATEGY

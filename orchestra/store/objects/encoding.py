@@ -15,10 +15,11 @@ from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import InternalError
 from orchestra.base.varint import read_varint, varint
-from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import SECRET, ApiObject, Kind
-from orchestra.objects.ownership.packing import MARK, encoded_entries, expanded, pack_of
+from orchestra.objects.ownership.packing import MARK, expanded, public
 from orchestra.store.mvcc.model import KeyValue
+
+__all__ = ["Decoder", "UnreadableObject", "encoded", "name_only", "public", "stored", "with_revision"]
 
 # The size of the cache, counted in encoded objects; decoded ones take about seven times as much memory.
 CACHE_BYTES = 2 << 20
@@ -92,17 +93,6 @@ def _foreign(kind: Kind, key: bytes) -> UnreadableObject:
 def encoded(kind: Kind, kv: KeyValue) -> bytes:
     """The encoded object of a key, with its resourceVersion. Raises: InternalError if it holds none."""
     return with_revision(kind, kv.key, kv.value, kv.mod_revision)
-
-
-def public(obj: ApiObject) -> ApiObject:
-    """A decoded object as a door sends it: with its managed fields in Kubernetes' form."""
-    pack = pack_of(obj.metadata)
-    if not pack:
-        return obj
-    shown = copy_of(obj)
-    shown.metadata.ClearField("managedFields")
-    shown.metadata.MergeFromString(encoded_entries(pack))
-    return shown
 
 
 def stored(obj: ApiObject) -> bytes:

@@ -23,6 +23,8 @@ class Managers:
 
         An apply brings its managers along. Deletes, bindings and allocations leave them as they are.
         """
+        if not request.kind.is_built_in:
+            return
         if request.managers is None and isinstance(request, Create | Update):
             scope = self.scope(request.kind, request.subresource, request.how)
             request.managers = recording.pack_after(scope, request.obj, request.old)

@@ -8,6 +8,7 @@ from orchestra.base.errors import AlreadyExists
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind
 from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.pb import autoscaling, core, meta
 from orchestra.store.kv.contract import Store
@@ -16,6 +17,7 @@ from orchestra.store.objects import scaling
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.namespaces import PERMANENT
 from orchestra.store.objects.applying import ApplyingWriter
+from orchestra.store.objects.conversion import Converter
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.feeds import Feeds
@@ -62,6 +64,7 @@ class ObjectStore(ApplyingWriter):
             self.kinds,
         )
         self._feeds = Feeds(store, self.decoder)
+        self._converter = Converter()
 
     def guarded(self, guards: Sequence[Compare]) -> "ObjectStore":
         """The same store, cache and chain for Orchestra's own writes, with these guards on each.
@@ -91,6 +94,14 @@ class ObjectStore(ApplyingWriter):
                     await self.create(core.Namespace(metadata=meta.ObjectMeta(name=name)))
                 except AlreadyExists:
                     continue
+
+    async def converted(self, objects: Sequence[ApiObject], form: Resource) -> Sequence[ApiObject]:
+        """Custom objects of any versions in the version `form`, as the API serves them; others as they are.
+
+        It may call the definition's conversion webhook. An object that needs no change is not copied.
+        Raises: InternalError if a conversion fails.
+        """
+        return objects if form.stored.is_built_in else await self._converter.converted(objects, form)
 
     async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
         """Reads one object. Raises: NotFound."""

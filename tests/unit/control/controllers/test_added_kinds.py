@@ -1,34 +1,29 @@
 """Kinds that come and go in a running control plane."""
 
-import json
-
 import pytest
 
 from orchestra.api.requests.objects import Watches
-from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound
-from orchestra.objects.codec import from_json, to_manifest
-from orchestra.objects.generic.table import cells
-from orchestra.objects.kinds import CONFIG_MAP, NAMESPACE, POD, RESOURCE_QUOTA, kind_of
-from orchestra.objects.kinds.added import added_kind
+from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden
+from orchestra.objects.kinds import CONFIG_MAP, NAMESPACE, POD, RESOURCE_QUOTA, api_version_of, kind_of
 from orchestra.objects.kinds.registry import Registry
-from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import core, meta
-from orchestra.store.objects import WriteOptions
+from tests.unit.objects.custom.samples import custom, definition, version
 from tests.unit.store import samples
 
-WIDGET = added_kind("example.com/v1", "Widget", "widgets")
+WIDGETS = definition(version(), version("v2"))
 # It has the names of a built-in kind, in another group.
-OTHER_POD = added_kind("example.com/v1", "Pod", "pods")
+OTHER_PODS = definition(kind="Pod")
+WIDGET, OTHER_POD = WIDGETS.kind, OTHER_PODS.kind
 
 
 def made(kind, name, namespace="default", **spec):
-    return from_json(kind.message, {"metadata": {"name": name, "namespace": namespace}, "spec": spec})[0]
+    return custom((WIDGETS if kind is WIDGET else OTHER_PODS).storage, name, namespace, spec=spec)
 
 
 def owned(obj, owner, api_version=""):
     kind = kind_of(owner)
     obj.metadata.ownerReferences.add(
-        apiVersion=api_version or kind.api_version,
+        apiVersion=api_version or api_version_of(owner),
         kind=kind.kind,
         name=owner.metadata.name,
         uid=owner.metadata.uid,
@@ -44,11 +39,11 @@ def test_the_registry_finds_each_form_until_the_kind_is_removed():
     kinds, told = Registry(), []
     kinds.follow(lambda: told.append(kinds.version))
     first, before = kinds.version, kinds.resources()
-    forms = [Resource(WIDGET, f"example.com/{version}") for version in ("v1beta1", "v1", "v2", "v2alpha1")]
-    kinds.add(WIDGET, *forms)
+    kinds.add(defined := definition(*map(version, ("v1beta1", "v1", "v2", "v2alpha1"))))
     assert [one.version for one in kinds.resources()[len(before) :]] == ["v2", "v1", "v1beta1", "v2alpha1"]
-    assert kinds.find("example.com", "v2", "widgets") is kinds.named("example.com/v2", "Widget") is forms[2]
-    kinds.add(WIDGET)
+    found = kinds.find("example.com", "v2", "widgets")
+    assert found is kinds.named("example.com/v2", "Widget") is defined.forms[2]
+    kinds.add(definition())
     assert kinds.find("example.com", "v2", "widgets") is None
     assert kinds.stored().count(WIDGET) == 1
     kinds.remove(WIDGET)
@@ -59,51 +54,27 @@ def test_the_registry_finds_each_form_until_the_kind_is_removed():
 
 def test_names_are_not_taken_twice():
     kinds = Registry()
-    kinds.add(WIDGET)
+    kinds.add(WIDGETS)
     for names in (
-        ("example.com/v2", "Gadget", "widgets"),
-        ("example.com/v1", "Widget", "gadgets"),
-        ("networking.k8s.io/v2", "Door", "ingresses"),
+        {"kind": "Gadget", "plural": "widgets"},
+        {"plural": "gadgets"},
+        {"group": "networking.k8s.io", "kind": "Door", "plural": "ingresses"},
     ):
         with pytest.raises(AlreadyExists):
-            kinds.add(added_kind(*names))
-    for change in (kinds.add, kinds.remove):
-        with pytest.raises(BadRequest):
-            change(POD)
+            kinds.add(definition(**names))
+    with pytest.raises(BadRequest):
+        kinds.remove(POD)
 
 
-@pytest.mark.parametrize(
-    "names", [("pods/v1", "A", "b"), ("v1", "A", "b"), ("a.b/v1", "A", "b/c"), ("a.b/v1", "", "b")]
-)
+@pytest.mark.parametrize("names", [{"group": "pods"}, {"group": ""}, {"plural": "b/c"}, {"kind": ""}])
 def test_names_that_could_reach_other_keys_are_refused(names):
     with pytest.raises(BadRequest):
-        added_kind(*names)
-
-
-async def test_objects_of_an_added_kind_are_written_like_all_others(world):
-    objects = world.objects
-    objects.kinds.add(OTHER_POD)
-    created, _ = await objects.apply(made(OTHER_POD, "a", size=0.5, gone=True))
-    await objects.apply(made(OTHER_POD, "a", size=0.5))
-    await objects.patch(OTHER_POD, "default", "a", "merge", b'{"spec":{"parts":[1]}}')
-    await objects.patch(OTHER_POD, "default", "a", "merge", b'{"status":{"ok":true}}', subresource="status")
-    body = {"apiVersion": "example.com/v1", "kind": "Pod", "metadata": {"name": "a", "labels": {"a": "b"}}}
-    await objects.server_apply(OTHER_POD, "default", "a", body, force=False, how=WriteOptions(manager="m"))
-    found = await world.until(OTHER_POD, "default", "a", lambda obj: "a" in obj.metadata.labels)
-    shown = json.loads(json.dumps(to_manifest(found)))
-    assert (shown["apiVersion"], shown["kind"], shown["status"]) == ("example.com/v1", "Pod", {"ok": True})
-    assert shown["spec"] == {"size": 0.5, "parts": [1]}
-    assert (created.metadata.generation, found.metadata.generation) == (1, 3)
-    assert cells(OTHER_POD, found, world.clock.wall_ns())[0] == "a"
-    assert OTHER_POD.key("default", "a") == "/registry/example.com/pods/default/a"
-    with pytest.raises(NotFound, match=r'pods\.example\.com "b" not found'):
-        await objects.get(OTHER_POD, "default", "b")
-    assert await names(world, POD) == []
+        definition(**names)
 
 
 async def test_garbage_is_collected_in_both_directions(world):
     objects = world.objects
-    objects.kinds.add(WIDGET, Resource(WIDGET), Resource(WIDGET, "example.com/v2"))
+    objects.kinds.add(WIDGETS)
     top = await objects.create(samples.sample(CONFIG_MAP, "top"))
     middle = await objects.create(owned(made(WIDGET, "middle"), top))
     await objects.create(owned(samples.sample(CONFIG_MAP, "bottom"), middle, "example.com/v2"))
@@ -121,13 +92,13 @@ async def test_a_dependent_stays_while_the_kind_of_its_owner_is_unknown(world):
     await objects.create(owned(samples.sample(CONFIG_MAP, "left"), absent))
     await world.settle()
     assert await names(world, CONFIG_MAP) == ["left"]
-    objects.kinds.add(WIDGET)
+    objects.kinds.add(WIDGETS)
     await world.gone(CONFIG_MAP, "default", "left")
 
 
 async def test_a_removed_kind_loses_its_informer_and_takes_no_dependent_along(world):
     objects, before = world.objects, len(world.informers.status())
-    objects.kinds.add(WIDGET)
+    objects.kinds.add(WIDGETS)
     owner = await objects.create(made(WIDGET, "owner"))
     await objects.create(owned(samples.sample(CONFIG_MAP, "kept"), owner))
     await world.settle()
@@ -135,8 +106,9 @@ async def test_a_removed_kind_loses_its_informer_and_takes_no_dependent_along(wo
     objects.kinds.remove(WIDGET)
     await world.settle()
     assert (len(world.informers.status()), await names(world, CONFIG_MAP)) == (before, ["kept"])
-    for change in (objects.kinds.add, objects.kinds.remove, objects.kinds.add):
-        change(WIDGET)
+    objects.kinds.add(WIDGETS)
+    objects.kinds.remove(WIDGET)
+    objects.kinds.add(WIDGETS)
     await objects.delete(WIDGET, "default", "owner")
     await world.gone(CONFIG_MAP, "default", "kept")
     assert len(world.informers.status()) == before + 1
@@ -144,7 +116,7 @@ async def test_a_removed_kind_loses_its_informer_and_takes_no_dependent_along(wo
 
 async def test_a_namespace_takes_the_objects_of_added_kinds_along(world):
     objects = world.objects
-    objects.kinds.add(WIDGET)
+    objects.kinds.add(WIDGETS)
     await objects.create(samples.namespace("shop"))
     held = made(WIDGET, "held", "shop")
     held.metadata.finalizers.append("example.com/hold")
@@ -152,7 +124,7 @@ async def test_a_namespace_takes_the_objects_of_added_kinds_along(world):
     await objects.delete(NAMESPACE, "", "shop")
     await world.until(WIDGET, "shop", "held", lambda obj: obj.metadata.HasField("deletionTimestamp"))
     await objects.get(NAMESPACE, "", "shop")
-    await objects.patch(WIDGET, "shop", "held", "merge", b'{"metadata":{"finalizers":null}}')
+    await objects.mutate(WIDGET, "shop", "held", lambda obj: obj.metadata.ClearField("finalizers"))
     await world.gone(NAMESPACE, "", "shop")
     assert await names(world, WIDGET, "shop") == []
 
@@ -162,7 +134,7 @@ async def test_quotas_count_an_added_kind_by_its_group(world):
     quota = core.ResourceQuota(metadata=samples.metadata("few"))
     quota.spec.hard[counted].string, quota.spec.hard["pods"].string = "1", "0"
     await objects.create(quota)
-    objects.kinds.add(OTHER_POD)
+    objects.kinds.add(OTHER_PODS)
     await objects.create(made(OTHER_POD, "a"))
     with pytest.raises(Forbidden, match=f"exceeded quota: few, requested: {counted}=1"):
         await objects.create(made(OTHER_POD, "b"))
@@ -173,10 +145,10 @@ async def test_quotas_count_an_added_kind_by_its_group(world):
 
 
 async def test_a_callers_watch_ends_with_its_kind(world):
-    world.objects.kinds.add(WIDGET)
+    world.objects.kinds.add(WIDGETS)
     with Watches(world.objects).open(WIDGET, "default") as watch:
         assert (await anext(watch)).initial_end
-        world.objects.kinds.add(OTHER_POD)
+        world.objects.kinds.add(OTHER_PODS)
         await world.objects.create(made(WIDGET, "a"))
         assert [event.type for event in (await anext(watch)).events] == ["ADDED"]
         world.objects.kinds.remove(WIDGET)

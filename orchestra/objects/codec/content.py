@@ -1,0 +1,61 @@
+"""The content of a custom object: all its top-level fields but apiVersion, kind and metadata, as JSON.
+
+Equal values have equal bytes, so that objects compare with `==`, and a response splices the bytes in.
+"""
+
+import json
+import re
+from decimal import Decimal
+from typing import Any, Final
+
+from orchestra.base.errors import BadRequest
+
+# The top-level fields that are not content.
+ENVELOPE: Final = ("apiVersion", "kind", "metadata")
+
+_dumps = json.JSONEncoder(
+    separators=(",", ":"), sort_keys=True, ensure_ascii=False, allow_nan=False, check_circular=False
+).encode
+# Finds every number that Go would write otherwise, and some strings.
+_ODD_NUMBER: Final = re.compile(r"[0-9](?:\.0[,\]}]|e\+|[0-9]{18})")
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_INT64: Final = range(-(2**63), 2**63)
+
+
+def content_of(obj: Any) -> dict[str, Any]:
+    """Parses the content of a CustomObject that the server has written. The caller may change the result."""
+    found: dict[str, Any] = json.loads(obj.content or b"{}")
+    return found
+
+
+def encoded_content(document: dict[str, Any]) -> bytes:
+    """Encodes the content of an object's JSON. Raises: BadRequest for what JSON cannot hold.
+
+    Numbers are Go's: integers of 64 bits are exact, larger ones become floats, and 1.0 is 1.
+    """
+    content = {name: value for name, value in document.items() if name not in ENVELOPE}
+    if not content:
+        return b""
+    try:
+        text = _dumps(content)
+        if _ODD_NUMBER.search(text):
+            text = _dumps(_with_go_numbers(content))
+    except (TypeError, ValueError, OverflowError, RecursionError) as error:
+        raise BadRequest(f"the object cannot be written as JSON: {error!s:.200}") from None
+    try:
+        return text.encode()
+    except UnicodeEncodeError:
+        # Go replaces half of a surrogate pair too.
+        return _SURROGATE.sub("\ufffd", text).encode()
+
+
+def _with_go_numbers(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _with_go_numbers(member) for name, member in value.items()}
+    if isinstance(value, list):
+        return [_with_go_numbers(item) for item in value]
+    if type(value) is int and value not in _INT64:
+        value = float(value)
+    if type(value) is float and value.is_integer() and abs(value) < 1e21:
+        return int(Decimal(repr(value)))
+    return value

@@ -1,0 +1,3 @@
+"""The message of custom objects."""
+
+from orchestra.pb.custom_v1_pb2 import *
