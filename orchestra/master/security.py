@@ -4,6 +4,7 @@ import asyncio
 import os
 import random
 import time
+from functools import partial
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.addresses import is_loopback
@@ -22,7 +23,7 @@ from orchestra.security.access.keys import MasterKeys
 from orchestra.security.access.policy import Policy
 from orchestra.security.access.records import Records
 from orchestra.security.access.sealed_store import SealedStore
-from orchestra.security.access.write_review import caller_plugins
+from orchestra.security.access.write_review import caller_plugins, calling_author
 from orchestra.security.pki.keys import derived_key, key_id
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission import for_the_api
@@ -88,7 +89,9 @@ async def start_access(
     gate, keys = backend.gate, backend.gate.keys
     sealed = SealedStore(backend.store, keys)
     plugins = (*for_the_api(), *caller_plugins(gate, sealed))
-    objects = ObjectStore(sealed, clock=clock, rng=random.Random(), plugins=plugins)
+    objects = ObjectStore(
+        sealed, clock=clock, rng=random.Random(), plugins=plugins, author=partial(calling_author, gate)
+    )
     records, policy = Records(backend.store, keys, clock, backend.names), Policy(objects)
     await records.load()
     if keys.trust.keyring_version and not keys.has_keyring and len(backend.names()) == 1:

@@ -13,6 +13,7 @@ from orchestra.store.objects import WriteOptions
 
 _MANAGER_CHARS_MAX: Final = 128
 _DELETE_OPTIONS: Final = Type("v1", "DeleteOptions", meta.DeleteOptions)
+_SHOWN_PARAMETERS: Final = ("fieldManager", "fieldValidation")
 _POLICIES: Final = ("Foreground", "Background", "Orphan")
 
 
@@ -32,7 +33,8 @@ def write_options(call: Call, options: str) -> WriteOptions:
         program = call.request.header("user-agent").partition("/")[0][:_MANAGER_CHARS_MAX]
         manager = "".join(filter(str.isprintable, program)) or "unknown"
     validation = cast("Any", call.field_validation(options))
-    return WriteOptions(manager, True, validation, call.warn, call.route.resource)
+    named = tuple((each, call.query.text(each)) for each in _SHOWN_PARAMETERS if each in call.query)
+    return WriteOptions(manager, True, validation, call.warn, call.route.resource, named)
 
 
 def is_dry_run(values: Sequence[str], options: str) -> bool:

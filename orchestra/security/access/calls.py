@@ -79,6 +79,9 @@ class Caller:
     def annotate(self, key: str, value: Any) -> None:
         """Adds a field to the call's record in the audit log."""
 
+    def add_annotation(self, key: str, value: str) -> None:
+        """Adds one of the `annotations` of the call's record in the audit log."""
+
     def name_object(self, name: str) -> None:
         """Tells the audit log the name of an object that the request's path does not name."""
 

@@ -35,6 +35,9 @@ _BUILT_IN: Final = {"/grpc.health.": no_credentials, "/grpc.reflection.": any_us
 # The different rights that one stream may ask for.
 _RIGHTS_MAX: Final = 16384
 _WARNING_CHARS_MAX: Final = 4096
+# For the annotations of one record in the audit log.
+_ANNOTATIONS_MAX: Final = 256
+_ANNOTATION_CHARS_MAX: Final = 32 << 10
 
 
 class PortGuard:
@@ -268,6 +271,11 @@ class _Visit(Caller):
 
     def annotate(self, key: str, value: Any) -> None:
         self._more[key] = value
+
+    def add_annotation(self, key: str, value: str) -> None:
+        annotations = self._more.setdefault("annotations", {})
+        if key in annotations or len(annotations) < _ANNOTATIONS_MAX:
+            annotations[key] = value[:_ANNOTATION_CHARS_MAX]
 
     def name_object(self, name: str) -> None:
         if self.audited is not None:

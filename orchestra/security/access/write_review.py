@@ -40,6 +40,7 @@ from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Operation, Plugin, Request
+from orchestra.store.objects.authors import Author
 from orchestra.store.objects.encoding import public
 
 # The single rights that one role of somebody who is no cluster-admin may have. `admin` has about 400.
@@ -60,6 +61,18 @@ def caller_plugins(gate: Gate, store: Store) -> tuple[Plugin, ...]:
         PodSecurityWarnings(gate, store),
         ForeignAddressWarning(gate, store),
     )
+
+
+def calling_author(gate: Gate) -> Author:
+    """Returns the caller of the current call, as webhooks and admission policies see it."""
+    caller = CALLER.get()
+
+    def annotate(key: str, value: str, is_detail: bool) -> None:
+        if not is_detail or gate.audit.level == REQUEST:
+            caller.add_annotation(key, value)
+
+    user = caller.user
+    return Author(user.name, user.groups, user.uid, user.extras, annotate)
 
 
 class _CallerPlugin(Plugin):
@@ -223,9 +236,7 @@ class PodSecurityWarnings(_CallerPlugin):
         if wrong := violations(pod, level_of(namespace.metadata.labels, "warn")):
             CALLER.get().warn(f"would violate {wrong}")
         if wrong := violations(pod, level_of(namespace.metadata.labels, "audit")):
-            CALLER.get().annotate(
-                "annotations", {f"{LABEL_PREFIX}audit-violations": f"would violate {wrong}"}
-            )
+            CALLER.get().add_annotation(f"{LABEL_PREFIX}audit-violations", f"would violate {wrong}")
 
 
 class ForeignAddressWarning(_CallerPlugin):

@@ -2,16 +2,16 @@
 
 A door decodes the request, and the Writer makes the wanted object of it. The chain then sets defaults,
 records field managers, mutates, validates, admits and commits. Nothing here knows a kind: the rules of kinds
-are in their strategies and in the plugins of `admission`.
+are in their strategies and in the plugins of `admission`. Webhooks and policies follow the plugins.
 """
 
 from collections.abc import Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
 from orchestra.aio.turns import Turns
 from orchestra.base.clock import Clock
-from orchestra.base.errors import Forbidden, Invalid, NotFound, invalid, too_many_values
+from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, invalid, too_many_values
 from orchestra.objects.codec.wire import count_values
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.strategies.strategy import strategy_of
@@ -19,10 +19,12 @@ from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.admission.contract import DELETE, Operation, Plugin
 from orchestra.store.objects.admission.facts import Facts
+from orchestra.store.objects.admission.reviewing import Outdated, Reviewing
 from orchestra.store.objects.committing import Committer, WriteConflict, Written
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.managers import Managers
 from orchestra.store.objects.operations import Write
+from orchestra.store.objects.pipeline import is_expected
 
 # For this many combinations of kind, operation and subresource the chain keeps which plugins want them.
 _CHOICES_KEPT: Final = 2048
@@ -46,12 +48,14 @@ class Chain:
         committer: Committer,
         store: GuardedStore,
         clock: Clock,
+        reviewing: Reviewing,
     ) -> None:
         self._managers = managers
         self._facts = facts
         self._committer = committer
         self._store = store
         self._clock = clock
+        self._reviewing = reviewing
         self.turns = Turns()
 
         @lru_cache(_CHOICES_KEPT)
@@ -71,17 +75,27 @@ class Chain:
         """
         try:
             written = await self._steps(request, kv)
-        except (Forbidden, Invalid, NotFound):
-            # A refusal may rest on a remembered namespace, account, class or range that has changed since.
+        except Outdated:
+            written = WriteConflict(kv)
+        except (BadRequest, Forbidden, Invalid, NotFound):
+            # A refusal may rest on a remembered namespace, class or policy that has changed since.
             if not request.premises or await self._store.holds(request.assumed):
                 raise
             written = WriteConflict(kv)
         if isinstance(written, WriteConflict):
             self._facts.forget(request)
+            if written.kv == kv:
+                await self._reviewing.configurations.refresh()
         return written
 
     async def _steps(self, request: Write, kv: KeyValue | None) -> Written | WriteConflict:
         plugins = self._chosen(request.kind, request.operation, request.subresource)
+        if request.dry_run:
+            await self._reviewing.configurations.refresh()
+        review = self._reviewing.begin(request)
+        if review is not None and kv is not None and is_expected(kv.mod_revision):
+            # A reviewer must not see an object that may never be stored.
+            return WriteConflict(kv)
         if is_large := bool(request.how.manager) and request.obj.ByteSize() > _LARGE_BYTES:
             await self.turns.wait()
             _check_values(request)
@@ -91,16 +105,32 @@ class Chain:
         self._managers.record(request)
         for plugin in plugins.mutating:
             await plugin.mutate(request)
+        if review is not None:
+            await review.mutate(partial(_mutate_again, plugins.mutating, request))
         if not request.prepare(self._clock.wall_ns()):
+            if request.how.manager:
+                # As in Kubernetes, a caller's write is reviewed even if it changes nothing.
+                if review is not None:
+                    await review.validate()
+                if not await self._store.holds(request.assumed):
+                    return WriteConflict(kv)
             return Written(request.old)
         if is_large:
             await self.turns.wait()
         _validate(request)
         for plugin in plugins.admitting:
             await plugin.admit(request)
+        if review is not None:
+            await review.validate()
         if is_large:
             await self.turns.wait()
         return await self._committer.commit(request, kv)
+
+
+async def _mutate_again(plugins: Sequence[Plugin], request: Write) -> None:
+    for plugin in plugins:
+        if plugin.is_repeated:
+            await plugin.mutate(request)
 
 
 def _check_values(request: Write) -> None:

@@ -30,7 +30,7 @@ class Claims:
     """Everything that one write takes, frees and relies on."""
 
     taken: Sequence[Claim] = ()
-    # The operations that free earlier claims.
+    # The operations that free earlier claims, and others that need no comparison.
     released: Sequence[Op] = ()
     # Further comparisons that must hold for the write.
     unchanged: Sequence[Compare] = ()

@@ -25,6 +25,8 @@ class WriteOptions:
     warn: Callable[[str], None] = _drop
     # The served form to which a patch or an apply refers. Results are always of the stored kind.
     view: Resource | None = None
+    # The request's fieldManager and fieldValidation, if it has named them. Webhooks get them as options.
+    parameters: tuple[tuple[str, str], ...] = ()
 
 
 DEFAULT_OPTIONS: Final = WriteOptions()

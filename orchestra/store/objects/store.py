@@ -1,7 +1,8 @@
 """ObjectStore: reads and writes typed objects with the semantics of Kubernetes' API."""
 
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists
@@ -14,9 +15,12 @@ from orchestra.pb import autoscaling, core, meta
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import scaling
+from orchestra.store.objects.admission.configurations import Configurations
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.namespaces import PERMANENT
+from orchestra.store.objects.admission.reviewing import Reviewer, Reviewing
 from orchestra.store.objects.applying import ApplyingWriter
+from orchestra.store.objects.authors import AUTHOR, Author
 from orchestra.store.objects.conversion import Converter
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.encoding import encoded as encoded_bytes
@@ -37,6 +41,8 @@ class ObjectStore(ApplyingWriter):
     kinds: the kinds that are served.
     plugins: further plugins of admission, after the built-in ones.
     remote: calls webhooks and aggregated servers.
+    reviewers: further reviewers, before the webhooks. They also see Orchestra's own writes.
+    author: returns who makes the current write.
     """
 
     def __init__(
@@ -50,18 +56,25 @@ class ObjectStore(ApplyingWriter):
         plugins: Sequence[Plugin] = (),
         kinds: Registry | None = None,
         remote: Remote | None = None,
+        reviewers: Sequence[Reviewer] = (),
+        author: Callable[[], Author] = AUTHOR.get,
+        configurations: Configurations | None = None,
     ) -> None:
         self.store = store
         self.kinds = kinds or Registry()
         self.remote = remote or Remote()
         self._plugins = plugins
+        self._reviewers = reviewers
+        decoder = decoder or Decoder()
+        configurations = configurations or Configurations(GuardedStore(store), decoder)
         super().__init__(
             GuardedStore(store, guards),
-            decoder or Decoder(),
+            decoder,
             clock,
             rng or random.Random(),
             plugins,
             self.kinds,
+            partial(Reviewing, reviewers, configurations, author, self.kinds),
         )
         self._feeds = Feeds(store, self.decoder)
         self._converter = Converter()
@@ -80,6 +93,8 @@ class ObjectStore(ApplyingWriter):
             plugins=[each for each in self._plugins if not each.needs_caller],
             kinds=self.kinds,
             remote=self.remote,
+            reviewers=self._reviewers,
+            configurations=self.reviewing.configurations,
         )
 
     async def check_guards(self) -> None:

@@ -19,6 +19,7 @@ from orchestra.store.objects import admission, deleting, patching, scaling
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.facts import Facts
 from orchestra.store.objects.admission.namespaces import NamespaceLifecycle
+from orchestra.store.objects.admission.reviewing import Reviewing
 from orchestra.store.objects.chain import Chain
 from orchestra.store.objects.claims import Claims
 from orchestra.store.objects.cluster_ips import ClusterIps
@@ -49,6 +50,7 @@ class Writer:
         rng: random.Random,
         plugins: Sequence[Plugin],
         kinds: Registry,
+        reviewing: Callable[[Facts], Reviewing],
     ) -> None:
         self.clock = clock
         self.rng = rng
@@ -61,7 +63,10 @@ class Writer:
         self._suffix = partial(lifecycle.random_suffix, rng.choices)
         built_in = admission.built_in(self._facts, NodePorts(store, rng), self._cluster_ips, self._suffix)
         self._managers = Managers(kinds, clock)
-        self._chain = Chain((*built_in, *plugins), self._managers, self._facts, self._committer, store, clock)
+        self.reviewing = reviewing(self._facts)
+        self._chain = Chain(
+            (*built_in, *plugins), self._managers, self._facts, self._committer, store, clock, self.reviewing
+        )
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
         self._evictor = Evictor(store, decoder, clock)
 
@@ -364,7 +369,7 @@ class Writer:
 
         async def request(old: ApiObject) -> Allocate:
             new = copy_of(old)
-            return Allocate(kind, new, old, "allocation", claims=await plan(new))
+            return Allocate(kind, new, old, "allocation", claims=await plan(new), is_reviewed=True)
 
         return (await self._retrier.run(kind, namespace, name, request)).obj
 

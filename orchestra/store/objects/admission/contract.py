@@ -52,6 +52,8 @@ class Request:
     removes: bool = False
     # What has to hold for the other objects that plugins have looked up, by their keys. `Facts` fills it.
     premises: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
+    # Whether webhooks and policies are not to see it: they have seen its Binding or its Eviction instead.
+    is_reviewed: bool = False
 
     @property
     def namespace(self) -> str:
@@ -97,6 +99,8 @@ class Plugin:
     operations: ClassVar[Collection[Operation]] = (CREATE,)
     # Whether the rule is about the API's caller. Orchestra's own writes have none.
     needs_caller: ClassVar[bool] = False
+    # Whether `mutate` runs once more after a webhook has changed the object.
+    is_repeated: ClassVar[bool] = True
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         """Whether the plugin sees such writes. The chain asks once and keeps the answer."""

@@ -5,12 +5,12 @@ forgets the answer and tries again. So no master acts on an outdated namespace, 
 """
 
 from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, KeyValue, Range, Result, Target
-from orchestra.store.objects.admission.contract import Plugin, Request
+from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.guarded_store import GuardedStore
 
@@ -19,6 +19,13 @@ REMEMBERED_BYTES: Final = 1 << 20
 _ENTRY_BYTES: Final = 400
 # A transaction has room for 128 comparisons. A longer list is read for each write.
 _COMPARED_MAX: Final = 16
+
+
+class Reliant(Protocol):
+    """What `Facts` needs of a request: see `contract.Request`."""
+
+    dry_run: bool
+    premises: dict[bytes, Sequence[Compare]]
 
 
 class _Fact(NamedTuple):
@@ -36,7 +43,7 @@ class Facts:
         self._known: dict[bytes, _Fact] = {}
         self._bytes = 0
 
-    async def one(self, request: Request, kind: Kind, name: str, namespace: str = "") -> ApiObject:
+    async def one(self, request: Reliant, kind: Kind, name: str, namespace: str = "") -> ApiObject:
         """An object that the write depends on, None if it does not exist."""
         key = kind.key(namespace, name).encode()
         fact = self._known.get(key)
@@ -50,7 +57,7 @@ class Facts:
         return fact.objects[0] if fact.objects else None
 
     async def all(
-        self, request: Request, kind: Kind, namespace: str = "", only: Callable[[ApiObject], bool] = bool
+        self, request: Reliant, kind: Kind, namespace: str = "", only: Callable[[ApiObject], bool] = bool
     ) -> Sequence[ApiObject]:
         """The objects of a kind that the write depends on. `only` picks them, and is the same for a kind."""
         prefix = kind.key(namespace, "").encode()
@@ -68,7 +75,7 @@ class Facts:
         request.premises.setdefault(prefix, fact.holds)
         return fact.objects
 
-    def forget(self, request: Request) -> None:
+    def forget(self, request: Reliant) -> None:
         """Drops the answers that a write has relied on, after it has failed."""
         for key in request.premises:
             self._drop(key)

@@ -18,6 +18,8 @@ class DefaultTolerations(Plugin):
 
     kinds = (POD,)
     operations = (CREATE, UPDATE)
+    # It would take the tolerations that it has added for the author's.
+    is_repeated = False
 
     async def mutate(self, request: Request) -> None:
         tolerations.add_defaults(request.obj, request.old)

@@ -1,0 +1,141 @@
+"""A request as webhooks and admission policies see it, in the terms of Kubernetes' AdmissionRequest."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from orchestra.base.errors import Forbidden, forbidden
+from orchestra.objects.codec import served_json
+from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind
+from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.kinds.resources import Resource
+from orchestra.store.objects.admission.configurations import Configured
+from orchestra.store.objects.admission.facts import Facts, Reliant
+from orchestra.store.objects.authors import Author
+from orchestra.store.objects.encoding import public
+
+Json = dict[str, Any]
+
+CONNECT: Final = "CONNECT"
+
+
+class Part(NamedTuple):
+    """The type of a subresource whose object is not of the resource's kind, such as a Scale."""
+
+    api_version: str
+    kind: str
+
+
+@dataclass(slots=True, eq=False)
+class Attributes:
+    """One request under review. A rule may match it in another served form than its own, `form`."""
+
+    # CREATE, UPDATE, DELETE or CONNECT.
+    operation: str
+    form: Resource
+    subresource: str
+    # A Namespace is in the namespace of its own name, as in Kubernetes.
+    namespace: str
+    # "" until a name is generated.
+    name: str
+    # The messages of the stored kind, or those of `part`. The options of a CONNECT are JSON.
+    # A delete has no `obj`, and only an update and a delete have `old`.
+    obj: ApiObject
+    old: ApiObject
+    part: Part | None
+    dry_run: bool
+    # CreateOptions, UpdateOptions or DeleteOptions. A CONNECT has None.
+    options: Json | None
+    author: Author
+    # Takes a warning for the caller.
+    warn: Callable[[str], None]
+    # The webhooks and policies that review the request.
+    configured: Configured
+    kinds: Registry
+    facts: Facts
+    # What `facts` takes as its request.
+    reliant: Reliant
+    _shown: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
+
+    @property
+    def equivalents(self) -> Sequence[Resource]:
+        """The other served forms of the same objects."""
+        stored = self.form.stored
+        return [each for each in self.kinds.resources() if each.stored is stored and each is not self.form]
+
+    @property
+    def labels(self) -> list[Mapping[str, str]]:
+        """The labels of the object and of the old one, for each of them that has metadata."""
+        return [each.metadata.labels for each in (self.obj, self.old) if hasattr(each, "metadata")]
+
+    def type_in(self, form: Resource) -> Part:
+        """The apiVersion and the kind that the objects have for a rule that matches `form`."""
+        return self.part or Part(form.api_version, form.kind)
+
+    async def objects(self, form: Resource) -> tuple[Json | None, Json | None]:
+        """The object and the old one as Kubernetes' JSON in a served form. They are shared.
+
+        Raises: ApiError if a conversion fails.
+        """
+        return await self._json(self.obj, form, False), await self._json(self.old, form, True)
+
+    async def _json(self, obj: ApiObject, form: Resource, is_old: bool) -> Json | None:
+        if obj is None or isinstance(obj, dict):
+            return obj
+        known = self._shown.get((form, is_old))
+        if known is None or known[0] is not obj:
+            api_version, kind = self.type_in(form)
+            shown = served_json(obj if self.part else form.from_stored(public(obj)))
+            known = self._shown[form, is_old] = obj, {"kind": kind, "apiVersion": api_version, **shown}
+        return known[1]
+
+    def request(self, form: Resource) -> Json:
+        """The AdmissionRequest for a rule that matches `form`, without uid, object and oldObject."""
+        author = self.author
+        user = {
+            "username": author.name,
+            "uid": author.uid,
+            "groups": list(author.groups),
+            "extra": {key: list(values) for key, values in (author.extra or {}).items()},
+        }
+        fields = {
+            "kind": _kind(self.type_in(form)),
+            "resource": _resource(form),
+            "subResource": self.subresource,
+            "requestKind": _kind(self.type_in(self.form)),
+            "requestResource": _resource(self.form),
+            "requestSubResource": self.subresource,
+            "name": self.name,
+            "namespace": self.namespace,
+            "operation": self.operation,
+            "userInfo": {key: value for key, value in user.items() if value},
+            "dryRun": self.dry_run,
+            "options": self.options,
+        }
+        return {key: value for key, value in fields.items() if value != ""}
+
+    async def lookup(self, kind: Kind, name: str, namespace: str = "") -> ApiObject:
+        """Another object, None if it does not exist. The write is repeated if that object changes first."""
+        return await self.facts.one(self.reliant, kind, name, namespace)
+
+    async def namespace_object(self) -> ApiObject:
+        """The stored Namespace of the request. None if it has none, or if that does not exist."""
+        return await self.lookup(NAMESPACE, self.namespace) if self.namespace else None
+
+    def annotate(self, key: str, value: str, *, is_detail: bool = False) -> None:
+        """Adds an annotation to the call's record in the audit log; a detail only at the level Request."""
+        self.author.annotate(key, value, is_detail)
+
+    def forbidden(self, why: str) -> Forbidden:
+        """The error `pods "web" is forbidden: WHY`."""
+        name = self.name or (self.obj.metadata.generateName if hasattr(self.obj, "metadata") else "")
+        return forbidden(self.form.resource, name, why)
+
+
+def _kind(type_: Part) -> Json:
+    group, _, version = type_.api_version.rpartition("/")
+    return {"group": group, "version": version, "kind": type_.kind}
+
+
+def _resource(form: Resource) -> Json:
+    return {"group": form.group, "version": form.version, "resource": form.plural}

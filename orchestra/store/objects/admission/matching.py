@@ -1,0 +1,87 @@
+"""Decides which requests a webhook, a policy or a binding sees: by its rules, and then by its selectors."""
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from orchestra.base.errors import not_found
+from orchestra.objects.kinds import NAMESPACE
+from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.selectors import selector_from
+from orchestra.store.objects.admission.attributes import Attributes
+from orchestra.store.objects.admission.contract import DELETE
+
+_ANY: Final = "*"
+
+
+class Rule:
+    """A RuleWithOperations, and the `resourceNames` that a policy's rule adds to it."""
+
+    __slots__ = ("_groups", "_names", "_operations", "_resources", "_scope", "_versions")
+
+    def __init__(self, rule: Any, names: Iterable[str] = ()) -> None:
+        self._operations = frozenset(rule.operations)
+        self._groups = frozenset(rule.rule.apiGroups)
+        self._versions = frozenset(rule.rule.apiVersions)
+        self._resources = frozenset(each.partition("/")[::2] for each in rule.rule.resources)
+        self._scope = rule.rule.scope or _ANY
+        self._names = frozenset(names)
+
+    def covers(self, operation: str, resource: str, subresource: str) -> bool:
+        """Whether the rule has this operation on this resource, in whatever group and version."""
+        return (operation in self._operations or _ANY in self._operations) and not self._resources.isdisjoint(
+            ((resource, subresource), (resource, _ANY), (_ANY, subresource), (_ANY, _ANY))
+        )
+
+    def serves(self, form: Resource) -> bool:
+        """Whether the rule has the group, the version and the scope of a form."""
+        return (
+            (form.group in self._groups or _ANY in self._groups)
+            and (form.version in self._versions or _ANY in self._versions)
+            and self._scope in (_ANY, "Namespaced" if form.namespaced else "Cluster")
+        )
+
+    def names(self, name: str) -> bool:
+        """Whether the rule is for an object of this name."""
+        return not self._names or name in self._names
+
+
+def matching_form(rules: Sequence[Rule], is_equivalent: bool, attributes: Attributes) -> Resource | None:
+    """The form in which one of the rules matches a request, None if none does.
+
+    That is the request's own form if possible. `is_equivalent` stands for that matchPolicy.
+    """
+    own, operation, subresource = attributes.form, attributes.operation, attributes.subresource
+    # All forms of a kind have one plural.
+    rules = [
+        each
+        for each in rules
+        if each.covers(operation, own.plural, subresource) and each.names(attributes.name)
+    ]
+    if any(each.serves(own) for each in rules):
+        return own
+    others = attributes.equivalents if rules and is_equivalent else ()
+    return next((form for each in rules for form in others if each.serves(form)), None)
+
+
+class Selectors:
+    """The namespaceSelector and the objectSelector of a webhook, or of MatchResources."""
+
+    __slots__ = ("namespaces", "objects")
+
+    def __init__(self, match: Any) -> None:
+        self.namespaces = selector_from(match.namespaceSelector)
+        self.objects = selector_from(match.objectSelector)
+
+    async def select(self, attributes: Attributes) -> bool:
+        """Whether both select the request. Raises: NotFound if its namespace has to be known, and is gone."""
+        if not self.objects.everything and not any(map(self.objects.matches, attributes.labels)):
+            return False
+        is_namespace = attributes.form.stored is NAMESPACE
+        if self.namespaces.everything or not (is_namespace or attributes.namespace):
+            return True
+        if is_namespace:
+            is_stored = attributes.subresource or attributes.operation == DELETE
+            namespace = attributes.old if is_stored else attributes.obj
+        elif (namespace := await attributes.namespace_object()) is None:
+            raise not_found(NAMESPACE.resource, attributes.namespace)
+        return self.namespaces.matches(namespace.metadata.labels)
