@@ -23,96 +23,20 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[1]
-TOOLS = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache" / "orchestra")
-_CHANNEL = os.environ.get("ORCHESTRA_CONDA_CHANNEL") or "https://conda.anaconda.org/conda-forge"
-_JUDGES = ROOT / "tests" / "judges"
+from scripts.programs import (
+    CONDA,
+    DEBIAN,
+    FOR_TESTS,
+    GO_PROGRAMS,
+    JUDGES,
+    NAMES,
+    PINNED,
+    ROOT,
+    TOOLS,
+    search_path,
+)
 
-# For each group of Debian's packages: the programs that are looked for, and the package of each.
-DEBIAN = {
-    "etcd": {"etcd": "etcd-server", "etcdctl": "etcd-client"},
-    "network": {"ip": "iproute2", "nft": "nftables", "iptables": "iptables"},
-    "rootless": {"newuidmap": "uidmap", "slirp4netns": "slirp4netns"},
-    "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
-    "terminal": {"tmux": "tmux"},
-    "systemd": {"systemd-analyze": "systemd"},
-    "http": {"nginx": "nginx-light", "wrk": "wrk"},
-    "images": {
-        "docker-registry": "docker-registry",
-        "skopeo": "skopeo",
-        "umoci": "umoci",
-        "runc": "runc",
-        "busybox": "busybox-static",
-    },
-    "apparmor": {"apparmor_parser": "apparmor"},
-    "builders": {"buildah": "buildah", "podman": "podman"},
-    "kubelet": {"containerd": "containerd", "/usr/lib/cni/ptp": "containernetworking-plugins"},
-    "programs": {
-        "redis-server": "redis-server",
-        "redis-cli": "redis-server",
-        "nginx": "nginx-light",
-        "curl": "curl",
-        "faketime": "faketime",
-        "openssl": "openssl",
-        "pg_ctlcluster": "postgresql",
-    },
-    "conformance-images": {
-        "gcc": "gcc",
-        "curl": "curl",
-        "dig": "bind9-dnsutils",
-        "nc.openbsd": "netcat-openbsd",
-        "openssl": "openssl",
-    },
-    "ssh": {"ssh": "openssh-client", "sshd": "openssh-server", "sudo": "sudo", "tcsh": "tcsh"},
-    "vm": {
-        "qemu-system-x86_64": "qemu-system-x86",
-        "mmdebstrap": "mmdebstrap",
-        "mke2fs": "e2fsprogs",
-        "ssh": "openssh-client",
-    },
-    "vm-arm64": {
-        "qemu-system-aarch64": "qemu-system-arm",
-        "mmdebstrap": "mmdebstrap",
-        "mke2fs": "e2fsprogs",
-        "depmod": "kmod",
-        "cpio": "cpio",
-    },
-}
-# For each program that is built from source: the folder of the Go module that pins its version, and its package.
-GO_PROGRAMS = {
-    "h2spec": (_JUDGES, "github.com/summerwind/h2spec/cmd/h2spec"),
-    "h2specd": (_JUDGES, "github.com/summerwind/h2spec/cmd/h2specd"),
-    "interop": (_JUDGES, "./interop"),
-    "grpcurl": (_JUDGES, "github.com/fullstorydev/grpcurl/cmd/grpcurl"),
-    "oci-conformance": (_JUDGES, "github.com/opencontainers/distribution-spec/conformance"),
-    "s3": (_JUDGES, "./s3"),
-    "elector": (_JUDGES / "elector", "."),
-    "etcd-benchmark": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/v3/tools/benchmark"),
-    "etcd-3.6": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/server/v3"),
-    "rest-load": (ROOT / "scripts/benchmarks/rest_load", "."),
-}
-# Programs of Kubernetes and its clients, each with its package on conda-forge. Their versions matter, so those
-# that the machine has are not used.
-PINNED = {
-    "kubectl": "kubernetes-client ==1.34.3",
-    "kube-apiserver": "kubernetes-server ==1.34.3",
-    "helm": "kubernetes-helm ==4.2.0",
-    "k9s": "k9s ==0.50.18",
-    # Debian builds its own without the discovery of Kubernetes.
-    "prometheus": "prometheus ==2.34.0",
-}
-NAMES = [*DEBIAN, *GO_PROGRAMS, *PINNED, "grpc-js", "debian-root", "conformance-suite"]
-_FOR_BENCHMARKS = ("http", "etcd-benchmark", "etcd-3.6", "rest-load")
-_NOT_FOR_TESTS = (*_FOR_BENCHMARKS, "vm", "vm-arm64", "conformance-images", "conformance-suite")
-# The name `tests` stands for these.
-FOR_TESTS = [name for name in NAMES if name not in _NOT_FOR_TESTS]
-# For each program that conda-forge can bring: its package, the argument that prints its version, and the oldest
-# version that will do.
-_CONDA = {
-    "go": ("go-nocgo 1.26.*", "version", (1, 26)),
-    "node": ("nodejs 22.*", "--version", (20,)),
-    "etcd": ("etcd 3.4.*", "--version", (3, 4)),
-}
+_CHANNEL = os.environ.get("ORCHESTRA_CONDA_CHANNEL") or "https://conda.anaconda.org/conda-forge"
 # A machine that has just started may be looking for its updates.
 _APT = ("apt-get", "-qq", "-o", "DPkg::Lock::Timeout=300", "-o", "Acquire::Retries=5")
 _UNOPTIMIZED = "-N -l -dwarf=false"
@@ -122,21 +46,6 @@ _SERVICES = {"pg_ctlcluster": "postgresql", "sshd": "ssh"}
 
 class NotInstalled(Exception):
     """A program could not be installed. The message says why."""
-
-
-def search_path() -> str:
-    """Returns PATH with the cache in front, and with the sbin folders, which an ordinary user's PATH lacks."""
-    cached = [str(TOOLS / "conda" / name / "bin") for name in (*PINNED, *_CONDA)]
-    return os.pathsep.join([*cached, os.environ["PATH"], "/usr/sbin", "/sbin"])
-
-
-def how_to_get(program: str) -> str:
-    """Returns the command that installs a program, for messages."""
-    for group, packages in DEBIAN.items():
-        if program in packages and group != "etcd":
-            return f"as root: apt-get install {packages[program]}"
-    name = {"etcdctl": "etcd", "node": "grpc-js"}.get(program, program)
-    return f"./scripts/install {name}"
 
 
 def _say(text: str) -> None:
@@ -214,7 +123,7 @@ def _is_allowed(packages: list[str]) -> bool:
 
 def _provide(program: str) -> None:
     """Brings a program from conda-forge into the cache, unless PATH has a version that will do."""
-    package, argument, oldest = _CONDA[program]
+    package, argument, oldest = CONDA[program]
     if shutil.which(program):
         said = subprocess.run([program, argument], capture_output=True, text=True, check=False).stdout
         version = re.search(r"(\d+)\.(\d+)", said)
@@ -280,7 +189,7 @@ def _go_program(name: str) -> None:
         _provide("go")
         _say(f"building {name} (once)")
         # Nobody debugs or times a judge, so its build saves that work. A benchmark's program is optimized.
-        compiler = _UNOPTIMIZED if module.is_relative_to(_JUDGES) else "-dwarf=false"
+        compiler = _UNOPTIMIZED if module.is_relative_to(JUDGES) else "-dwarf=false"
         _go(
             module,
             "build",
@@ -322,8 +231,39 @@ def _conformance_suite() -> None:
     _make(folder.name, module.iterdir(), build)
 
 
+def _cert_manager() -> None:
+    """Builds cert-manager's programs, and puts its chart together as its own Makefile does."""
+    module, folder = JUDGES / "cert_manager", TOOLS / "cert-manager"
+
+    def build() -> None:
+        _provide("go")
+        _say("building cert-manager (once; it takes about five minutes of a core)")
+        shutil.rmtree(folder, ignore_errors=True)
+        _go(module, "build", f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w", "-o", f"{folder}/", "tool")
+        where = ("go", "list", "-m", "-f", "{{.Dir}}", "github.com/cert-manager/cert-manager")
+        source, chart = Path(_run(*where, cwd=module).strip(), "deploy"), folder / "chart"
+        _run("cp", "-R", "--no-preserve=mode", source / "charts/cert-manager", chart)
+        (chart / "Chart.template.yaml").rename(chart / "Chart.yaml")
+        for definition in source.glob("crds/*.yaml"):
+            shutil.copyfile(definition, chart / "templates" / definition.name)
+
+    _make(folder.name, module.iterdir(), build)
+
+
+def _kopf() -> None:
+    """Unpacks kopf into a folder, of which a test makes an image."""
+    source, folder = JUDGES / "kopf" / "requirements.txt", TOOLS / "kopf"
+
+    def install() -> None:
+        _run(ROOT / "scripts/setup")
+        shutil.rmtree(folder, ignore_errors=True)
+        _run(ROOT / ".venv/bin/python", "-m", "pip", "install", "--target", folder, "-r", source)
+
+    _make(folder.name, [source], install)
+
+
 def _grpc_js() -> None:
-    sources, folder = list((_JUDGES / "node").glob("*.json")), TOOLS / "grpc-js"
+    sources, folder = list((JUDGES / "node").glob("*.json")), TOOLS / "grpc-js"
 
     def install() -> None:
         if not shutil.which("npm"):
@@ -341,7 +281,7 @@ def _grpc_js() -> None:
 
 def _debian_root() -> None:
     """Unpacks packages for the images of tests into one folder. The machine gets neither them nor their services."""
-    source, root = _JUDGES / "debian-packages.txt", TOOLS / "debian-root"
+    source, root = JUDGES / "debian-packages.txt", TOOLS / "debian-root"
     wanted = re.findall(r"^[a-z]\S*", source.read_text(), re.MULTILINE)
 
     def unpack() -> None:
@@ -387,6 +327,8 @@ def main() -> int:
     steps += [partial(_go_program, name) for name in names if name in GO_PROGRAMS]
     steps += [partial(_pinned, name) for name in names if name in PINNED]
     steps += [_conformance_suite] * ("conformance-suite" in names)
+    steps += [_cert_manager] * ("cert-manager" in names)
+    steps += [_kopf] * ("kopf" in names)
     steps += [_grpc_js] * ("grpc-js" in names)
     steps += [_debian_root] * ("debian-root" in names)
     TOOLS.mkdir(parents=True, exist_ok=True)

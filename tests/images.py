@@ -68,9 +68,13 @@ def special_programs(program, *, setuid="", capable=""):
 def programs(*names):
     """Entries for programs of Debian, with their libraries."""
     require(*names)
-    paths = [shutil.which(name, path="/usr/sbin:/usr/bin:/bin") for name in names]
+    return with_libraries(*(shutil.which(name, path="/usr/sbin:/usr/bin:/bin") for name in names))
+
+
+def with_libraries(*paths):
+    """Entries for these files of the machine, with the libraries that they load."""
     linked = subprocess.run(["ldd", *paths], capture_output=True, text=True, check=False).stdout
-    return {path: Path(path) for path in (*paths, *re.findall(r"(/\S+) \(0x", linked))}
+    return {str(path): Path(path) for path in (*paths, *re.findall(r"(/\S+) \(0x", linked))}
 
 
 @cache

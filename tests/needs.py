@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from scripts.install import PINNED, TOOLS, how_to_get
+from scripts.programs import PINNED, TOOLS, how_to_get
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="these tests need root")
 

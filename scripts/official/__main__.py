@@ -12,10 +12,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-from scripts.install import search_path
 from scripts.official import results
 from scripts.official.cluster import NotStarted, cluster
 from scripts.official.images import SUITE
+from scripts.programs import search_path
 
 _INSIDE = "ORCHESTRA_CONFORMANCE_INSIDE"
 

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from orchestra.base.errors import OrchestraError
-from scripts.install import ROOT
 from scripts.own_network import own_network
+from scripts.programs import ROOT
 from scripts.tour import Failed, expect
 from scripts.virtual import arm_image, arm_steps
 from scripts.virtual.arm_node import ArmNode

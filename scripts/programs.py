@@ -1,0 +1,129 @@
+"""The programs of others that tests and benchmarks run: their names, their sources, and where they are found.
+
+`./scripts/install` brings them. This file imports only the standard library, because that script does.
+"""
+
+import os
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[1]
+TOOLS = Path(os.environ.get("ORCHESTRA_TOOLS") or Path.home() / ".cache" / "orchestra")
+JUDGES = ROOT / "tests" / "judges"
+
+# For each group of Debian's packages: the programs that are looked for, and the package of each.
+DEBIAN = {
+    "etcd": {"etcd": "etcd-server", "etcdctl": "etcd-client"},
+    "network": {"ip": "iproute2", "nft": "nftables", "iptables": "iptables"},
+    "rootless": {"newuidmap": "uidmap", "slirp4netns": "slirp4netns"},
+    "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
+    "terminal": {"tmux": "tmux"},
+    "systemd": {"systemd-analyze": "systemd"},
+    "http": {"nginx": "nginx-light", "wrk": "wrk"},
+    "images": {
+        "docker-registry": "docker-registry",
+        "skopeo": "skopeo",
+        "umoci": "umoci",
+        "runc": "runc",
+        "busybox": "busybox-static",
+    },
+    "apparmor": {"apparmor_parser": "apparmor"},
+    "builders": {"buildah": "buildah", "podman": "podman"},
+    "kubelet": {"containerd": "containerd", "/usr/lib/cni/ptp": "containernetworking-plugins"},
+    "programs": {
+        "redis-server": "redis-server",
+        "redis-cli": "redis-server",
+        "nginx": "nginx-light",
+        "curl": "curl",
+        "faketime": "faketime",
+        "openssl": "openssl",
+        "pg_ctlcluster": "postgresql",
+    },
+    "conformance-images": {
+        "gcc": "gcc",
+        "curl": "curl",
+        "dig": "bind9-dnsutils",
+        "nc.openbsd": "netcat-openbsd",
+        "openssl": "openssl",
+    },
+    "ssh": {"ssh": "openssh-client", "sshd": "openssh-server", "sudo": "sudo", "tcsh": "tcsh"},
+    "vm": {
+        "qemu-system-x86_64": "qemu-system-x86",
+        "mmdebstrap": "mmdebstrap",
+        "mke2fs": "e2fsprogs",
+        "ssh": "openssh-client",
+    },
+    "vm-arm64": {
+        "qemu-system-aarch64": "qemu-system-arm",
+        "mmdebstrap": "mmdebstrap",
+        "mke2fs": "e2fsprogs",
+        "depmod": "kmod",
+        "cpio": "cpio",
+    },
+}
+# For each program that is built from source: the folder of the Go module that pins its version, and its package.
+GO_PROGRAMS = {
+    "h2spec": (JUDGES, "github.com/summerwind/h2spec/cmd/h2spec"),
+    "h2specd": (JUDGES, "github.com/summerwind/h2spec/cmd/h2specd"),
+    "interop": (JUDGES, "./interop"),
+    "grpcurl": (JUDGES, "github.com/fullstorydev/grpcurl/cmd/grpcurl"),
+    "oci-conformance": (JUDGES, "github.com/opencontainers/distribution-spec/conformance"),
+    "s3": (JUDGES, "./s3"),
+    "elector": (JUDGES / "controllers", "./elector"),
+    "greeter": (JUDGES / "controllers", "./greeter"),
+    "etcd-benchmark": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/v3/tools/benchmark"),
+    "etcd-3.6": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/server/v3"),
+    "rest-load": (ROOT / "scripts/benchmarks/rest_load", "."),
+}
+# Programs of Kubernetes and its clients, each with its package on conda-forge. Their versions matter, so those
+# that the machine has are not used.
+PINNED = {
+    "kubectl": "kubernetes-client ==1.34.3",
+    "kube-apiserver": "kubernetes-server ==1.34.3",
+    "helm": "kubernetes-helm ==4.2.0",
+    "k9s": "k9s ==0.50.18",
+    # Debian builds its own without the discovery of Kubernetes.
+    "prometheus": "prometheus ==2.34.0",
+}
+NAMES = [
+    *DEBIAN,
+    *GO_PROGRAMS,
+    *PINNED,
+    "grpc-js",
+    "debian-root",
+    "kopf",
+    "cert-manager",
+    "conformance-suite",
+]
+_FOR_BENCHMARKS = ("http", "etcd-benchmark", "etcd-3.6", "rest-load")
+_NOT_FOR_TESTS = (
+    *_FOR_BENCHMARKS,
+    "vm",
+    "vm-arm64",
+    "cert-manager",
+    "conformance-images",
+    "conformance-suite",
+)
+# The name `tests` stands for these.
+FOR_TESTS = [name for name in NAMES if name not in _NOT_FOR_TESTS]
+# For each program that conda-forge can bring: its package, the argument that prints its version, and the oldest
+# version that will do.
+CONDA = {
+    "go": ("go-nocgo 1.26.*", "version", (1, 26)),
+    "node": ("nodejs 22.*", "--version", (20,)),
+    "etcd": ("etcd 3.4.*", "--version", (3, 4)),
+}
+
+
+def search_path() -> str:
+    """Returns PATH with the cache in front, and with the sbin folders, which an ordinary user's PATH lacks."""
+    cached = [str(TOOLS / "conda" / name / "bin") for name in (*PINNED, *CONDA)]
+    return os.pathsep.join([*cached, os.environ["PATH"], "/usr/sbin", "/sbin"])
+
+
+def how_to_get(program: str) -> str:
+    """Returns the command that installs a program, for messages."""
+    for group, packages in DEBIAN.items():
+        if program in packages and group != "etcd":
+            return f"as root: apt-get install {packages[program]}"
+    name = {"etcdctl": "etcd", "node": "grpc-js"}.get(program, program)
+    return f"./scripts/install {name}"
