@@ -35,7 +35,7 @@ def validate_metadata(found: Findings, metadata: meta.ObjectMeta, kind: Kind, na
         found.at_least(f"{path}.generation", metadata.generation, 0)
     validate_labels(found, metadata.labels, f"{path}.labels")
     validate_annotations(found, metadata.annotations, f"{path}.annotations")
-    _owner_references(found, metadata, f"{path}.ownerReferences")
+    validate_owner_references(found, metadata, f"{path}.ownerReferences")
     validate_finalizers(found, list(metadata.finalizers), f"{path}.finalizers")
 
 
@@ -74,7 +74,8 @@ def validate_annotations(found: Findings, annotations: Mapping[str, str], path: 
         found.too_long(path, ANNOTATIONS_BYTES_MAX)
 
 
-def _owner_references(found: Findings, metadata: meta.ObjectMeta, path: str) -> None:
+def validate_owner_references(found: Findings, metadata: meta.ObjectMeta, path: str) -> None:
+    """Checks the owners of an object."""
     controllers: list[str] = []
     for index, owner in enumerate(metadata.ownerReferences):
         item_path = f"{path}[{index}]"

@@ -1,0 +1,60 @@
+"""An object inside a custom object (x-kubernetes-embedded-resource): its apiVersion, kind and metadata."""
+
+from typing import Any, Final
+
+from orchestra.base.errors import Violation
+from orchestra.objects import names
+from orchestra.objects.codec import FieldProblem, decode, to_json
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.metadata import (
+    validate_annotations,
+    validate_labels,
+    validate_owner_references,
+)
+from orchestra.objects.validation.rules import each, kind_name
+from orchestra.pb import meta
+
+OWN_FIELDS: Final = frozenset(("apiVersion", "kind", "metadata"))
+
+
+def read_metadata(value: Any, *, strict: bool) -> tuple[dict[str, Any], tuple[FieldProblem, ...]]:
+    """Metadata without its unknown and malformed fields, and the mistakes. strict: as in decode()."""
+    decoded = decode(meta.ObjectMeta, {} if value is None else value, strict=strict)
+    return {key: item for key, item in to_json(decoded.message).items() if item is not None}, decoded.problems
+
+
+def embedded_violations(value: dict[str, Any]) -> list[Violation]:
+    """What is wrong with the apiVersion, the kind and the metadata. Paths start inside the object."""
+    found = Findings()
+    for key, check in (("apiVersion", _api_version), ("kind", kind_name)):
+        if key not in value:
+            found.required(key)
+        elif not isinstance(value[key], str):
+            found.invalid(key, value[key], "must be a string")
+        elif not value[key]:
+            found.invalid(key, "", "must not be empty")
+        else:
+            found.check(key, value[key], check)
+    if value.get("metadata"):
+        decoded = decode(meta.ObjectMeta, value["metadata"], strict=False)
+        found.violations.extend(problem.violation("metadata") for problem in decoded.problems)
+        _metadata(found, decoded.message)
+    return found.violations
+
+
+def _api_version(text: str) -> str | None:
+    return f"unexpected GroupVersion string: {text[:128]}" if text.count("/") > 1 else None
+
+
+def _metadata(found: Findings, metadata: meta.ObjectMeta) -> None:
+    found.check("metadata.name", metadata.name, names.path_segment)
+    if metadata.generateName not in (".", ".."):
+        found.check("metadata.generateName", metadata.generateName, names.path_segment)
+    if metadata.namespace:
+        found.check("metadata.namespace", metadata.namespace, names.dns_label)
+    found.at_least("metadata.generation", metadata.generation, 0)
+    validate_labels(found, metadata.labels, "metadata.labels")
+    validate_annotations(found, metadata.annotations, "metadata.annotations")
+    validate_owner_references(found, metadata, "metadata.ownerReferences")
+    for path, finalizer in each("metadata.finalizers", metadata.finalizers):
+        found.check(path, finalizer, names.qualified_name)

@@ -1,0 +1,68 @@
+"""The limits of a number and of a string."""
+
+from collections.abc import Iterator
+from typing import Any
+
+from orchestra.objects.cel import patterns
+from orchestra.objects.codec.problems import INVALID, TYPE_INVALID
+from orchestra.objects.schemas.faults import PATH, TOO_LONG, Fault
+from orchestra.objects.schemas.formats import format_check
+from orchestra.objects.schemas.nodes import Limits
+from orchestra.objects.schemas.paths import Link
+from orchestra.objects.schemas.values import EXACT_MAX
+from orchestra.objects.validation.findings import shown
+
+
+def should(link: Link, value: Any, *what: Any) -> Fault:
+    """The fault `PATH in body should ...`."""
+    return Fault(link, INVALID, value, (PATH, " in body should ", *what))
+
+
+def wrong_type(link: Link, wanted: str, given: str) -> Fault:
+    """The fault of a value that has another type or format. given: its type, or the text itself."""
+    return Fault(link, TYPE_INVALID, given, (PATH, " in body must be of type ", wanted, ": ", shown(given)))
+
+
+def string_faults(limits: Limits, text: str, link: Link) -> Iterator[Fault]:
+    """The first of length and pattern that a text breaks, and its format."""
+    if limits.maxLength is not None and len(text) > limits.maxLength:
+        unit = "byte" if limits.maxLength == 1 else "bytes"
+        yield Fault(link, TOO_LONG, text, f"may not be more than {limits.maxLength} {unit}")
+    elif limits.minLength is not None and len(text) < limits.minLength:
+        yield should(link, text, f"be at least {limits.minLength} chars long")
+    elif limits.pattern and not patterns.compiled(limits.pattern).search(text):
+        yield should(link, text, "match '", limits.pattern, "'")
+    if limits.format and (check := format_check(limits.format)) and not check(text):
+        yield wrong_type(link, limits.format, text)
+
+
+def number_faults(limits: Limits, value: float, link: Link) -> Iterator[Fault]:
+    """The bounds that a number breaks. As in Kubernetes, an integer is compared with their whole parts."""
+    cut = int if type(value) is int else float
+    if (factor := limits.multipleOf) is not None:
+        factor = cut(factor) if factor >= 1 else factor
+        if factor <= 0:
+            detail = ("factor MultipleOf declared for ", PATH, f" must be positive: {_text(factor)}")
+            yield Fault(link, INVALID, int(factor) if factor == int(factor) else factor, detail)
+        elif not _is_multiple(value, factor):
+            yield should(link, value, f"be a multiple of {_text(factor)}")
+    if limits.minimum is not None:
+        least, strictly = cut(limits.minimum), limits.exclusiveMinimum
+        if value < least or (strictly and value == least):
+            yield should(link, value, f"be greater than {'' if strictly else 'or equal to '}{_text(least)}")
+    if limits.maximum is not None:
+        most, strictly = cut(limits.maximum), limits.exclusiveMaximum
+        if value > most or (strictly and value == most):
+            yield should(link, value, f"be less than {'' if strictly else 'or equal to '}{_text(most)}")
+
+
+def _is_multiple(value: float, factor: float) -> bool:
+    if type(factor) is int:
+        return value % factor == 0
+    times = value / factor if abs(value) < 1e308 else 1e308
+    # The tolerance is Kubernetes': 0.3 is a multiple of 0.1.
+    return abs(times) <= EXACT_MAX and abs(times - round(times)) <= 2e-9 * abs(times)
+
+
+def _text(bound: float) -> str:
+    return repr(bound).removesuffix(".0")
