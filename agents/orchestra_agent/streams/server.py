@@ -30,10 +30,15 @@ if TYPE_CHECKING:
 log = get_logger("agent.streams")
 
 STREAMS_MAX = 256
+# The masters' own connections to webhooks and aggregated servers count apart from those of users.
+MASTERS_STREAMS_MAX = 2048
 
 
 class StreamServer:
-    """One task for each client. Bound: STREAMS_MAX. find: returns a pod's worker by its uid."""
+    """One task for each client. Bound: STREAMS_MAX and MASTERS_STREAMS_MAX.
+
+    `find` returns a pod's worker by its uid.
+    """
 
     def __init__(
         self, find: Callable[[str], PodWorker | None], images: Images, context: Callable[[], WorkerContext]
@@ -41,6 +46,7 @@ class StreamServer:
         self._images, self._context = images, context
         self._find = find
         self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._of_masters: set[asyncio.Task[None]] = set()
 
     @property
     def is_busy(self) -> bool:
@@ -58,6 +64,9 @@ class StreamServer:
         task = asyncio.get_running_loop().create_task(self._answer(id_, order, stub), name="stream")
         self._tasks[id_] = task
         task.add_done_callback(lambda _: self._tasks.pop(id_, None))
+        if order.open_stream.request.port.for_master:
+            self._of_masters.add(task)
+            task.add_done_callback(self._of_masters.discard)
 
     async def close(self) -> None:
         """Ends every stream."""
@@ -106,7 +115,12 @@ class StreamServer:
 
         Raises: OrchestraError, whose text the client gets.
         """
-        if len(self._tasks) > STREAMS_MAX:
+        if order.open_stream.request.port.for_master:
+            if len(self._of_masters) > MASTERS_STREAMS_MAX:
+                raise OrchestraError(
+                    f"the masters have {MASTERS_STREAMS_MAX} connections to this node already"
+                )
+        elif len(self._tasks) - len(self._of_masters) > STREAMS_MAX:
             raise OrchestraError(
                 f"this node serves {STREAMS_MAX} logs, commands and connections already: close some"
             )

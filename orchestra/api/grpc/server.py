@@ -17,6 +17,7 @@ from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.objects import ObjectsService
 from orchestra.api.grpc.streams import StreamsService
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import Usage
 from orchestra.control.agents.hub import AgentHub
@@ -80,6 +81,7 @@ class ApiServer:
         self.add = add = self._server.add
         add(services["Objects"], self.objects)
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
+        self.outbound = objects.remote.transport = Outbound(objects, self.pod_streams, leader_changed)
         add(services["Logs"], LogsService(self.pod_streams))
         add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(self.pod_streams))
         self.usage = Usage(objects, lambda: self.hub, self._forwarding)
@@ -131,4 +133,5 @@ class ApiServer:
         """
         self._agents.stop()
         await self._server.stop(grace_seconds)
+        await self.outbound.close()
         await self._forwarding.close()

@@ -82,24 +82,36 @@ class PodStreams:
         def order(id_: str) -> agent.MasterMessage:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=id_, uid=uid, request=request))
 
-        if node := request.port.node:
-            uid, what = "", f'port {_port(request)} of node "{node}"'
-            outputs = open_stream(hub, session_of(hub, node), what, order, inputs)
-        else:
-            pod = await find_pod(self._objects, request.namespace, request.pod)
-            uid, outputs = pod.metadata.uid, open_pod_stream(hub, pod, complete(request, pod), order, inputs)
-        async with aclosing(outputs):
-            async for message in outputs:
-                yield message
+        node, for_master = request.port.node, request.port.for_master
+        try:
+            if node:
+                uid, what = "", f'port {_port(request)} of node "{node}"'
+                session = session_of(hub, node)
+            else:
+                pod = await find_pod(self._objects, request.namespace, request.pod)
+                uid, what, node = pod.metadata.uid, complete(request, pod), pod.spec.nodeName
+                session = session_of_pod(hub, pod)
+            async with aclosing(
+                open_stream(hub, session, what, order, inputs, for_master=for_master)
+            ) as outputs:
+                async for message in outputs:
+                    yield message
+        except Unavailable as error:
+            # A master's call waits for an agent that restarts, because the pod still runs.
+            error.not_done |= for_master and hub.is_back_soon(node)
+            raise
 
 
 def right_to_open(request: streams.StreamRequest) -> Attributes:
     """Returns the right that the caller needs for a stream.
 
     Only a master may say that a connection carries one request of a proxy. Others could send anything on it.
+    Raises: BadRequest.
     """
-    port = request.port
-    if port.HasField("proxy") and CALLER.get().actor.is_superuser:
+    port, is_master = request.port, CALLER.get().actor.is_superuser
+    if port.for_master and not is_master:
+        raise BadRequest("only a master may set for_master")
+    if port.HasField("proxy") and is_master:
         return Attributes(
             port.proxy.verb, "", port.proxy.resource, request.namespace, port.proxy.name, "proxy"
         )
@@ -136,6 +148,13 @@ async def open_pod_stream(
     what: names the stream in errors, as in `log of pod "web"`. order: makes the order, given the relay's id.
     Raises: BadRequest, Unavailable, TooManyRequests.
     """
+    async with aclosing(open_stream(hub, session_of_pod(hub, pod), what, order, inputs)) as messages:
+        async for message in messages:
+            yield message
+
+
+def session_of_pod(hub: AgentHub, pod: ApiObject) -> AgentSession:
+    """Returns the session of a pod's agent. Raises: BadRequest, Unavailable."""
     node = pod.spec.nodeName
     if not node:
         raise BadRequest(f'pod "{pod.metadata.name}" is not on a node yet', kind="pods")
@@ -147,9 +166,7 @@ async def open_pod_stream(
             name=node,
             not_done=hub.is_on_its_way(node),
         )
-    async with aclosing(open_stream(hub, session, what, order, inputs)) as messages:
-        async for message in messages:
-            yield message
+    return session
 
 
 async def open_stream(
@@ -158,9 +175,11 @@ async def open_stream(
     what: str,
     order: Callable[[str], agent.MasterMessage],
     inputs: AsyncIterator[bytes] | None = None,
+    *,
+    for_master: bool = False,
 ) -> AsyncGenerator[bytes, None]:
-    """The same for an agent that is connected."""
-    relay = hub.relays.open(session.node, f"the {what}", inputs)
+    """`open_pod_stream` for an agent that is connected."""
+    relay = hub.relays.open(session.node, f"the {what}", inputs, for_master=for_master)
     try:
         session.outbox.send(order(relay.id))
         async for message in relay.outputs():

@@ -51,6 +51,7 @@ REGISTER_SECONDS: Final = 10.0
 # How long the last reports of an agent that closed its session may take to be written.
 FLUSH_SECONDS: Final = 1.0
 RESTART_SECONDS_MAX: Final = 600
+_BACK_SOON_NS: Final = 5 * NS_PER_SECOND
 
 
 class AgentHub:
@@ -129,6 +130,13 @@ class AgentHub:
         found = self.informers.of(NODE).get("", node)
         is_new_here = self._stopping or self.liveness.state(node) is None
         return is_new_here and found is not None and is_ready(found)
+
+    def is_back_soon(self, node: str) -> bool:
+        """Whether a node's agent has lost its session moments ago, and is expected to open another."""
+        state, now_ns = self.liveness.state(node), self._objects.clock.monotonic_ns()
+        if state is None or state.connected:
+            return state is not None or self.is_on_its_way(node)
+        return now_ns < min(state.restarting_until_ns or 0, state.since_ns + _BACK_SOON_NS)
 
     def vouch(self, request: agent.VouchRequest) -> None:
         """A node's spawner says that its agent has died and that the pods still run."""

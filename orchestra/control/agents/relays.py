@@ -16,6 +16,8 @@ from orchestra.pb import streams_v1_pb2 as streams
 
 DIAL_SECONDS: Final = 5.0
 RELAYS_MAX: Final = 1024
+# The masters' own connections to webhooks and aggregated servers count apart from those of users.
+MASTERS_RELAYS_MAX: Final = 4096
 # The first byte of an agent's last message: the tag of StreamOutput.end and LogChunk.end.
 _END: Final = bytes([streams.StreamOutput.END_FIELD_NUMBER << 3 | 2])
 
@@ -87,28 +89,38 @@ class Relay:
 
 
 class Relays:
-    """All open relays. Bound: RELAYS_MAX."""
+    """All open relays. Bound: RELAYS_MAX and MASTERS_RELAYS_MAX."""
 
     def __init__(self) -> None:
         self._relays: dict[str, Relay] = {}
+        self._of_masters: set[Relay] = set()
 
     def __len__(self) -> int:
         return len(self._relays)
 
-    def open(self, node: str, what: str, inputs: AsyncIterator[bytes] | None = None) -> Relay:
+    def open(
+        self, node: str, what: str, inputs: AsyncIterator[bytes] | None = None, *, for_master: bool = False
+    ) -> Relay:
         """A relay that waits for the node's agent. Close it with close(). Raises: TooManyRequests."""
-        if len(self._relays) >= RELAYS_MAX:
+        if for_master and len(self._of_masters) >= MASTERS_RELAYS_MAX:
+            raise TooManyRequests(
+                f"the masters already have {MASTERS_RELAYS_MAX} connections to pods", retry_after_ms=1000
+            )
+        if not for_master and len(self._relays) - len(self._of_masters) >= RELAYS_MAX:
             raise TooManyRequests(
                 f"this master already passes on {RELAYS_MAX} logs, commands and connections: close some",
                 retry_after_ms=1000,
             )
         relay = Relay(secrets.token_hex(16), node, what, inputs)
         self._relays[relay.id] = relay
+        if for_master:
+            self._of_masters.add(relay)
         return relay
 
     def close(self, relay: Relay) -> None:
         """The caller has finished or disconnected."""
         self._relays.pop(relay.id, None)
+        self._of_masters.discard(relay)
         relay.close()
 
     def fail_node(self, node: str) -> None:

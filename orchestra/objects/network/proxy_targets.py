@@ -25,6 +25,16 @@ class Target(NamedTuple):
         return int(self.port) if is_number else 0
 
 
+class Place(NamedTuple):
+    """Where a server listens."""
+
+    # An IP address or a DNS name.
+    address: str
+    port: int
+    # The pod, in its Service's namespace, or "" if the endpoint names none.
+    pod: str = ""
+
+
 def parse_target(text: str) -> Target:
     """Parses `[SCHEME:]NAME[:PORT]`. The scheme defaults to http. Raises: BadRequest."""
     match text.split(":"):
@@ -62,16 +72,28 @@ def ready_places(
     if len(chosen) != 1:
         known = ", ".join(port.name or str(port.port) for port in ports) or "none"
         raise BadRequest(f"name a TCP port of the service, as {target.name}:PORT (it has: {known})")
-    namespaces = ("", service.metadata.namespace)
-    return [
-        (endpoint.targetRef.name, port.port)
-        for slice_ in slices
-        for port in slice_.ports
-        if port.name == chosen[0].name
-        for endpoint in slice_.endpoints
-        if endpoint.targetRef.kind == "Pod" and endpoint.targetRef.namespace in namespaces
-        if endpoint.conditions.ready or not endpoint.conditions.HasField("ready")
-    ]
+    return [(each.pod, each.port) for each in ready_endpoints(service, slices, chosen[0].name) if each.pod]
+
+
+def ready_endpoints(
+    service: core.Service, slices: Iterable[discovery.EndpointSlice], port_name: str
+) -> list[Place]:
+    """Returns where a port of the Service leads. A pod with addresses of two families stands once."""
+    namespaces, found = ("", service.metadata.namespace), dict[tuple[str, int], Place]()
+    for slice_ in sorted(slices, key=lambda each: [each.addressType] != service.spec.ipFamilies[:1]):
+        for port in (each.port for each in slice_.ports if each.name == port_name and each.port):
+            for endpoint in slice_.endpoints:
+                if endpoint.addresses and (
+                    endpoint.conditions.ready or not endpoint.conditions.HasField("ready")
+                ):
+                    address, reference = endpoint.addresses[0], endpoint.targetRef
+                    pod = (
+                        reference.name
+                        if reference.kind == "Pod" and reference.namespace in namespaces
+                        else ""
+                    )
+                    found.setdefault((pod or address, port), Place(address, port, pod))
+    return list(found.values())
 
 
 def declared_port(pod: core.Pod, listening: int) -> int:

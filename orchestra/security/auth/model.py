@@ -55,6 +55,8 @@ class User(NamedTuple):
 
 # Every caller without credentials while a cluster is open.
 UNSECURED: Final = User("system:unsecured", (SUPERUSERS, AUTHENTICATED))
+# The masters, when they call a webhook or an aggregated server for themselves.
+API_SERVER: Final = User("system:apiserver", (SUPERUSERS, AUTHENTICATED))
 
 
 def node_user(name: str) -> User:

@@ -9,13 +9,14 @@ from urllib.parse import quote
 
 import h11
 
+from orchestra.aio.pipes import Pipe
 from orchestra.aio.rpc.web import Headers, Request
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.pod_streams import PodStreams
+from orchestra.api.requests.responses import PACKED, headers_of, next_event
+from orchestra.api.requests.tunnel import Connection, TlsTunnel, tunnel_to
 from orchestra.api.rest.calls import Call
-from orchestra.api.rest.pods.channels import Pipe
 from orchestra.api.rest.pods.links import HtmlRewriter, Links
-from orchestra.api.rest.pods.tunnel import Connection, TlsTunnel, tunnel_to
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.web import TOKEN_PROTOCOL
@@ -46,8 +47,6 @@ _NOT_PASSED: Final = (
 _IN_URLS: Final = "".join(map(chr, range(0x21, 0x7F)))
 # A page is rewritten in pieces of this size, between which other tasks run.
 _PAGE_BYTES: Final = 32 << 10
-# The arguments for zlib, by Content-Encoding. 47 takes the header of gzip as well as zlib's own.
-_PACKED: Final = {"gzip": 47, "deflate": 47}
 
 
 async def exchange(
@@ -128,32 +127,21 @@ async def _send_body(request: Request, data: bytes, http: h11.Connection, port: 
     await asyncio.Event().wait()
 
 
-async def _next_event(http: h11.Connection, port: Connection) -> object:
-    while (event := http.next_event()) is h11.NEED_DATA:
-        data = await port.read()
-        if not data and http.their_state is h11.SEND_RESPONSE:
-            raise ConnectionResetError("it closed the connection without a response")
-        http.receive_data(data)
-    # One piece from the port may hold thousands of small chunks.
-    await asyncio.sleep(0)
-    return event
-
-
 async def _answer(request: Request, http: h11.Connection, port: Connection, links: Links) -> None:
-    while not isinstance(head := await _next_event(http, port), h11.Response):
+    while not isinstance(head := await next_event(http, port), h11.Response):
         if isinstance(head, h11.InformationalResponse) and head.status_code == 101:
-            await request.switch(_decoded(head))
+            await request.switch(headers_of(head))
             await request.write(http.trailing_data[0])
             await first_of(_copy(request, port), _copy(port, request))
             return
     headers = [
         (name, links.rewrite(value.encode()).decode() if name == "location" else value)
-        for name, value in _end_to_end(_decoded(head))
+        for name, value in _end_to_end(headers_of(head))
     ]
     found, body = dict(headers), _body(http, port)
     encoding = found.get("content-encoding", "").lower()
     is_page = found.get("content-type", "").partition(";")[0].strip().lower() == "text/html"
-    if is_page and head.status_code != 206 and (not encoding or encoding in _PACKED):
+    if is_page and head.status_code != 206 and (not encoding or encoding in PACKED):
         headers = [each for each in headers if each[0] not in ("content-length", "content-encoding")]
         body = _rewritten(body, links, encoding)
     await request.begin(head.status_code, headers)
@@ -161,17 +149,13 @@ async def _answer(request: Request, http: h11.Connection, port: Connection, link
         await request.write(data)
 
 
-def _decoded(head: h11.Response | h11.InformationalResponse) -> Headers:
-    return [(name.decode(), value.decode(errors="replace")) for name, value in head.headers]
-
-
 async def _body(http: h11.Connection, port: Connection) -> AsyncIterator[bytes]:
-    while isinstance(event := await _next_event(http, port), h11.Data):
+    while isinstance(event := await next_event(http, port), h11.Data):
         yield bytes(event.data)
 
 
 async def _rewritten(body: AsyncIterator[bytes], links: Links, encoding: str) -> AsyncIterator[bytes]:
-    page, unpacker = HtmlRewriter(links), zlib.decompressobj(_PACKED[encoding]) if encoding else None
+    page, unpacker = HtmlRewriter(links), zlib.decompressobj(PACKED[encoding]) if encoding else None
 
     def pieces(data: bytes) -> Iterator[bytes]:
         if unpacker is None:

@@ -7,6 +7,7 @@ from typing import Final
 
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.pod_streams import PORT_MAX, PodStreams
+from orchestra.api.requests.tunnel import tunnel_to
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.pods.channels import Channel, serve
 from orchestra.api.rest.pods.commands import placed_pod
@@ -18,7 +19,6 @@ from orchestra.api.rest.pods.spdy_link import (
     switched,
     tunnelled,
 )
-from orchestra.api.rest.pods.tunnel import tunnel_to
 from orchestra.api.rest.pods.websockets import V4, WebSocketLink, choose_protocol, is_websocket
 from orchestra.base.errors import ApiError, BadRequest
 from orchestra.pb import streams_v1_pb2 as streams

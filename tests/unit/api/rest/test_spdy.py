@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from orchestra.aio.pipes import PIECE_BYTES
 from orchestra.api.rest.pods import spdy
-from orchestra.api.rest.pods.channels import PIECE_BYTES
 from orchestra.api.rest.pods.commands import newest_size
 from orchestra.api.rest.pods.spdy_link import STREAMS_MAX, SpdyLink, Wire
 

@@ -6,8 +6,8 @@ from contextlib import aclosing, asynccontextmanager
 from functools import cache
 from typing import Protocol
 
+from orchestra.aio.pipes import PIECE_BYTES, Pipe
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.rest.pods.channels import PIECE_BYTES, Pipe
 from orchestra.pb import streams_v1_pb2 as streams
 
 
@@ -73,12 +73,28 @@ async def tunnel_to(
 
 
 class TlsTunnel:
-    """A Connection that speaks TLS inside a tunnel. Call `handshake` first."""
+    """A Connection that speaks TLS inside another. Call `handshake` first.
 
-    def __init__(self, tunnel: Tunnel) -> None:
+    Without a context it takes any certificate. `host` is the name that it asks for.
+    """
+
+    def __init__(self, tunnel: Connection, context: ssl.SSLContext | None = None, host: str = "") -> None:
         self._tunnel = tunnel
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = _any_certificate().wrap_bio(self._incoming, self._outgoing)
+        self._tls = (context or _any_certificate()).wrap_bio(
+            self._incoming, self._outgoing, server_hostname=host or None
+        )
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether everything that has arrived has been read."""
+        return not self._incoming.pending and not self._tls.pending()
+
+    def certificates(self) -> list[bytes]:
+        """Returns the certificates that the server has shown, as PEM, its own first."""
+        # SSLObject has this method only from Python 3.13 on.
+        shown = self._tls._sslobj.get_unverified_chain()  # type: ignore[attr-defined]
+        return [each.public_bytes().encode() for each in shown or ()]
 
     async def handshake(self) -> None:
         """Begins the session. Raises: ApiError, OSError."""

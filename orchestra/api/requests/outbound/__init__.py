@@ -1,0 +1,55 @@
+"""A master's own calls to webhooks and aggregated servers, by URL or by Service.
+
+`places.py` finds where a Service leads, `lines.py` connects there, `links.py` speaks TLS and HTTP/1.1, and
+`pools.py` keeps the connections. They load with the first call.
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
+
+from orchestra.aio.loading import load
+from orchestra.api.requests.pod_streams import PodStreams
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.remote import Answer, Headers, Server
+
+if TYPE_CHECKING:
+    from orchestra.api.requests.outbound.pools import Pools
+
+
+class Outbound:
+    """The Transport of a master. `leader_changed` returns when another master leads."""
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        pod_streams: PodStreams,
+        leader_changed: Callable[[], Awaitable[None]] | None,
+    ) -> None:
+        self._parts = objects, pod_streams, leader_changed
+        self._pools: Pools | None = None
+
+    async def pools(self) -> "Pools":
+        """Returns the master's connections."""
+        if self._pools is None:
+            module = await load("orchestra.api.requests.outbound.pools")
+            self._pools = self._pools or module.Pools(*self._parts)
+        return self._pools
+
+    async def send(
+        self,
+        server: Server,
+        method: str,
+        target: str,
+        headers: Headers,
+        body: bytes,
+        *,
+        seconds: float,
+        limit: int,
+    ) -> Answer:
+        """See Transport.send."""
+        return await (await self.pools()).send(server, method, target, headers, body, seconds, limit)
+
+    async def close(self) -> None:
+        """Ends all connections."""
+        if self._pools is not None:
+            await self._pools.close()

@@ -1,0 +1,141 @@
+"""A master's TCP connection to a server, direct or through an agent, which outlasts the call that made it."""
+
+import asyncio
+import contextvars
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
+from functools import partial
+
+from orchestra.aio.pipes import PIECE_BYTES, Pipe
+from orchestra.aio.racing import first_to_work
+from orchestra.aio.waiting import first_of
+from orchestra.api.requests.tunnel import Connection
+from orchestra.base.errors import ApiError, Unavailable
+from orchestra.security.access.calls import CALLER, Caller
+from orchestra.security.auth.model import API_SERVER, User
+from orchestra.store.kv.contract import StoreUnavailable
+
+Dialling = AbstractAsyncContextManager[Connection]
+
+
+class _Master(Caller):
+    """A follower asks the leader for a stream in this name, whichever user's write needs it."""
+
+    @property
+    def user(self) -> User:
+        return API_SERVER
+
+
+class Line:
+    """A Connection with a task of its own, which notices its end also while no call uses it.
+
+    It ends when `leader_changed` returns: the earlier leader may never close it.
+    """
+
+    def __init__(self, dialling: Dialling, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
+        self._inbox = Pipe()
+        self._connection: Connection | None = None
+        self._settled = asyncio.Event()
+        self._failure: Exception | None = None
+        self.task = asyncio.create_task(
+            self._run(dialling, leader_changed), name="outbound", context=contextvars.Context()
+        )
+        self.task.add_done_callback(self._ended)
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether it is open, and the server has sent nothing that is unread."""
+        return self._inbox.is_quiet
+
+    async def connected(self) -> None:
+        """Waits until the server has accepted the connection. Raises: ApiError, OSError."""
+        await self._settled.wait()
+        if self._connection is None:
+            raise self._failure or ConnectionAbortedError("the master has closed the connection")
+
+    async def read(self) -> bytes:
+        """Returns the next bytes, and b"" at their end. Raises: ApiError, OSError."""
+        if not (data := await self._inbox.read()) and self._failure is not None:
+            raise self._failure
+        return data
+
+    async def write(self, data: bytes) -> None:
+        """Sends bytes, and waits while the server is slow. Only `read` tells of a broken connection.
+
+        A server may answer and close before it has read the whole request.
+        """
+        if self._connection is not None and not self.task.done():
+            with suppress(ConnectionError):
+                await self._connection.write(data)
+
+    def close(self) -> None:
+        """Ends the connection."""
+        self._inbox.discard()
+        self.task.cancel()
+
+    def _ended(self, _: object) -> None:
+        self._inbox.end()
+        self._settled.set()
+
+    async def _run(self, dialling: Dialling, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
+        CALLER.set(_Master())
+        try:
+            await first_of(
+                self._receive(dialling), *([_fail_after(leader_changed)] if leader_changed else ())
+            )
+        except (ApiError, OSError) as error:
+            self._failure = error
+
+    async def _receive(self, dialling: Dialling) -> None:
+        async with dialling as self._connection:
+            self._settled.set()
+            while data := await self._connection.read():
+                self._inbox.put(data)
+                await self._inbox.room()
+            self._inbox.end()
+
+
+async def _fail_after(leader_changed: Callable[[], Awaitable[None]]) -> None:
+    with suppress(StoreUnavailable):
+        await leader_changed()
+    raise Unavailable("the leading master has changed", not_done=True)
+
+
+class _Socket:
+    """A Connection of the master's own machine."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+
+    async def read(self) -> bytes:
+        return await self._reader.read(PIECE_BYTES)
+
+    async def write(self, data: bytes) -> None:
+        if not self._writer.is_closing():
+            self._writer.write(data)
+            await self._writer.drain()
+
+    def close(self) -> None:
+        # An orderly close would wait for a server that does not read.
+        self._writer.transport.abort()
+
+
+@asynccontextmanager
+async def dial(host: str, port: int) -> AsyncIterator[Connection]:
+    """Connects from this machine, to the first address of `host` that answers. Raises: OSError."""
+    try:
+        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except UnicodeError:
+        raise socket.gaierror from None
+
+    async def connect(address: str) -> _Socket:
+        return _Socket(*await asyncio.open_connection(address, port))
+
+    async def discard(late: _Socket) -> None:
+        late.close()
+
+    attempts = [partial(connect, str(each[4][0])) for each in found]
+    with closing((await first_to_work(attempts, (OSError,), discard))[1]) as connection:
+        yield connection

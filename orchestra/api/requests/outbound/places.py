@@ -1,0 +1,72 @@
+"""Finds where a server listens, and through which agent a master gets there."""
+
+from typing import cast
+
+from orchestra.base.errors import NotFound
+from orchestra.objects.field_selectors import parse_field_selector
+from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
+from orchestra.objects.network.proxy_targets import SERVICE_NAME, Place, declared_port, ready_endpoints
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.selectors import selector_from_map
+from orchestra.pb import core, discovery
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.remote import RemoteError, Server, Why
+
+
+async def places_of(objects: ObjectStore, server: Server) -> list[Place]:
+    """Returns the places of a server that are ready, at least one. Raises: RemoteError, ApiError."""
+    if server.service is None:
+        return [Place(server.host, server.port)]
+    namespace, name = server.service
+    try:
+        service = cast(core.Service, await objects.get(SERVICE, namespace, name))
+    except NotFound:
+        raise RemoteError(Why.NO_SERVICE, f'service "{name}" not found') from None
+    if service.spec.type == "ExternalName":
+        return [Place(service.spec.externalName, server.port)]
+    ports = [each for each in service.spec.ports if each.port == server.port and each.protocol == "TCP"]
+    if not ports:
+        raise RemoteError(Why.NO_SERVICE, f'no service port {server.port} found for service "{name}"')
+    slices = await objects.list(ENDPOINT_SLICE, namespace, labels=selector_from_map({SERVICE_NAME: name}))
+    found = ready_endpoints(service, cast(list[discovery.EndpointSlice], slices.items), ports[0].name)
+    if not found:
+        raise RemoteError(Why.NO_ENDPOINTS, f'no endpoints available for service "{name}"')
+    return found
+
+
+async def way_to(objects: ObjectStore, server: Server, place: Place) -> streams.StreamRequest | None:
+    """Returns the stream that leads to a place, or None if the master dials it. Raises: ApiError."""
+    if server.service is None:
+        return None
+    namespace, name = server.service
+    # With the right of a proxy, an agent does not connect to what listens on a pod's loopback alone.
+    right = streams.ProxyRight(verb="create", resource="services", name=name)
+    port = streams.PortRequest(port=place.port, proxy=right, for_master=True)
+    if place.pod:
+        pods = [await objects.get(POD, namespace, place.pod)]
+    elif node := await _node_at(objects, place.address):
+        port.node = node
+        return streams.StreamRequest(namespace=namespace, port=port)
+    else:
+        having = parse_field_selector(f"status.podIP={place.address}", core.Pod)
+        pods = [each for each in (await objects.list(POD, fields=having)).items if _owns_address(each)]
+    if not pods:
+        return None
+    pod = pods[0]
+    port.port = declared_port(pod, place.port)
+    return streams.StreamRequest(namespace=pod.metadata.namespace, pod=pod.metadata.name, port=port)
+
+
+def _owns_address(pod: core.Pod) -> bool:
+    return pod.status.phase not in FINISHED and pod.status.podIP != pod.status.hostIP
+
+
+async def _node_at(objects: ObjectStore, address: str) -> str:
+    """Returns the ready node whose agent knows itself by this address, or ""."""
+    for node in (await objects.list(NODE)).items:
+        own = next((each.address for each in node.status.addresses if each.type == "InternalIP"), "")
+        if own == address and is_ready(node):
+            return str(node.metadata.name)
+    return ""

@@ -1,0 +1,311 @@
+"""Keeps connections to servers alive, and chooses one for each request."""
+
+import asyncio
+import errno
+import os
+import socket
+import ssl
+import zlib
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Final
+
+import h11
+
+from orchestra.aio.pipes import Pipe
+from orchestra.aio.racing import first_to_work
+from orchestra.api.requests.outbound.lines import Line, dial
+from orchestra.api.requests.outbound.links import Link, Sending
+from orchestra.api.requests.outbound.places import places_of, way_to
+from orchestra.api.requests.outbound.tls import Tls, tls_failure
+from orchestra.api.requests.pod_streams import PodStreams
+from orchestra.api.requests.tunnel import tunnel_to
+from orchestra.base.addresses import host_port
+from orchestra.base.errors import ApiError, BadRequest, NotFound, TooManyRequests, Unavailable
+from orchestra.objects.network.proxy_targets import Place
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.remote import Answer, Headers, RemoteError, Server, Why
+
+# For each server at each master. Further calls wait for their turn, and further streams are refused.
+CALLS_MAX: Final = 128
+STREAMS_MAX: Final = 512
+IDLE_MAX: Final = 32
+IDLE_SECONDS: Final = 90.0
+# What breaks a connection or its response.
+BROKEN: Final = (ApiError, OSError, h11.ProtocolError, zlib.error)
+
+# A Service is read again after this time, and whenever a call finds no way.
+_PLACES_SECONDS: Final = 0.5
+# No server closes a connection that has been idle for so short a time.
+_FRESH_SECONDS: Final = 0.5
+# A place that has failed is tried last for this long.
+_SHUNNED_SECONDS: Final = 5.0
+_PLACES_TRIED_MAX: Final = 8
+_RETRY_SECONDS: Final = 0.05
+_USER_AGENT: Final = ("user-agent", "kube-apiserver-admission")
+
+
+class _NotYet(RemoteError):
+    """The leader changes or an agent restarts, so that the same attempt will soon work."""
+
+
+class Pools:
+    """All connections of a master. A server without calls and connections is forgotten."""
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        pod_streams: PodStreams,
+        leader_changed: Callable[[], Awaitable[None]] | None,
+    ) -> None:
+        self._objects = objects
+        self._pod_streams = pod_streams
+        self._leader_changed = leader_changed
+        self._pools: dict[Server, _Pool] = {}
+        self._lines: set[Line] = set()
+
+    async def send(
+        self,
+        server: Server,
+        method: str,
+        target: str,
+        headers: Headers,
+        body: bytes,
+        seconds: float,
+        limit: int,
+    ) -> Answer:
+        """See Transport.send."""
+        sending = Sending(method, target, (_USER_AGENT, *headers), body)
+        async with self.exchange(server, sending, seconds, is_stream=False) as link:
+            try:
+                return Answer(link.status, await link.read_all(limit), link.headers)
+            except BROKEN as error:
+                raise _failure(error, link.place) from None
+
+    @asynccontextmanager
+    async def exchange(
+        self, server: Server, sending: Sending, seconds: float, *, is_stream: bool
+    ) -> AsyncIterator[Link]:
+        """Sends a request. The block gets the connection, on which the head of the response has arrived.
+
+        `seconds` bounds the block too, unless it `is_stream`. Raises: RemoteError, TooManyRequests.
+        """
+        pool = self._pools.get(server) or self._pools.setdefault(server, _Pool(server, self._forget))
+        if is_stream and pool.streams.locked():
+            why = f"this master already passes on {STREAMS_MAX} watches and streams to {server.host}"
+            raise TooManyRequests(why, retry_after_ms=1000)
+        link, delays = None, list[RemoteError]()
+        pool.users += 1
+        try:
+            async with asyncio.timeout(seconds) as deadline, pool.streams if is_stream else pool.calls:
+                link = await self._ask(pool, sending, delays)
+                if is_stream:
+                    deadline.reschedule(None)
+                yield link
+        except TimeoutError:
+            if not deadline.expired():
+                raise
+            more = f": {delays[0]}" if delays else ""
+            raise RemoteError(
+                delays[0].why if delays else Why.TIMEOUT, f"context deadline exceeded{more}"
+            ) from None
+        finally:
+            if link is not None:
+                pool.release(link)
+            pool.users -= 1
+            self._forget(pool)
+
+    async def close(self) -> None:
+        """Ends all connections."""
+        lines = tuple(self._lines)
+        for line in lines:
+            line.close()
+        await asyncio.gather(*(line.task for line in lines), return_exceptions=True)
+
+    def _forget(self, pool: "_Pool") -> None:
+        if not pool.users and not pool.idle and self._pools.get(pool.server) is pool:
+            del self._pools[pool.server]
+
+    async def _ask(self, pool: "_Pool", sending: Sending, delays: list[RemoteError]) -> Link:
+        """Sends a request until a response begins. `delays` holds the reason while it waits for a way."""
+        server, idle_seconds = pool.server, IDLE_SECONDS if sending.is_repeatable else _FRESH_SECONDS
+        while True:
+            try:
+                link = await self._link(pool, idle_seconds)
+            except _NotYet as delay:
+                delays[:] = (delay,)
+                await asyncio.sleep(_RETRY_SECONDS)
+                continue
+            delays.clear()
+            try:
+                await link.ask(server.address, sending)
+            except BaseException as error:
+                link.close()
+                pool.shun(link.place)
+                if not isinstance(error, BROKEN):
+                    raise
+                is_stale = link.idle_since is not None and isinstance(error, OSError)
+                if not sending.is_repeatable or not (is_stale or isinstance(error, Unavailable)):
+                    raise _failure(error, link.place) from None
+                idle_seconds = 0
+            else:
+                return link
+
+    async def _link(self, pool: "_Pool", idle_seconds: float) -> Link:
+        """Returns a connection to the place whose turn it is, or else to the next one that takes it."""
+        if not pool.knows_places():
+            await self._find_places(pool)
+        known, places = pool.places, pool.in_turn()
+        if (link := pool.take(places[0], idle_seconds)) is not None:
+            return link
+        failures: list[RemoteError] = []
+
+        async def attempt(place: Place) -> Link:
+            try:
+                return pool.take(place, idle_seconds) or await self._connect(pool, place)
+            except BaseException as error:
+                pool.shun(place)
+                failures.extend([error] if isinstance(error, RemoteError) else ())
+                raise
+
+        async def discard(late: Link) -> None:
+            late.close()
+
+        try:
+            return (
+                await first_to_work([partial(attempt, each) for each in places], (RemoteError,), discard)
+            )[1]
+        except RemoteError:
+            # The Service may have changed, and then tells more than the failure does.
+            await self._find_places(pool)
+            if not set(pool.places) <= set(known):
+                raise _NotYet(failures[0].why, str(failures[0])) from None
+            raise next((each for each in failures if isinstance(each, _NotYet)), failures[0]) from None
+
+    async def _find_places(self, pool: "_Pool") -> None:
+        try:
+            pool.set_places(await places_of(self._objects, pool.server))
+        except RemoteError:
+            pool.set_places([])
+            raise
+        except ApiError as error:
+            raise _NotYet(Why.NO_AGENT, f"the service cannot be read: {error}") from None
+
+    async def _connect(self, pool: "_Pool", place: Place) -> Link:
+        try:
+            asked = await way_to(self._objects, pool.server, place)
+            if asked is None:
+                line = Line(dial(place.address, place.port), None)
+            else:
+                line = Line(tunnel_to(self._pod_streams, asked, Pipe()), self._leader_changed)
+            self._lines.add(line)
+            line.task.add_done_callback(lambda _: self._lines.discard(line))
+            try:
+                await line.connected()
+                link = Link(place, line, await pool.tls.secure(line))
+            except BaseException:
+                line.close()
+                raise
+        except BROKEN as error:
+            raise _failure(error, place, "dial tcp") from None
+        line.task.add_done_callback(lambda _: pool.drop(link))
+        return link
+
+
+class _Pool:
+    """The places and the idle connections of one server. `emptied` is called when it may be forgotten."""
+
+    def __init__(self, server: Server, emptied: Callable[["_Pool"], None]) -> None:
+        self.server = server
+        self.tls = Tls(server)
+        self.calls = asyncio.Semaphore(CALLS_MAX)
+        self.streams = asyncio.Semaphore(STREAMS_MAX)
+        self.users = 0
+        self.places: list[Place] = []
+        # Each with the timer that closes it, the newest last.
+        self.idle: dict[Link, asyncio.TimerHandle] = {}
+        self._emptied = emptied
+        self._loop = asyncio.get_running_loop()
+        self._read_at = 0.0
+        self._turn = -1
+        self._shunned_until: dict[Place, float] = {}
+
+    def knows_places(self) -> bool:
+        """Whether a call may use `places`. One call reads them again, and the others go on meanwhile."""
+        if self.places and self._loop.time() - self._read_at < _PLACES_SECONDS:
+            return True
+        self._read_at = self._loop.time()
+        return False
+
+    def set_places(self, places: list[Place]) -> None:
+        self.places, known = places, set(places)
+        self._shunned_until = {each: at for each, at in self._shunned_until.items() if each in known}
+        for link in [each for each in self.idle if each.place not in known]:
+            self.drop(link)
+
+    def in_turn(self) -> list[Place]:
+        """Returns the places in the order in which the next call tries them."""
+        now, self._turn = self._loop.time(), self._turn + 1
+        shunned = [each for each, until in self._shunned_until.items() if until > now]
+        good = [each for each in self.places if each not in shunned] if shunned else self.places
+        at = self._turn % (len(good) or 1)
+        return [*good[at:], *good[:at], *shunned][:_PLACES_TRIED_MAX]
+
+    def shun(self, place: Place) -> None:
+        if place in self.places:
+            # The place that has failed last stands last.
+            self._shunned_until.pop(place, None)
+            self._shunned_until[place] = self._loop.time() + _SHUNNED_SECONDS
+
+    def take(self, place: Place, idle_seconds: float) -> Link | None:
+        """Returns a connection to a place that has been idle for less than this time."""
+        since = self._loop.time() - idle_seconds
+        for link in reversed(self.idle):
+            if link.place == place and (link.idle_since or 0) > since and link.line.is_quiet:
+                self.idle.pop(link).cancel()
+                return link
+        return None
+
+    def release(self, link: Link) -> None:
+        """Keeps a connection whose response has been read to its end, and closes any other."""
+        if not link.recycle() or link.place not in self.places:
+            link.close()
+            return
+        link.idle_since = self._loop.time()
+        self.idle[link] = self._loop.call_later(IDLE_SECONDS, self.drop, link)
+        if len(self.idle) > IDLE_MAX:
+            self.drop(next(iter(self.idle)))
+
+    def drop(self, link: Link) -> None:
+        """Closes a connection if it is idle."""
+        if (timer := self.idle.pop(link, None)) is not None:
+            timer.cancel()
+            link.close()
+            self._emptied(self)
+
+
+def _failure(error: Exception, place: Place, doing: str = "read tcp") -> RemoteError:
+    """Returns the error for a broken connection or response, which begins as Go's does."""
+    where = f"{doing} {host_port(place.address, place.port)}"
+    match error:
+        case BadRequest():
+            # The agent's text names the pod, and ends with the system's.
+            cause, _, reason = error.message.rpartition(": ")
+            return RemoteError(Why.REFUSED, f"{where}: connect: {reason}" + f" ({cause})" * bool(cause))
+        case NotFound():
+            return RemoteError(Why.NO_ENDPOINTS, f"{where}: {error}")
+        case ApiError():
+            return (_NotYet if error.not_done else RemoteError)(Why.NO_AGENT, f"{where}: {error}")
+        case ssl.SSLError():
+            return tls_failure(error)
+        case socket.gaierror():
+            return RemoteError(Why.REFUSED, f"dial tcp: lookup {place.address}: no such host")
+        case OSError(errno=int(number)) if number in errno.errorcode:
+            step = "connect" if doing == "dial tcp" else "read"
+            return RemoteError(Why.REFUSED, f"{where}: {step}: {os.strerror(number).lower()}")
+        case OSError():
+            return RemoteError(Why.REFUSED, f"EOF: {host_port(place.address, place.port)}: {error}")
+        case h11.LocalProtocolError():
+            return RemoteError(Why.REFUSED, f"net/http: invalid request: {str(error)[:200]}")
+    return RemoteError(Why.BAD_ANSWER, f"malformed HTTP response: {str(error)[:200]}")

@@ -1,0 +1,76 @@
+"""The TLS of a master's calls: whom it trusts, and the certificate that it shows."""
+
+import asyncio
+import ssl
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from functools import lru_cache
+
+from cryptography import x509
+
+from orchestra.api.requests.tunnel import Connection, TlsTunnel
+from orchestra.security.pki.servers import Untrusted, read_bundle, verify_server
+from orchestra.store.objects.remote import RemoteError, Server, Why
+
+
+class Tls:
+    """Secures the connections to one server."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._trusted: Sequence[x509.Certificate] = ()
+
+    async def secure(self, line: Connection) -> TlsTunnel:
+        """Shakes hands, and checks the server. Raises: RemoteError, ApiError, OSError."""
+        server = self._server
+        is_checked_here = bool(server.ca_bundle) and not server.skips_verification
+        if is_checked_here and not self._trusted:
+            self._trusted = await asyncio.to_thread(read_bundle, server.ca_bundle)
+            if not self._trusted:
+                why = "unable to load root certificates: unable to parse bytes as PEM block"
+                raise RemoteError(Why.CERTIFICATE, why)
+        context = await asyncio.to_thread(_context, not server.ca_bundle and not server.skips_verification)
+        try:
+            secured = TlsTunnel(line, context, server.host.removesuffix("."))
+            await secured.handshake()
+            if is_checked_here:
+                shown, now = secured.certificates(), datetime.now(UTC)
+                await asyncio.to_thread(verify_server, shown, self._trusted, server.host, now)
+        except Untrusted as error:
+            raise RemoteError(Why.CERTIFICATE, f"tls: failed to verify certificate: {error}") from None
+        except ssl.SSLCertVerificationError as error:
+            why = f"x509: {_said_by_go(error)} (there is no caBundle, so the system's authorities count)"
+            raise RemoteError(Why.CERTIFICATE, f"tls: failed to verify certificate: {why}") from None
+        except ssl.SSLError as error:
+            raise tls_failure(error) from None
+        except ValueError as error:
+            raise RemoteError(Why.CERTIFICATE, f"tls: invalid server name: {error}") from None
+        return secured
+
+
+def tls_failure(error: ssl.SSLError) -> RemoteError:
+    """Returns the error for a failure of TLS itself."""
+    if error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"):
+        return RemoteError(Why.CERTIFICATE, "http: server gave HTTP response to HTTPS client")
+    return RemoteError(Why.CERTIFICATE, f"tls: {(error.reason or str(error)).lower().replace('_', ' ')}")
+
+
+def _said_by_go(error: ssl.SSLCertVerificationError) -> str:
+    # OpenSSL's codes for a chain that ends at no trusted certificate.
+    is_unknown = error.verify_code in (2, 18, 19, 20, 21)
+    return "certificate signed by unknown authority" if is_unknown else error.verify_message.rstrip(".")
+
+
+@lru_cache(8)
+def _context(trusts_system: bool) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # Go takes RSA keys of 1024 bits, and Python's default level does not.
+    context.set_ciphers("@SECLEVEL=1:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES")
+    context.set_alpn_protocols(["http/1.1"])
+    if trusts_system:
+        context.hostname_checks_common_name = False
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.load_default_certs()
+    else:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context

@@ -1,0 +1,29 @@
+"""Reads the HTTP/1.1 response of a pod or another server from a Connection."""
+
+import asyncio
+from typing import Final
+
+import h11
+
+from orchestra.aio.rpc.web import Headers
+from orchestra.api.requests.tunnel import Connection
+
+# The arguments for zlib, by Content-Encoding. 47 takes the header of gzip as well as zlib's own.
+PACKED: Final = {"gzip": 47, "deflate": 47}
+
+
+async def next_event(http: h11.Connection, port: Connection) -> object:
+    """Returns the next part of the response. Raises: ApiError, OSError, h11.ProtocolError."""
+    while (event := http.next_event()) is h11.NEED_DATA:
+        data = await port.read()
+        if not data and http.their_state is h11.SEND_RESPONSE:
+            raise ConnectionResetError("it closed the connection without a response")
+        http.receive_data(data)
+    # One piece from the port may hold thousands of small chunks.
+    await asyncio.sleep(0)
+    return event
+
+
+def headers_of(head: h11.Response | h11.InformationalResponse) -> Headers:
+    """Returns a response's headers as text."""
+    return [(name.decode(), value.decode(errors="replace")) for name, value in head.headers]
