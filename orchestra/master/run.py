@@ -158,6 +158,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
         )
         await _wait_writable(objects, gate.keys, network)
         supervisor.start("ranges", network.follow)
+        supervisor.start("definitions", objects.defined.run)
         port = await server.start(settings.listen)
         try:
             await backend.start(supervisor, settings.api_address(port), objects)

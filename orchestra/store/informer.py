@@ -12,7 +12,9 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import ActorStatus, Supervisor
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import ApiObject, Kind, name_of
+from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.outlines import outline_of
+from orchestra.store.indexes import Index, IndexBy, Key
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
 from orchestra.store.objects.watch import ObjectBatch, ObjectEvent
@@ -20,9 +22,7 @@ from orchestra.store.objects.watch import ObjectBatch, ObjectEvent
 log = get_logger("store.informer")
 
 Handler = Callable[[ApiObject | None, ApiObject | None], None]
-IndexBy = Callable[[ApiObject], Iterable[str]]
 Report = Callable[[UnreadableObject], None]
-Key = tuple[str, str]
 Objects = list[ApiObject]
 
 RETRY_INITIAL_MS = 50
@@ -54,49 +54,6 @@ def node_name(obj: ApiObject) -> Iterable[str]:
     return [obj.spec.nodeName]
 
 
-class _Index:
-    """Objects by the values that `by` returns for each; an object for which it raises is left out."""
-
-    __slots__ = ("_held", "by", "errors", "name", "objects", "sparse")
-
-    def __init__(self, name: str, by: IndexBy, sparse: bool) -> None:
-        self.sparse = sparse
-        self.name = name
-        self.by = by
-        self.errors = 0
-        self.objects: dict[str, dict[Key, ApiObject]] = {}
-        # The values of each object that has any, so that `by` runs once for each state of an object.
-        self._held: dict[Key, tuple[str, ...]] = {}
-
-    def _values(self, obj: ApiObject | None) -> tuple[str, ...]:
-        if obj is None:
-            return ()
-        try:
-            return tuple(self.by(obj))
-        except Exception as error:  # noqa: BLE001 - an index's defect must not stop the cache
-            self.errors += 1
-            log.error("an index function has failed", error, index=self.name, object=name_of(obj))
-            return ()
-
-    def change(self, key: Key, new: ApiObject | None, has_same_spec: bool = False) -> None:
-        before = self._held.get(key, ())
-        if has_same_spec and self.sparse and not before:
-            return
-        after = self._values(new)
-        if before != after:
-            if after:
-                self._held[key] = after
-            else:
-                del self._held[key]
-            for value in set(before).difference(after):
-                held = self.objects.get(value, {})
-                held.pop(key, None)
-                if not held:
-                    self.objects.pop(value, None)
-        for value in after:
-            self.objects.setdefault(value, {})[key] = new
-
-
 @dataclass(frozen=True, slots=True)
 class InformerStatus:
     """An informer's state. lists: full lists read. errors: handlers and index functions that raised."""
@@ -113,16 +70,24 @@ class Informer:
 
     It returns the cached objects themselves: copy one before changing it. `synced` is set after the first
     full list. A key that holds no object goes to `unreadable`, and its last state stays in the cache.
+    outline: returns the part of an object that the cache keeps, if that is not all of it.
     """
 
-    def __init__(self, objects: ObjectStore, kind: Kind, unreadable: Report = _log_unreadable) -> None:
+    def __init__(
+        self,
+        objects: ObjectStore,
+        kind: Kind,
+        unreadable: Report = _log_unreadable,
+        outline: Callable[[ApiObject], ApiObject] | None = None,
+    ) -> None:
         self.kind = kind
+        self._outline = outline
         self._unreadable = unreadable
         self.synced = asyncio.Event()
         self._objects = objects
         self._cache: dict[Key, ApiObject] = {}
         self._namespaces: dict[str, dict[Key, ApiObject]] = {}
-        self._indexes: dict[str, _Index] = {}
+        self._indexes: dict[str, Index] = {}
         self._has_sparse = False
         self._handlers: list[Handler] = []
         self._revision = 0
@@ -168,7 +133,7 @@ class Informer:
 
         sparse: most objects have no values, and get none while their spec stays the same.
         """
-        index = _Index(name, by, sparse)
+        index = Index(name, by, sparse)
         self._has_sparse |= sparse
         for key, obj in self._cache.items():
             index.change(key, obj)
@@ -281,7 +246,7 @@ class Informer:
 
     def _read(self, event: ObjectEvent) -> ApiObject | None:
         try:
-            return event.obj
+            return event.obj if self._outline is None else self._outline(event.obj)
         except UnreadableObject as error:
             if event.type == "DELETED":
                 return error.stand_in
@@ -333,14 +298,17 @@ class Informer:
 
 
 class Informers:
-    """The shared informers of the process: one for each kind in use. That of a removed kind ends."""
+    """The shared informers of the process: one for each kind in use. That of a removed kind ends.
+
+    They hold only the metadata of custom objects, and definitions without their schemas.
+    """
 
     def __init__(self, objects: ObjectStore, unreadable: Report = _log_unreadable) -> None:
         self._objects = objects
         self._unreadable = unreadable
         self._informers: dict[Kind, Informer] = {}
         self._supervisor: Supervisor | None = None
-        self._followers: list[Callable[[], None]] = []
+        self._followers: list[Callable[[Kind], None]] = []
         # The names of the informers' tasks.
         self._tasks: dict[Kind, str] = {}
 
@@ -348,7 +316,9 @@ class Informers:
         """The informer of a kind, created at first use. It runs while run() does."""
         informer = self._informers.get(kind)
         if informer is None:
-            informer = self._informers[kind] = Informer(self._objects, kind, self._unreadable)
+            informer = self._informers[kind] = Informer(
+                self._objects, kind, self._unreadable, outline_of(kind)
+            )
             self._start(informer)
         return informer
 
@@ -359,30 +329,29 @@ class Informers:
         """
         caches: dict[Kind, Informer] = {}
 
-        def update() -> None:
-            fresh = {kind: self.of(kind) for kind in self._objects.kinds.stored() if wanted(kind)}
-            new = [cache for kind, cache in fresh.items() if caches.get(kind) is not cache]
-            caches.clear()
-            caches.update(fresh)
-            for cache in new:
+        def update(kind: Kind) -> None:
+            if kind not in self._objects.kinds:
+                caches.pop(kind, None)
+            elif wanted(kind) and caches.get(kind) is not (cache := self.of(kind)):
+                caches[kind] = cache
                 cache.subscribe(handler)
 
         self.follow_kinds(update)
-        update()
+        for kind in self._objects.kinds.stored():
+            update(kind)
         return caches
 
-    def follow_kinds(self, changed: Callable[[], None]) -> None:
-        """Calls `changed` after each change of the registry, while the informers run."""
+    def follow_kinds(self, changed: Callable[[Kind], None]) -> None:
+        """Calls `changed` with each kind that the registry adds, replaces or removes, while run() does."""
         self._followers.append(changed)
 
-    def _kinds_changed(self) -> None:
-        stored = set(self._objects.kinds.stored())
-        for kind in [kind for kind in self._informers if kind not in stored]:
-            del self._informers[kind]
+    def _kind_changed(self, kind: Kind) -> None:
+        if kind not in self._objects.kinds:
+            self._informers.pop(kind, None)
             if (name := self._tasks.pop(kind, None)) is not None and self._supervisor is not None:
                 self._supervisor.cancel(name)
         for changed in self._followers:
-            changed()
+            changed(kind)
 
     def _start(self, informer: Informer) -> None:
         if self._supervisor is not None:
@@ -394,10 +363,12 @@ class Informers:
 
     async def run(self) -> None:
         """Runs every informer until cancelled; one that crashes is restarted without the others."""
-        self._kinds_changed()
+        for kind in dict.fromkeys((*self._informers, *self._objects.kinds.stored())):
+            if not kind.is_built_in:
+                self._kind_changed(kind)
         async with Supervisor("informers", rng=self._objects.rng) as supervisor:
             self._supervisor = supervisor
-            unfollow = self._objects.kinds.follow(self._kinds_changed)
+            unfollow = self._objects.kinds.follow(self._kind_changed)
             try:
                 for informer in list(self._informers.values()):
                     self._start(informer)

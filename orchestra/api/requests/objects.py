@@ -107,7 +107,7 @@ class Watches:
         unfollow = (
             None
             if kind.is_built_in
-            else kinds.follow(lambda: None if kinds.definition(kind) is defined else watch.close())
+            else kinds.follow(lambda _: None if kinds.definition(kind) is defined else watch.close())
         )
         self.count += 1
         try:

@@ -111,6 +111,10 @@ class Call:
             headers.append(("warning", f'299 - "{quoted}"'))
         return headers
 
+    def has_tag(self, tag: str) -> bool:
+        """Whether the client says that it has the response with this ETag already."""
+        return any(each.removeprefix("W/") in (tag, "*") for each in self.request.values("if-none-match"))
+
     def format(self, *conversions: str) -> Format:
         """Returns the form of response that the client prefers. Raises: NotAcceptable."""
         form = formats.negotiate(self.request.header("accept"), conversions)

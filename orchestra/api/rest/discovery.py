@@ -1,6 +1,9 @@
 """Discovery: tells clients which groups, versions and resources the server has, in both of its forms."""
 
+import base64
+import hashlib
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 from orchestra.aio.rpc.web import Reply
@@ -11,6 +14,7 @@ from orchestra.objects.kinds.registry import GROUP_ORDER
 
 _AGGREGATED: Final = "APIGroupDiscoveryList"
 _PROXY_VERBS: Final = ["create", "delete", "get", "patch", "update"]
+_VERBS_WHILE_DELETED: Final = ("delete", "deletecollection", "get", "list", "watch")
 
 # The routes of each version of each group.
 Groups = Mapping[str, Mapping[str, Sequence[Route]]]
@@ -46,21 +50,48 @@ class _Discovery:
         # The registry's version, and the groups at that version.
         self._known: tuple[int, Groups] = -1, {}
 
-    async def _groups(self) -> Groups:
-        if (version := self._routes.kinds.version) != self._known[0]:
-            self._known = version, grouped(await self._routes.all())
+    async def _groups(self, only: str | None = None) -> Groups:
+        """Returns all groups or one, with every kind that any master has established."""
+        if only is None or "." in only:
+            await self._routes.defined.catch_up()
+        if only is not None:
+            return grouped(await self._routes.all(only))
+        if (version := self._routes.kinds.version) == self._known[0]:
+            return self._known[1]
+        self._known = version, grouped(await self._routes.all())
         return self._known[1]
+
+    def _shown(self, routes: Sequence[Route]) -> Sequence[Route]:
+        """Leaves out the verbs that Kubernetes does not list while a kind's definition is being deleted."""
+        return [
+            replace(route, handlers={verb: route.handlers[verb] for verb in _VERBS_WHILE_DELETED})
+            if route.resource
+            and "/" not in route.name
+            and self._routes.defined.is_deleted(route.resource.stored)
+            else route
+            for route in routes
+        ]
 
     async def root(self, call: Call) -> Reply:
         form, is_core = call.format(_AGGREGATED), call.target.path.rstrip("/") == "/api"
-        groups = {name: found for name, found in (await self._groups()).items() if bool(name) != is_core}
+        groups = await self._groups("" if is_core else None)
+        groups = {name: found for name, found in groups.items() if bool(name) != is_core}
         if form.as_kind:
-            items = [_aggregated_group(name, versions) for name, versions in groups.items()]
+            items = [
+                _aggregated_group(
+                    name, {version: self._shown(routes) for version, routes in versions.items()}
+                )
+                for name, versions in groups.items()
+            ]
             reply = call.document(
                 {"kind": _AGGREGATED, "apiVersion": form.as_version, "metadata": {}, "items": items}, form
             )
+            tag = f'"{hashlib.sha256(reply.body).hexdigest().upper()}"'
+            headers = ("etag", tag), ("vary", "Accept")
+            if call.has_tag(tag):
+                return Reply(304, headers)
             media = f"{form.media};g=apidiscovery.k8s.io;v=v2;as={_AGGREGATED}"
-            return reply._replace(headers=(("content-type", media), ("vary", "Accept")))
+            return reply._replace(headers=(("content-type", media), *headers))
         if is_core:
             address = {"clientCIDR": "0.0.0.0/0", "serverAddress": call.request.header("host")}
             return call.document(
@@ -72,7 +103,7 @@ class _Discovery:
     async def below(self, call: Call) -> Reply:
         root, *parts = call.target.path.strip("/").split("/")
         group, version, *more = ("", *parts) if root == "api" else (*parts, "")
-        versions = (await self._groups()).get(group) if group or root == "api" else None
+        versions = (await self._groups(group)).get(group) if group or root == "api" else None
         if versions is None or any(more) or (version and version not in versions):
             raise no_such_path()
         if not version:
@@ -82,9 +113,20 @@ class _Discovery:
                 "kind": "APIResourceList",
                 **({"apiVersion": "v1"} if group else {}),
                 "groupVersion": versions[version][0].api_version,
-                "resources": [_resource(route) for route in versions[version]],
+                "resources": [
+                    _resource(route) | self._stored_as(route) for route in self._shown(versions[version])
+                ],
             }
         )
+
+    def _stored_as(self, route: Route) -> dict[str, str]:
+        """Returns the hash by which a client notices that objects are now stored in another version."""
+        if route.resource is None or "/" in route.name:
+            return {}
+        kind = route.resource.stored
+        stored = kind if (defined := self._routes.kinds.definition(kind)) is None else defined.storage
+        digest = hashlib.sha256(f"{kind.group}/{stored.version}/{kind.kind}".encode()).digest()
+        return {"storageVersionHash": base64.b64encode(digest[:8]).decode()}
 
     async def paths(self, call: Call) -> Reply:
         paths = self._routes.paths()
@@ -142,7 +184,9 @@ def _aggregated_resources(routes: Sequence[Route]) -> list[dict[str, Any]]:
     resources: dict[str, dict[str, Any]] = {}
     for route in routes:
         plural, _, subresource = route.name.partition("/")
-        group, _, version = route.kind_version.rpartition("/")
+        # Kubernetes names the group and version of a custom kind, and leaves out those of a built-in one.
+        is_custom = route.resource is not None and not route.resource.stored.is_built_in
+        group, _, version = (route.kind_version or route.api_version * is_custom).rpartition("/")
         shared = {
             "responseKind": {"group": group, "version": version, "kind": route.kind},
             "verbs": _verbs(route),

@@ -9,7 +9,7 @@ from orchestra.api.rest.calls import Handler, Route
 from orchestra.api.rest.reading import Reading
 from orchestra.api.rest.watching import Watching
 from orchestra.api.rest.writing import Writing
-from orchestra.objects.kinds import NAMESPACE, POD
+from orchestra.objects.kinds import NAMESPACE, POD, Kind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import autoscaling, core, policy
@@ -30,12 +30,12 @@ class Routes:
     """
 
     def __init__(self, objects: ObjectStore, watches: Watches) -> None:
-        self.kinds = objects.kinds
+        self.kinds, self.defined = objects.kinds, objects.defined
         self._reading, self._writing = Reading(objects), Writing(objects)
         self._watching = Watching(watches, objects.clock)
         self._added: dict[tuple[str, str], Route] = {}
-        self._made: dict[Resource, Mapping[str, Route]] = {}
-        self._version = self.kinds.version
+        self._made: dict[Kind, dict[Resource, Mapping[str, Route]]] = {}
+        self.kinds.follow(self._forget)
         self._pages: dict[str, Page] = {}
         binding = {"create": self._writing.bind}
         self.add(
@@ -70,23 +70,25 @@ class Routes:
         """Returns the paths that have a handler of their own."""
         return [path for path in self._pages if path != "/" and path[-1] != "*"]
 
-    async def all(self) -> Sequence[Route]:
-        """Returns every route. Other tasks run between the kinds that this has to load."""
+    async def all(self, group: str | None = None) -> Sequence[Route]:
+        """Returns every route, or those of a group. Other tasks run between the kinds that have to load."""
         made: list[Route] = []
-        for resource in self.kinds.resources():
-            if resource not in self._made:
+        for resource in self.kinds.resources(group):
+            if resource.stored not in self._made:
                 await asyncio.sleep(0)
-            made += self._of(resource).values()
-        return (*made, *self._added.values())
+            if resource.stored in self.kinds:
+                made += self._of(resource).values()
+        added = self._added.values()
+        return (*made, *(each for each in added if group in (None, each.api_version.rpartition("/")[0])))
+
+    def _forget(self, kind: Kind) -> None:
+        self._made.pop(kind, None)
 
     def _of(self, resource: Resource) -> Mapping[str, Route]:
-        if self._version != self.kinds.version:
-            self._made, self._version = {}, self.kinds.version
-        found = self._made.get(resource)
+        forms = self._made.setdefault(resource.stored, {})
+        found = forms.get(resource)
         if found is None:
-            found = self._made[resource] = {
-                route.name.partition("/")[2]: route for route in self._make(resource)
-            }
+            found = forms[resource] = {route.name.partition("/")[2]: route for route in self._make(resource)}
         return found
 
     def _make(self, resource: Resource) -> Iterator[Route]:

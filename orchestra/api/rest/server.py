@@ -128,6 +128,10 @@ class RestApi:
             "the master is stopping" if is_stream and self._is_stopping else ""
         ):
             return _elsewhere(call, problem)
+        if handler is _not_found and target.plural and "." in target.group:
+            # Another master may have established the kind a moment ago.
+            await self._routes.defined.catch_up()
+            handler, is_stream = self._route(call)
 
         async def run(call: Call, _: object = None) -> Reply | None:
             if warning := _DEPRECATED.get((target.group, target.plural)):

@@ -10,12 +10,14 @@ from orchestra.control.controllers.contract import DONE, ControllerContext, Outc
 from orchestra.control.controllers.plans import garbage
 from orchestra.control.controllers.plans.garbage import DependentObserved, OwnerState, awaits_dependents
 from orchestra.control.controllers.plans.ownership import remove_owner
-from orchestra.control.controllers.writes import all_of, delete_options, unless_gone
+from orchestra.control.controllers.writes import all_of, delete_options, remove_finalizer, unless_gone
 from orchestra.objects.kinds import EVENT, ApiObject, Kind, kind_of
 from orchestra.pb import meta
 from orchestra.store.informer import BY_OWNER, Informer
 
 log = get_logger("controllers.garbage")
+
+_UNSYNCED_SECONDS = 1.0
 
 # Kind, namespace, name.
 ObjectKey = tuple[Kind, str, str]
@@ -23,6 +25,10 @@ ObjectKey = tuple[Kind, str, str]
 
 def _key(obj: ApiObject) -> ObjectKey:
     return kind_of(obj), obj.metadata.namespace, obj.metadata.name
+
+
+def _group_and_kind(reference: meta.OwnerReference) -> tuple[str, str]:
+    return reference.apiVersion.rpartition("/")[0], reference.kind
 
 
 class GarbageCollector:
@@ -33,9 +39,12 @@ class GarbageCollector:
         self._objects = context.objects
         # Empty while the first caches are subscribed to: all_keys() finds what they have.
         self._caches: Mapping[Kind, Informer] = {}
-        self._known = self._objects.kinds.resources()
+        # The kinds of which an object has had an owner. Only their caches are searched for dependents.
+        self._owned: dict[Kind, None] = {}
+        # The dependents whose owners are of no known kind, by the owner's group and kind.
+        self._undecided: dict[tuple[str, str], dict[ObjectKey, None]] = {}
         self._caches = context.informers.of_all(lambda kind: kind is not EVENT, self._changed)
-        context.informers.follow_kinds(self._kinds_changed)
+        context.informers.follow_kinds(self._kind_changed)
 
     @property
     def informers(self) -> tuple[Informer, ...]:
@@ -51,37 +60,66 @@ class GarbageCollector:
             if obj.metadata.ownerReferences or awaits_dependents(obj.metadata)
         ]
 
-    def _kinds_changed(self) -> None:
-        """Queues the dependents of new kinds, whose owners could not be looked for until now."""
-        resources = self._objects.kinds.resources()
-        new = {(one.api_version, one.kind) for one in set(resources).difference(self._known)}
-        self._known = resources
-        for cache in self._caches.values() if new else ():
-            for obj in cache.list():
-                if any((owner.apiVersion, owner.kind) in new for owner in obj.metadata.ownerReferences):
-                    self.queue.add(_key(obj))
+    def has_work_for(self, kind: Kind) -> bool:
+        """Whether an object may still have to be deleted or released because it names an owner of a kind."""
+        is_synced = all(cache.synced.is_set() for cache in self._caches.values())
+        return not is_synced or bool(self._dependents_of_kind(kind))
+
+    def _dependents_of_kind(self, kind: Kind) -> list[ApiObject]:
+        return [
+            obj
+            for cache in self._owned_caches()
+            for obj in cache.list()
+            if (kind.group, kind.kind) in map(_group_and_kind, obj.metadata.ownerReferences)
+            and not obj.metadata.HasField("deletionTimestamp")
+        ]
+
+    def _kind_changed(self, kind: Kind) -> None:
+        """Queues the dependents of a kind that has come, or that has gone and may come back."""
+        if kind in self._caches:
+            keys = list(self._undecided.pop((kind.group, kind.kind), ()))
+        else:
+            self._owned.pop(kind, None)
+            keys = [_key(obj) for obj in self._dependents_of_kind(kind)]
+        for key in keys:
+            self.queue.add(key)
 
     def _kind_named(self, reference: meta.OwnerReference) -> Kind | None:
-        resource = self._objects.kinds.named(reference.apiVersion, reference.kind)
-        return None if resource is None else resource.stored
+        kinds = self._objects.kinds
+        if (resource := kinds.named(reference.apiVersion, reference.kind)) is not None:
+            return resource.stored
+        # A reference outlives the version of a custom kind in which it was written.
+        kind = kinds.in_group(*_group_and_kind(reference))
+        return None if kind is None or kind.is_built_in else kind
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None:
             if old is not None:
                 self._removed(old)
             return
+        references = new.metadata.ownerReferences[:]
+        if references:
+            self._owned[kind_of(new)] = None
         if awaits_dependents(new.metadata) or any(
-            self._cached_state(new, reference) is not OwnerState.PRESENT
-            for reference in new.metadata.ownerReferences[:]
+            self._cached_state(new, reference) is not OwnerState.PRESENT for reference in references
         ):
             self.queue.add(_key(new))
         if old is not None and old.metadata.ownerReferences != new.metadata.ownerReferences:
+            self._decided(old)
             self._queue_waiting_owners(old)
 
     def _removed(self, obj: ApiObject) -> None:
         for dependent in self._dependents(obj.metadata.uid):
             self.queue.add(_key(dependent))
+        self._decided(obj)
         self._queue_waiting_owners(obj)
+
+    def _decided(self, obj: ApiObject) -> None:
+        for name in map(_group_and_kind, obj.metadata.ownerReferences) if self._undecided else ():
+            waiting = self._undecided.get(name, {})
+            waiting.pop(_key(obj), None)
+            if not waiting:
+                self._undecided.pop(name, None)
 
     def _queue_waiting_owners(self, dependent: ApiObject) -> None:
         """Queues the owners whose deletion waits for their dependents: this may have been the last."""
@@ -90,8 +128,11 @@ class GarbageCollector:
             if owner is not None and awaits_dependents(owner.metadata):
                 self.queue.add(_key(owner))
 
+    def _owned_caches(self) -> list[Informer]:
+        return [self._caches[kind] for kind in self._owned if kind in self._caches]
+
     def _dependents(self, uid: str) -> list[ApiObject]:
-        return [obj for cache in self._caches.values() for obj in cache.by_index(BY_OWNER, uid)]
+        return [obj for cache in self._owned_caches() for obj in cache.by_index(BY_OWNER, uid)]
 
     def _cached_owner(self, obj: ApiObject, reference: meta.OwnerReference) -> ApiObject | None:
         kind = self._kind_named(reference)
@@ -111,8 +152,12 @@ class GarbageCollector:
             return state
         kind = self._kind_named(reference)
         if kind is None:
-            # Another system's kind. That system deletes the dependents.
+            # Another system's kind, or one that this master has not heard of yet.
+            self._undecided.setdefault(_group_and_kind(reference), {})[_key(obj)] = None
             return OwnerState.PRESENT
+        if kind in self._caches and not self._caches[kind].synced.is_set():
+            # The cache of a new kind will say nothing of an owner that is deleted before its first list.
+            self.queue.add_after(_key(obj), _UNSYNCED_SECONDS)
         try:
             live = await self._objects.get(
                 kind, obj.metadata.namespace if kind.namespaced else "", reference.name
@@ -145,7 +190,8 @@ class GarbageCollector:
         plan = self._plan_owner(obj)
         if plan.finish:
             # The caches may not show the newest dependents yet. They would be deleted later instead of
-            # orphaned.
+            # orphaned. That goes for the kinds that this master has not heard of yet, too.
+            await self._objects.defined.catch_up()
             revision = int(obj.metadata.resourceVersion)
             caches = tuple(self._caches.values())
             await all_of([partial(cache.wait_revision, revision) for cache in caches], len(caches))
@@ -154,7 +200,7 @@ class GarbageCollector:
         for dependent in plan.queue:
             self.queue.add(_key(dependent))
         if plan.finish:
-            await self._remove_finalizer(obj, plan.finish)
+            await remove_finalizer(self._objects, obj, plan.finish)
 
     def _plan_owner(self, obj: ApiObject) -> garbage.OwnerPlan:
         return garbage.plan_owner(obj, self._dependents(obj.metadata.uid), self._dependents)
@@ -167,19 +213,6 @@ class GarbageCollector:
                 obj.metadata.name,
                 lambda live: remove_owner(live.metadata, owner_uid),
                 uid=obj.metadata.uid,
-            )
-        )
-
-    async def _remove_finalizer(self, obj: ApiObject, finalizer: str) -> None:
-        def change(live: ApiObject) -> bool:
-            if finalizer not in live.metadata.finalizers:
-                return False
-            live.metadata.finalizers.remove(finalizer)
-            return True
-
-        await unless_gone(
-            self._objects.mutate(
-                kind_of(obj), obj.metadata.namespace, obj.metadata.name, change, uid=obj.metadata.uid
             )
         )
 

@@ -14,6 +14,7 @@ from orchestra.control.controllers.cluster_ips import ClusterIpsReconciler
 from orchestra.control.controllers.contract import ControllerContext
 from orchestra.control.controllers.cron_jobs import CronJobsReconciler
 from orchestra.control.controllers.daemons import DaemonSetReconciler
+from orchestra.control.controllers.definitions import CleanupReconciler, DefinitionsReconciler
 from orchestra.control.controllers.deployments import DeploymentReconciler
 from orchestra.control.controllers.dns_service import DnsServiceReconciler
 from orchestra.control.controllers.endpoints import EndpointsReconciler
@@ -69,6 +70,7 @@ class ControllerGroup:
         self.context = context = ControllerContext(objects, informers, liveness, recorder, clock, settings)
         workers = settings.workers
         self.nodes = NodesReconciler(context)
+        garbage = GarbageCollector(context)
         self.controllers: tuple[Runnable, ...] = (
             # One worker: each reconcile of a node counts the lost nodes of the whole cluster.
             Controller("node-lifecycle", self.nodes, 1),
@@ -85,7 +87,9 @@ class ControllerGroup:
             Controller("job-stray-pods", StrayPodsReconciler(context), workers),
             Controller("ttl-after-finished", ExpiredJobsReconciler(context), 2),
             Controller("cronjob", CronJobsReconciler(context), workers),
-            Controller("garbage-collector", GarbageCollector(context), workers),
+            Controller("garbage-collector", garbage, workers),
+            Controller("crd-naming", DefinitionsReconciler(context), workers),
+            Controller("crd-finalizer", CleanupReconciler(context, garbage.has_work_for), workers),
             Controller("pod-garbage-collector", PodGarbageCollector(context), workers),
             Controller("persistentvolume", VolumesReconciler(context), workers),
             Controller("ephemeral-volume", EphemeralVolumesReconciler(context), 2),

@@ -58,6 +58,7 @@ class NamespacesReconciler:
         namespace = self._namespaces.get("", key)
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
             return DONE
+        await self._objects.defined.catch_up()
         counts = {}
         for kind in [kind for kind in self._objects.kinds.stored() if kind.namespaced]:
             page = await self._objects.list(kind, key, limit=1)

@@ -34,15 +34,16 @@ class QuotasReconciler:
         self._quotas = context.informers.of(RESOURCE_QUOTA)
         self._quotas.subscribe(lambda old, new: self.queue.add(key_of(new or old)))
         self.informers = (self._quotas,)
-        context.informers.follow_kinds(self._kinds_changed)
+        context.informers.follow_kinds(self._kind_changed)
 
     def all_keys(self) -> list[Key]:
         """Every quota."""
         return [key_of(quota) for quota in self._quotas.list()]
 
-    def _kinds_changed(self) -> None:
-        for key in self.all_keys():
-            self.queue.add(key)
+    def _kind_changed(self, kind: Kind) -> None:
+        for quota in self._quotas.list():
+            if kind in quotas.kinds_counted(quota, [kind]):
+                self.queue.add(key_of(quota))
 
     def _cache(self, kind: Kind) -> Informer:
         """Returns the informer of a kind, and subscribes to it the first time that a quota names the kind."""

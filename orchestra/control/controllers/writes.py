@@ -129,6 +129,19 @@ async def unless_gone(write: Awaitable[T]) -> T | None:
         return None
 
 
+async def remove_finalizer(objects: ObjectStore, obj: ApiObject, finalizer: str) -> None:
+    """Takes a finalizer off an object, unless the object is gone."""
+
+    def change(live: ApiObject) -> bool:
+        if finalizer not in live.metadata.finalizers:
+            return False
+        live.metadata.finalizers.remove(finalizer)
+        return True
+
+    its = obj.metadata
+    await unless_gone(objects.mutate(kind_of(obj), its.namespace, its.name, change, uid=its.uid))
+
+
 async def note_disruption(objects: ObjectStore, pod: ApiObject, reason: str, message: str) -> None:
     """Sets DisruptionTarget on a pod about to be deleted, if its Job is still to judge its end."""
 

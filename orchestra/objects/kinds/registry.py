@@ -38,13 +38,26 @@ class Registry:
     """Finds resources by group, version and plural, and tells its followers of kinds that come and go.
 
     version: grows at each change, so that what is derived from the registry can be cached by it.
+    Cost: a change costs as much as the changed kind has forms, however many kinds there are.
     """
 
     def __init__(self) -> None:
-        self.version = 0
-        self._followers: list[Callable[[], None]] = []
+        self.version = 1
+        self._followers: dict[object, Callable[[Kind], None]] = {}
+        self._forms: dict[Kind, tuple[Resource, ...]] = {}
         self._defined: dict[Kind, Defined] = {}
-        self._set(KINDS, built_in())
+        self._by_group: dict[str, dict[Resource, None]] = {}
+        self._by_path: dict[tuple[str, str, str], Resource] = {}
+        self._by_type: dict[tuple[str, str], Resource] = {}
+        # By group and plural, and by group and kind.
+        self._by_plural: dict[tuple[str, str], Kind] = {}
+        self._by_kind: dict[tuple[str, str], Kind] = {}
+        self._resources: Sequence[Resource] | None = None
+        for kind in KINDS:
+            self._enter(kind, tuple(one for one in built_in() if one.stored is kind))
+
+    def __contains__(self, kind: Kind) -> bool:
+        return kind in self._forms
 
     def find(self, group: str, version: str, plural: str) -> Resource | None:
         """The resource that a path of the REST API names, None if there is none."""
@@ -54,33 +67,42 @@ class Registry:
         """The resource that a manifest or an owner reference names, None if there is none."""
         return self._by_type.get((api_version, kind))
 
-    def resources(self) -> Sequence[Resource]:
-        """All served forms in the order of discovery: by group, the preferred version first, by name."""
-        return self._resources
+    def in_group(self, group: str, kind: str) -> Kind | None:
+        """The stored kind of this name, in whichever versions it is served. None if there is none."""
+        return self._by_kind.get((group, kind))
 
-    def stored(self) -> Sequence[Kind]:
-        """The kinds that are stored: the built-in ones, and then the added ones."""
-        return self._kinds
+    def resources(self, group: str | None = None) -> Sequence[Resource]:
+        """The served forms in the order of discovery: by group, the preferred version first, by name."""
+        if group is not None:
+            return sorted(self._by_group.get(group, ()), key=_place_in_discovery)
+        if self._resources is None:
+            self._resources = tuple(sorted(self._by_path.values(), key=_place_in_discovery))
+        return self._resources
 
     def definition(self, kind: Kind) -> Defined | None:
         """What defines an added kind now; None for a built-in kind, and for one that is removed."""
         return self._defined.get(kind)
+
+    def stored(self) -> Sequence[Kind]:
+        """The kinds that are stored: the built-in ones, and then the added ones."""
+        return tuple(self._forms)
 
     def add(self, defined: Defined) -> None:
         """Serves a custom kind. A second call for the same kind replaces its forms, and ends its watches.
 
         Raises: AlreadyExists if another kind has one of the names.
         """
-        kind = defined.kind
-        others = [one for one in self._resources if one.stored is not kind]
-        taken = {(one.group, name) for one in others for name in (one.plural, one.kind)}
-        taken.update((one.stored.group, one.stored.plural) for one in others)
-        if not taken.isdisjoint({(kind.group, kind.plural), (kind.group, kind.kind)}):
+        kind, group = defined.kind, defined.kind.group
+        holders = self._by_plural.get((group, kind.plural)), self._by_kind.get((group, kind.kind))
+        if any(holder not in (None, kind) for holder in holders):
             raise AlreadyExists(
-                f'{kind.resource} cannot be added: its names are taken in the group "{kind.group}"'
+                f'{kind.resource} cannot be added: its names are taken in the group "{group}"'
             )
+        if kind in self._forms:
+            self._leave(kind)
         self._defined[kind] = defined
-        self._set((*KINDS, *self._defined), (*others, *defined.forms))
+        self._enter(kind, tuple(defined.forms))
+        self._changed(kind)
 
     def remove(self, kind: Kind) -> None:
         """Stops serving an added kind. Its objects stay in the store, and are back if it is added again.
@@ -89,23 +111,47 @@ class Registry:
         """
         if kind.is_built_in:
             raise BadRequest(f"{kind.resource} are built in, and cannot be removed")
-        if self._defined.pop(kind, None) is not None:
-            kinds = [one for one in self._kinds if one is not kind]
-            self._set(kinds, [one for one in self._resources if one.stored is not kind])
+        if kind in self._forms:
+            self._leave(kind)
+            del self._forms[kind], self._defined[kind]
+            self._changed(kind)
 
-    def follow(self, changed: Callable[[], None]) -> Callable[[], None]:
-        """Calls `changed` after each change. It must not block. Returns a function that ends the calls."""
-        self._followers.append(changed)
-        return lambda: self._followers.remove(changed)
+    def follow(self, changed: Callable[[Kind], None]) -> Callable[[], object]:
+        """Calls `changed` with each kind that was added, replaced or removed. It must not block.
 
-    def _set(self, kinds: Sequence[Kind], resources: Sequence[Resource]) -> None:
-        self._kinds = tuple(kinds)
-        self._resources = tuple(sorted(resources, key=_place_in_discovery))
-        self._by_path = {(one.group, one.version, one.plural): one for one in self._resources}
-        self._by_type = {(one.api_version, one.kind): one for one in self._resources}
+        Returns a function that ends the calls.
+        """
+        self._followers[key := object()] = changed
+        return lambda: self._followers.pop(key)
+
+    def _enter(self, kind: Kind, forms: tuple[Resource, ...]) -> None:
+        self._forms[kind] = forms
+        for group in _groups(kind, forms):
+            self._by_plural[group, kind.plural] = self._by_kind[group, kind.kind] = kind
+        for one in forms:
+            self._by_group.setdefault(one.group, {})[one] = None
+            self._by_path[one.group, one.version, one.plural] = self._by_type[one.api_version, one.kind] = one
+
+    def _leave(self, kind: Kind) -> None:
+        forms = self._forms[kind]
+        for group in _groups(kind, forms):
+            del self._by_plural[group, kind.plural], self._by_kind[group, kind.kind]
+        for one in forms:
+            self._by_path.pop((one.group, one.version, one.plural), None)
+            self._by_type.pop((one.api_version, one.kind), None)
+            del self._by_group[one.group][one]
+            if not self._by_group[one.group]:
+                del self._by_group[one.group]
+
+    def _changed(self, kind: Kind) -> None:
+        self._resources = None
         self.version += 1
-        for changed in tuple(self._followers):
-            changed()
+        for changed in tuple(self._followers.values()):
+            changed(kind)
+
+
+def _groups(kind: Kind, forms: Sequence[Resource]) -> list[str]:
+    return sorted({kind.group, *(form.group for form in forms)})
 
 
 def _place_in_discovery(resource: Resource) -> tuple[int, str, tuple[int, int, int], str, str]:

@@ -4,10 +4,11 @@ from urllib.parse import urlsplit
 
 from orchestra.objects import names
 from orchestra.objects.defaults import default_text
+from orchestra.objects.definition_status import CLEANUP, DELETION_PENDING, set_condition
 from orchestra.objects.docs.extensions import DEFINITION_DOCS
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.tree import VALUES_MAX
-from orchestra.objects.times import format_time
+from orchestra.objects.times import format_time, ns_of
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.rules import each, kind_name, present
 from orchestra.objects.validation.webhooks import (
@@ -27,13 +28,12 @@ _WARNING_LENGTH_MAX = 256
 
 
 class DefinitionStrategy(Strategy[Definition]):
-    """The rules of definitions. None becomes Established: nothing adds its kind to the registry."""
+    """The rules of definitions."""
 
     update_needs_version = True
     status_metadata = ()
     # Schemas are kept as text, and cost little for each value.
     values_max = VALUES_MAX
-    unheeded = "Orchestra only stores CustomResourceDefinitions: objects of this kind cannot be created"
     columns = ("NAME", "CREATED AT")
     docs = DEFINITION_DOCS
 
@@ -52,6 +52,15 @@ class DefinitionStrategy(Strategy[Definition]):
 
     def prepare_update(self, new: Definition, old: Definition, now_ns: int) -> None:
         _note_storage_version(new)
+
+    def prepare_delete(self, obj: Definition) -> None:
+        metadata = obj.metadata
+        # As in Kubernetes. A new generation would end the watches that are about to see the objects go.
+        metadata.generation = max(metadata.generation - 1, 0)
+        metadata.ClearField("deletionGracePeriodSeconds")
+        if CLEANUP not in metadata.finalizers:
+            metadata.finalizers.append(CLEANUP)
+        set_condition(obj, DELETION_PENDING, ns_of(metadata.deletionTimestamp))
 
     def validate(self, found: Findings, obj: Definition) -> None:
         spec = obj.spec

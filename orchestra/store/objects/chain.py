@@ -21,6 +21,7 @@ from orchestra.store.objects.admission.contract import DELETE, Operation, Plugin
 from orchestra.store.objects.admission.facts import Facts
 from orchestra.store.objects.admission.reviewing import Outdated, Reviewing
 from orchestra.store.objects.committing import Committer, WriteConflict, Written
+from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.managers import Managers
 from orchestra.store.objects.operations import Write
@@ -49,6 +50,7 @@ class Chain:
         store: GuardedStore,
         clock: Clock,
         reviewing: Reviewing,
+        defined: DefinedKinds,
     ) -> None:
         self._managers = managers
         self._facts = facts
@@ -56,6 +58,7 @@ class Chain:
         self._store = store
         self._clock = clock
         self._reviewing = reviewing
+        self._defined = defined
         self.turns = Turns()
 
         @lru_cache(_CHOICES_KEPT)
@@ -86,12 +89,16 @@ class Chain:
             self._facts.forget(request)
             if written.kv == kv:
                 await self._reviewing.configurations.refresh()
+                if not request.kind.is_built_in:
+                    await self._defined.catch_up()
         return written
 
     async def _steps(self, request: Write, kv: KeyValue | None) -> Written | WriteConflict:
         plugins = self._chosen(request.kind, request.operation, request.subresource)
         if request.dry_run:
             await self._reviewing.configurations.refresh()
+        if not request.kind.is_built_in:
+            await self._defined.admit(request)
         review = self._reviewing.begin(request)
         if review is not None and kv is not None and is_expected(kv.mod_revision):
             # A reviewer must not see an object that may never be stored.

@@ -22,11 +22,12 @@ from orchestra.store.objects.admission.reviewing import Reviewer, Reviewing
 from orchestra.store.objects.applying import ApplyingWriter
 from orchestra.store.objects.authors import AUTHOR, Author
 from orchestra.store.objects.conversion import Converter
+from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.feeds import Feeds
 from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.listing import Encoded, EncodedPage, Filter, Page
+from orchestra.store.objects.listing import Encoded, EncodedPage, Filter, Page, newest_revision
 from orchestra.store.objects.remote import Remote
 from orchestra.store.objects.watch import ObjectWatch
 
@@ -38,7 +39,7 @@ class ObjectStore(ApplyingWriter):
     revision. Passed objects are copied. Every method raises errors.ApiError only.
     rng: the source of randomness, also for informers and controllers that use this store.
     guards: comparisons added to every write; a write whose guard fails raises Unavailable.
-    kinds: the kinds that are served.
+    kinds: the kinds that are served. defined: keeps them in step with the stored definitions.
     plugins: further plugins of admission, after the built-in ones.
     remote: calls webhooks and aggregated servers.
     reviewers: further reviewers, before the webhooks. They also see Orchestra's own writes.
@@ -59,22 +60,25 @@ class ObjectStore(ApplyingWriter):
         reviewers: Sequence[Reviewer] = (),
         author: Callable[[], Author] = AUTHOR.get,
         configurations: Configurations | None = None,
+        defined: DefinedKinds | None = None,
     ) -> None:
         self.store = store
         self.kinds = kinds or Registry()
         self.remote = remote or Remote()
         self._plugins = plugins
         self._reviewers = reviewers
-        decoder = decoder or Decoder()
+        decoder, rng = decoder or Decoder(), rng or random.Random()
+        self.defined = defined or DefinedKinds(GuardedStore(store), self.kinds, rng)
         configurations = configurations or Configurations(GuardedStore(store), decoder)
         super().__init__(
             GuardedStore(store, guards),
             decoder,
             clock,
-            rng or random.Random(),
+            rng,
             plugins,
             self.kinds,
             partial(Reviewing, reviewers, configurations, author, self.kinds),
+            self.defined,
         )
         self._feeds = Feeds(store, self.decoder)
         self._converter = Converter()
@@ -92,6 +96,7 @@ class ObjectStore(ApplyingWriter):
             decoder=self.decoder,
             plugins=[each for each in self._plugins if not each.needs_caller],
             kinds=self.kinds,
+            defined=self.defined,
             remote=self.remote,
             reviewers=self._reviewers,
             configurations=self.reviewing.configurations,
@@ -100,6 +105,10 @@ class ObjectStore(ApplyingWriter):
     async def check_guards(self) -> None:
         """Checks the guards without writing. Raises: Unavailable if one does not hold."""
         await self._guarded_store.commit((), ())
+
+    async def newest_revision(self) -> int:
+        """The revision of the newest write that any master has acknowledged."""
+        return await newest_revision(self._guarded_store)
 
     async def ensure_namespaces(self) -> None:
         """Creates the permanent namespaces if they are missing."""

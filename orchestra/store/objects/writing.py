@@ -24,6 +24,7 @@ from orchestra.store.objects.chain import Chain
 from orchestra.store.objects.claims import Claims
 from orchestra.store.objects.cluster_ips import ClusterIps
 from orchestra.store.objects.committing import Committer, modified
+from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.encoding import Decoder, UnreadableObject, stored
 from orchestra.store.objects.evicting import BY_API, Cause, Evictor
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -51,6 +52,7 @@ class Writer:
         plugins: Sequence[Plugin],
         kinds: Registry,
         reviewing: Callable[[Facts], Reviewing],
+        defined: DefinedKinds,
     ) -> None:
         self.clock = clock
         self.rng = rng
@@ -65,7 +67,14 @@ class Writer:
         self._managers = Managers(kinds, clock)
         self.reviewing = reviewing(self._facts)
         self._chain = Chain(
-            (*built_in, *plugins), self._managers, self._facts, self._committer, store, clock, self.reviewing
+            (*built_in, *plugins),
+            self._managers,
+            self._facts,
+            self._committer,
+            store,
+            clock,
+            self.reviewing,
+            defined,
         )
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
         self._evictor = Evictor(store, decoder, clock)

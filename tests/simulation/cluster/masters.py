@@ -180,6 +180,7 @@ class Master(group.Node):
                 try:
                     await backend.start(supervisor, self.address, objects)
                     supervisor.start("ranges", lambda: _store_ranges(objects))
+                    supervisor.start("definitions", objects.defined.run)
                     supervisor.start("control-plane", runner.run)
                     self.agents, self.runner, self.objects = agents, runner, objects
                     await first_of(self._stop.wait(), member.failed())

@@ -121,7 +121,7 @@ async def _send(call: Call, document: _Document, media: str, *, is_immutable: bo
     tag = f'"{document.digest}"'
     caching = "private, max-age=31536000, immutable" if is_immutable else "no-cache, private"
     headers = [("etag", tag), ("cache-control", caching), ("vary", "Accept, Accept-Encoding")]
-    if any(each.removeprefix("W/") in (tag, "*") for each in call.request.values("if-none-match")):
+    if call.has_tag(tag):
         return Reply(304, headers)
     if "gzip" in call.request.values("accept-encoding"):
         return Reply(

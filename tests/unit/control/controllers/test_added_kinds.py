@@ -37,7 +37,7 @@ async def names(world, kind, namespace="default"):
 
 def test_the_registry_finds_each_form_until_the_kind_is_removed():
     kinds, told = Registry(), []
-    kinds.follow(lambda: told.append(kinds.version))
+    kinds.follow(lambda kind: told.append(kinds.version))
     first, before = kinds.version, kinds.resources()
     kinds.add(defined := definition(*map(version, ("v1beta1", "v1", "v2", "v2alpha1"))))
     assert [one.version for one in kinds.resources()[len(before) :]] == ["v2", "v1", "v1beta1", "v2alpha1"]

@@ -1,0 +1,199 @@
+"""Keeps a master's Registry in step with the CustomResourceDefinitions in the store.
+
+A watch brings each change within moments. What must not lag at all calls `catch_up`: discovery, a request for
+a kind that the master does not know, and a controller that needs all kinds.
+"""
+
+import asyncio
+import random
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.errors import (
+    AlreadyExists,
+    BadRequest,
+    DeadlineExceeded,
+    Expired,
+    NotFound,
+    Unavailable,
+)
+from orchestra.base.log import get_logger
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind
+from orchestra.objects.kinds.registry import Registry
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Compare, EventType, KeyValue, Range, Result, Target
+from orchestra.store.objects.admission.contract import CREATE, DELETE, Request
+from orchestra.store.objects.encoding import Decoder, UnreadableObject
+from orchestra.store.objects.errors import mapped
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.listing import newest_revision
+
+if TYPE_CHECKING:
+    from orchestra.objects.custom import Definition
+
+log = get_logger("definitions")
+
+_PREFIX: Final = CUSTOM_RESOURCE_DEFINITION.prefix.encode()
+_END: Final = prefix_end(_PREFIX)
+
+
+class Known(NamedTuple):
+    """What a master knows of one stored definition."""
+
+    revision: int
+    # None unless the definition is established.
+    definition: "Definition | None" = None
+    is_deleted: bool = False
+
+
+def key_of(kind: Kind) -> bytes:
+    """The key of a custom kind's definition."""
+    return _PREFIX + kind.resource.encode()
+
+
+class DefinedKinds:
+    """The definitions as one master knows them. It holds no decoded schema.
+
+    changes: grows with each change of a definition, also one that leaves the registry as it is.
+    """
+
+    def __init__(self, store: GuardedStore, kinds: Registry, rng: random.Random) -> None:
+        self.changes = 0
+        self._store = store
+        self._kinds = kinds
+        self._rng = rng
+        self._known: dict[bytes, Known] = {}
+        # The established definitions whose names another one has. Only a forged status leads to that.
+        self._refused: dict[bytes, Definition] = {}
+        # All changes up to this revision are known.
+        self._revision = 0
+        self._changing = asyncio.Lock()
+
+    def is_deleted(self, kind: Kind) -> bool:
+        """Whether the definition of a kind is being deleted."""
+        return self._known.get(key_of(kind), Known(0)).is_deleted
+
+    async def admit(self, request: Request) -> None:
+        """Makes the known definition a premise of the write of a custom object.
+
+        So a master that lags writes nothing by an outdated schema, and no object outlasts its definition.
+        Raises: NotFound if the kind is gone; Forbidden for a create while its definition is being deleted.
+        """
+        if request.operation is DELETE:
+            return
+        if request.dry_run:
+            await self.catch_up()
+        if request.kind not in self._kinds:
+            raise NotFound("the server could not find the requested resource", kind=request.kind.resource)
+        if (known := self._known.get(key := key_of(request.kind))) is not None:
+            request.premises[key] = (Compare(key, Target.MOD, Result.EQUAL, known.revision),)
+            if known.is_deleted and request.operation is CREATE:
+                raise request.forbidden("create not allowed while custom resource definition is terminating")
+
+    def kind_of(self, definition: ApiObject) -> Kind | None:
+        """The kind that a definition has established, None if it has none."""
+        found = self._known.get(_PREFIX + definition.metadata.name.encode(), Known(0)).definition
+        return found.kind if found is not None and found.uid == definition.metadata.uid else None
+
+    async def catch_up(self) -> None:
+        """Returns once the registry has every change that any master had acknowledged before the call.
+
+        Raises: Unavailable, DeadlineExceeded.
+        """
+        newest = await newest_revision(self._store)
+        while self._revision < newest:
+            async with self._changing:
+                # The history may be compacted between two reads.
+                with suppress(Expired):
+                    if self._revision < newest:
+                        await self._list()
+
+    async def run(self) -> None:
+        """Follows the store until cancelled."""
+        backoff = Backoff(50, 2000, rng=self._rng)
+        while True:
+            try:
+                await self.catch_up()
+                backoff.reset()
+                await self._watch()
+            except (Expired, Unavailable, DeadlineExceeded) as error:
+                log.debug("cannot follow the definitions", why=error)
+            await asyncio.sleep(backoff.next_ms() / 1000)
+
+    async def _list(self) -> None:
+        """Compares all keys with the known ones, and reads only the definitions that have changed."""
+        found = await self._store.range(Range(_PREFIX, _END, keys_only=True))
+        present = {kv.key: kv.mod_revision for kv in found.kvs}
+        for key in [key for key in self._known if key not in present]:
+            self._forget(key)
+        for key, revision in present.items():
+            if revision > self._revision_of(key):
+                for kv in (await self._store.range(Range(key, revision=found.revision))).kvs:
+                    await self._take(kv)
+        self._revision = found.revision
+
+    async def _watch(self) -> None:
+        with mapped(), self._store.unguarded.watch(_PREFIX, _END, start_revision=self._revision + 1) as watch:
+            async for batch in watch:
+                async with self._changing:
+                    for event in batch.events:
+                        if event.kv.mod_revision <= max(self._revision, self._revision_of(event.kv.key)):
+                            continue
+                        if event.type == EventType.DELETE:
+                            self._forget(event.kv.key)
+                        else:
+                            await self._take(event.kv)
+                    self._revision = max(self._revision, batch.revision)
+
+    def _revision_of(self, key: bytes) -> int:
+        return self._known[key].revision if key in self._known else 0
+
+    async def _take(self, kv: KeyValue) -> None:
+        # A large definition takes some milliseconds.
+        await asyncio.sleep(0)
+        before = self._known.get(kv.key, Known(0))
+        try:
+            known = _read(kv, before.definition)
+        except (UnreadableObject, BadRequest) as error:
+            log.warning("a CustomResourceDefinition cannot be used", why=error)
+            known = before._replace(revision=kv.mod_revision)
+        old, new = before.definition, known.definition
+        if old is not None and (new is None or new.kind is not old.kind or new.uid != old.uid):
+            self._forget(kv.key)
+        self._known[kv.key] = known
+        self.changes += 1
+        if new is not None and new is not old:
+            self._serve(kv.key, new)
+
+    def _serve(self, key: bytes, definition: "Definition") -> None:
+        try:
+            self._kinds.add(definition)
+        except AlreadyExists as error:
+            log.warning("a custom kind is not served", why=error)
+            self._refused[key] = definition
+        else:
+            self._refused.pop(key, None)
+
+    def _forget(self, key: bytes) -> None:
+        self.changes += 1
+        self._refused.pop(key, None)
+        if (definition := self._known.pop(key, Known(0)).definition) is not None:
+            self._kinds.remove(definition.kind)
+            for other, refused in list(self._refused.items()):
+                self._serve(other, refused)
+
+
+def _read(kv: KeyValue, before: "Definition | None") -> Known:
+    """Raises: UnreadableObject, BadRequest."""
+    from orchestra.objects.custom import Definition
+    from orchestra.objects.definition_status import ESTABLISHED, holds
+
+    # The shared decoder would keep the decoded schemas.
+    stored = Decoder().decode(CUSTOM_RESOURCE_DEFINITION, kv)
+    if not holds(stored, ESTABLISHED):
+        return Known(kv.mod_revision)
+    definition = before if before is not None and before.describes(stored) else Definition(stored)
+    if key_of(definition.kind) != kv.key:
+        raise BadRequest(f'"{stored.metadata.name}" has the accepted plural "{definition.kind.plural}"')
+    return Known(kv.mod_revision, definition, stored.metadata.HasField("deletionTimestamp"))
