@@ -35,12 +35,14 @@ class Exhausted(Exception):
 class Run:
     """One evaluation: the values of its variables, and what it may still spend."""
 
-    __slots__ = ("left", "slots", "work_left")
+    __slots__ = ("left", "patterns", "slots", "work_left")
 
     def __init__(self, slots: list[Any], cost: int, work: int) -> None:
         self.slots = slots
         self.left = cost
         self.work_left = work
+        # The patterns whose compiling has been charged.
+        self.patterns: dict[str, Any] = {}
 
     def charge(self, cost: int) -> None:
         """Spends cost. Raises: Exhausted."""

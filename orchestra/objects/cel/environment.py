@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from orchestra.objects.cel.budget import CALL_COST_MAX, WORK_PER_COST, Budget, Exhausted, Run
-from orchestra.objects.cel.errors import CompileError, CostLimitExceeded, EvalError, OutOfBudget
+from orchestra.objects.cel.errors import CompileError, CostLimitExceeded, EvalError, OutOfBudget, located
 from orchestra.objects.cel.types import OPTIONAL_NAME, Type
 from orchestra.objects.cel.values import ABSENT, NONE, Optional
 
@@ -69,4 +69,14 @@ class Environment:
 
     def compile(self, expression: str) -> Program:
         """Parses and checks an expression, in about 0.3 ms for a usual one. Raises: CompileError."""
-        raise CompileError("this version cannot compile expressions")
+        from orchestra.objects.cel.compiler import checker, estimator, literals, parser, planner
+
+        try:
+            tree = parser.parse(expression)
+            if issues := checker.check(tree, self.variables) or list(literals.literal_issues(tree)):
+                raise located(expression, issues)
+            cost = estimator.estimate(tree, self.variables.get("self"))
+            plan = planner.plan(tree, self.variables)
+        except RecursionError:
+            raise CompileError("expression is too complex: it or its schema is nested too deeply") from None
+        return Program(tree.type, cost, plan.variables, plan.locals, plan.run)

@@ -3,6 +3,9 @@
 from collections.abc import Sequence
 from typing import Final
 
+# A mistake: its offset in the expression, and a message.
+Issue = tuple[int, str]
+
 _ISSUES_SHOWN: Final = 10
 _LINE_SHOWN: Final = 4096
 
@@ -36,8 +39,8 @@ def no_overload() -> EvalError:
     return EvalError("no such overload")
 
 
-def located(text: str, issues: Sequence[tuple[int, str]]) -> CompileError:
-    """The error that shows each issue, an offset and a message, below its line of the expression."""
+def located(text: str, issues: Sequence[Issue]) -> CompileError:
+    """The error that shows each issue with its line of the expression."""
     shown = []
     for offset, message in sorted(issues, key=lambda issue: issue[0])[:_ISSUES_SHOWN]:
         start = text.rfind("\n", 0, offset) + 1

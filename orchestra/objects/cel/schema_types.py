@@ -25,6 +25,7 @@ from orchestra.objects.cel.values import (
     equal_maps,
     kind_of,
     shown,
+    utf8,
 )
 
 Json = Mapping[str, Any]
@@ -183,11 +184,6 @@ class SchemaType(Type):
         raise EvalError(
             f"invalid data, expected {self.schema.get('type') or 'int or string'}, got {kind_of(value)}"
         )
-
-
-def utf8(text: str) -> bytes:
-    """The bytes of a text. JSON can carry half of a surrogate pair, which Python does not encode as it is."""
-    return text.encode(errors="replace")
 
 
 class _ObjectType(SchemaType):

@@ -3,6 +3,12 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+_VALUE_KINDS: Final = {
+    "duration": "google.protobuf.Duration",
+    "timestamp": "google.protobuf.Timestamp",
+    "null": "null_type",
+}
+
 
 class Type:
     """A type. Its text is as in cel-go's messages: `list(string)`.
@@ -11,7 +17,7 @@ class Type:
     name: tells objects, opaque types and type parameters apart.
     """
 
-    __slots__ = ("_fields", "kind", "name", "params")
+    __slots__ = ("_fields", "is_generic", "kind", "name", "params", "parts")
 
     def __init__(
         self,
@@ -24,6 +30,17 @@ class Type:
         self.name = name or kind
         self.params = params
         self._fields = fields
+        # How many types its text names, and whether one of them is a type parameter.
+        self.parts = 1
+        self.is_generic = kind == "parameter"
+        for one in params:
+            self.parts += one.parts
+            self.is_generic |= one.is_generic
+
+    @property
+    def value_kind(self) -> str:
+        """What `values.kind_of` says of its values."""
+        return _VALUE_KINDS.get(self.kind, self.name)
 
     def field(self, name: str) -> "Type | None":
         """The type of an object's field, by its name in expressions."""

@@ -4,7 +4,7 @@ bool, int, float, str, bytes, None, list and dict stand for themselves, so that 
 `bool` and `Uint` are subclasses of `int`: code that tells them apart compares `type(value)`.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final
 
@@ -168,6 +168,11 @@ def shown(value: Any) -> str:
     return str(value)[:_SHOWN_MAX] if isinstance(value, str | int | float) else kind_of(value)
 
 
+def utf8(text: str) -> bytes:
+    """The bytes of a text. JSON can carry half of a surrogate pair, which Python does not encode as it is."""
+    return text.encode(errors="replace")
+
+
 def find(mapping: Mapping[Any, Any], key: Any) -> Any:
     """The value of a key, or ABSENT."""
     if type(key) is str:
@@ -235,5 +240,16 @@ def equal_maps(run: Run, left: Mapping[Any, Any], right: Mapping[Any, Any]) -> b
 
 def contains(run: Run, items: Sequence[Any], value: Any) -> bool:
     """Whether a list has an item that equals the value."""
-    run.work(len(items) >> 1)
-    return any(equal(run, value, item) for item in items)
+    if type(value) is str and type(items) is list:
+        run.work(len(items) * (1 + (len(value) >> 7)) >> 4)
+        return value in items
+    return position(run, items, value) >= 0
+
+
+def position(run: Run, items: Iterable[Any], value: Any) -> int:
+    """The index of the first item that equals the value, or -1."""
+    for index, item in enumerate(items):
+        run.work(1)
+        if equal(run, item, value):
+            return index
+    return -1

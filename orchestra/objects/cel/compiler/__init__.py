@@ -1,0 +1,1 @@
+"""Turns an expression into a function: parse, check types, check literals, estimate the cost, plan."""
