@@ -5,6 +5,7 @@ import contextlib
 import ctypes
 import gc
 
+from orchestra.aio.memory import release_memory
 from orchestra_agent.runtime.spawner.code_pages import release_code_pages
 
 _OOM_SCORE = "-999"
@@ -59,7 +60,5 @@ class MemoryTrimmer:
             # Objects of the start live as long as the process: later collections skip them.
             gc.freeze()
             self._frozen = True
-        libc = ctypes.CDLL(None)
-        if hasattr(libc, "malloc_trim"):
-            libc.malloc_trim(0)
+        release_memory()
         release_code_pages()

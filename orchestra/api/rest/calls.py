@@ -62,6 +62,11 @@ class Route:
     rights: Callable[["Call", Attributes], Sequence[Attributes]] | None = None
 
     @property
+    def is_custom(self) -> bool:
+        """Whether the route is one of a custom kind."""
+        return self.resource is not None and not self.resource.stored.is_built_in
+
+    @property
     def type(self) -> Type:
         """The type of the objects that requests and responses have."""
         assert self.message is not None

@@ -185,8 +185,7 @@ def _aggregated_resources(routes: Sequence[Route]) -> list[dict[str, Any]]:
     for route in routes:
         plural, _, subresource = route.name.partition("/")
         # Kubernetes names the group and version of a custom kind, and leaves out those of a built-in one.
-        is_custom = route.resource is not None and not route.resource.stored.is_built_in
-        group, _, version = (route.kind_version or route.api_version * is_custom).rpartition("/")
+        group, _, version = (route.kind_version or route.api_version * route.is_custom).rpartition("/")
         shared = {
             "responseKind": {"group": group, "version": version, "kind": route.kind},
             "verbs": _verbs(route),

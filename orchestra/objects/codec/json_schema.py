@@ -45,8 +45,10 @@ def schema_to_json(message: Any) -> Any:
     if name in _EITHER:
         if message.HasField("schema"):
             return schema_to_json(message.schema)
-        return _encoded(message.DESCRIPTOR.fields_by_name[_EITHER[name]], getattr(message, _EITHER[name]))
-    return {field.json_name: _encoded(field, value) for field, value in message.ListFields()}
+        return field_to_json(
+            message.DESCRIPTOR.fields_by_name[_EITHER[name]], getattr(message, _EITHER[name])
+        )
+    return {field.json_name: field_to_json(field, value) for field, value in message.ListFields()}
 
 
 def value_of(message: Any) -> Any:
@@ -57,7 +59,8 @@ def value_of(message: Any) -> Any:
         return None
 
 
-def _encoded(field: Any, value: Any) -> Any:
+def field_to_json(field: Any, value: Any) -> Any:
+    """The value of one field of a schema as JSON."""
     if field.message_type is None:
         if field.is_repeated:
             return list(value)

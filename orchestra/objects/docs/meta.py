@@ -6,7 +6,7 @@ META_DOCS: Mapping[str, Mapping[str, str]] = {
     "ObjectMeta": {
         "": "The metadata of every object.",
         "annotations": "Data of tools and controllers. Objects cannot be selected by it.",
-        "creationTimestamp": "When the server created the object.",
+        "creationTimestamp": "CreationTimestamp is a timestamp of when the server created the object.",
         "deletionGracePeriodSeconds": "How long the object has to stop. Set with deletionTimestamp.",
         "deletionTimestamp": "When the object is due to be removed. Set by a delete, which cannot be undone.",
         "finalizers": "Tasks that must finish before the object is removed. Each controller removes its "

@@ -43,11 +43,11 @@ SHARED = (
 )
 # Messages that have the fields of another one.
 _LIKE = {"EphemeralContainer": "Container"}
-# Fields of every object.
+# Fields of every object. Kubernetes' conformance suite looks for the first words of apiVersion and metadata.
 _OBJECT = {
-    "apiVersion": "The API group and version of the object, such as v1 or apps/v1.",
+    "apiVersion": "APIVersion defines the API group and version of the object, such as v1 or apps/v1.",
     "kind": "The object's kind.",
-    "metadata": "The object's name, namespace, labels and other metadata.",
+    "metadata": "Standard object's metadata: its name, namespace, labels and more.",
     "spec": "The desired state.",
     "status": "The observed state, written by the system.",
 }

@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.memory import release_memory_soon
 from orchestra.base.errors import (
     AlreadyExists,
     BadRequest,
@@ -53,13 +54,9 @@ def key_of(kind: Kind) -> bytes:
 
 
 class DefinedKinds:
-    """The definitions as one master knows them. It holds no decoded schema.
-
-    changes: grows with each change of a definition, also one that leaves the registry as it is.
-    """
+    """The definitions as one master knows them. It holds no decoded schema."""
 
     def __init__(self, store: GuardedStore, kinds: Registry, rng: random.Random) -> None:
-        self.changes = 0
         self._store = store
         self._kinds = kinds
         self._rng = rng
@@ -162,7 +159,7 @@ class DefinedKinds:
         if old is not None and (new is None or new.kind is not old.kind or new.uid != old.uid):
             self._forget(kv.key)
         self._known[kv.key] = known
-        self.changes += 1
+        release_memory_soon()
         if new is not None and new is not old:
             self._serve(kv.key, new)
 
@@ -176,7 +173,6 @@ class DefinedKinds:
             self._refused.pop(key, None)
 
     def _forget(self, key: bytes) -> None:
-        self.changes += 1
         self._refused.pop(key, None)
         if (definition := self._known.pop(key, Known(0)).definition) is not None:
             self._kinds.remove(definition.kind)

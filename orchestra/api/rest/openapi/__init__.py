@@ -1,7 +1,7 @@
 """The OpenAPI documents, from which clients learn the fields of each kind, how to patch it, and its paths.
 
-`definitions` and `operations` derive them from the descriptors and the routes, `documents` and `gnostic`
-encode them, and `serving` keeps and sends them.
+`definitions` and `operations` derive them from the descriptors and the routes, and `custom` from the schemas
+of custom kinds. `documents` and `gnostic` encode them, and `serving` keeps and sends them.
 """
 
 from functools import cache

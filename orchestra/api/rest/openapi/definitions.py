@@ -1,16 +1,16 @@
 """Describes messages as OpenAPI's schemas, under Kubernetes' names. Pure."""
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final, TypeAlias
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Final
 
 from orchestra.api.rest.formats import Type
+from orchestra.api.rest.openapi.custom import Json, Publisher
 from orchestra.objects.codec import Field, Schema, Shape, schema_of, type_meta
 from orchestra.objects.codec.encode import served_zero
+from orchestra.objects.custom import Version
 from orchestra.objects.generic.docs import choices, field_doc, message_doc
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import meta
-
-Json: TypeAlias = dict[str, Any]
 
 TYPE_KEY: Final = "x-kubernetes-group-version-kind"
 _META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1"
@@ -76,11 +76,20 @@ def _name(schema: Schema) -> str:
     return f"{_PACKAGES.get(package) or package.replace('orchestra.', 'io.k8s.api.', 1)}.{schema.name}"
 
 
-class Definitions:
-    """Gathers the definitions that one document refers to. `major` is the version of OpenAPI, 2 or 3."""
+def _custom_name(form: Version, kind: str) -> str:
+    return ".".join((*reversed(form.group.split(".")), form.version, kind))
 
-    def __init__(self, major: int) -> None:
+
+class Definitions:
+    """Gathers the definitions that one document refers to. `major` is the version of OpenAPI, 2 or 3.
+
+    encode: gives each inner schema of a custom kind its final form.
+    """
+
+    def __init__(self, major: int, encode: Callable[[Json], Any] = lambda schema: schema) -> None:
         self.major = major
+        self._encode = encode
+        self._custom: dict[Version, None] = {}
         # By name: a finished definition, or a message and the resource whose documentation describes it.
         self._wanted: dict[str, Json | tuple[Schema, Resource | None]] = {}
         self._types: dict[Schema, tuple[str, str]] = {}
@@ -95,12 +104,24 @@ class Definitions:
 
     def of_type(self, type_: Type, resource: Resource | None) -> Json:
         """Returns a reference to the definition of a kind."""
+        if isinstance(resource, Version):
+            if type_.api_version == resource.api_version:
+                self._custom[resource] = None
+                return self._reference(_custom_name(resource, resource.kind))
+            resource = None
         schema = schema_of(type_.message)
         self._types[schema] = type_.api_version, type_.kind
         return self._of_message(schema, resource)
 
     def of_list(self, type_: Type, resource: Resource | None) -> Json:
         """Returns a reference to the definition of a list of a kind."""
+        if isinstance(resource, Version):
+            self._custom[resource] = None
+            return self._reference(_custom_name(resource, resource.list_kind))
+        definition = self._list(type_, resource, f"{type_.kind}List")
+        return self._refer(f"{_name(schema_of(type_.message))}List", definition)
+
+    def _list(self, type_: Type, resource: Resource | None, list_kind: str) -> Json:
         metadata = self._of_message(schema_of(meta.ListMeta), None)
         items = {"type": "array", "items": self._with(self.of_type(type_, resource), {})}
         properties = {
@@ -108,17 +129,31 @@ class Definitions:
             "items": {"description": "The objects.", **items},
             "metadata": self._with(metadata, {"description": "The list's revision and its next page."}),
         }
-        definition = {
+        return {
             "description": f"A list of objects of the kind {type_.kind}.",
             "type": "object",
             "required": ["items"],
             "properties": properties,
-            TYPE_KEY: [type_key(type_.api_version, f"{type_.kind}List")],
+            TYPE_KEY: [type_key(type_.api_version, list_kind)],
         }
-        return self._refer(f"{_name(schema_of(type_.message))}List", definition)
 
-    def all(self) -> Iterator[tuple[str, Json]]:
+    def custom(self) -> Iterator[tuple[str, Json] | None]:
+        """Makes the definitions of the custom kinds and their lists. None is a pause within a large one."""
+        for form in tuple(self._custom):
+            metadata = self._of_message(schema_of(meta.ObjectMeta), None)
+            described = self._with(metadata, {"description": field_doc(None, "", "metadata")})
+            publisher = Publisher(self.major, {**_type_fields(), "metadata": described}, self._encode)
+            schema = yield from publisher.root(form.props())
+            paths = [{"fieldPath": each.jsonPath.removeprefix(".")} for each in form.spec.selectableFields]
+            more = _without_empty(("x-kubernetes-selectable-fields", paths))
+            named = {TYPE_KEY: [type_key(form.api_version, form.kind)]}
+            yield _custom_name(form, form.kind), schema | named | more
+            listed = self._list(Type(form.api_version, form.kind, form.message), form, form.list_kind)
+            yield _custom_name(form, form.list_kind), listed | more
+
+    def all(self) -> Iterator[tuple[str, Json] | None]:
         """Makes the definitions that were referred to, and those that they refer to, one by one."""
+        yield from self.custom()
         done = 0
         while done < len(self._wanted):
             for name, wanted in list(self._wanted.items())[done:]:
@@ -127,6 +162,9 @@ class Definitions:
 
     def _refer(self, name: str, wanted: Json | tuple[Schema, Resource | None]) -> Json:
         self._wanted.setdefault(name, wanted)
+        return self._reference(name)
+
+    def _reference(self, name: str) -> Json:
         return {"$ref": f"#/components/schemas/{name}" if self.major == 3 else f"#/definitions/{name}"}
 
     def _of_message(self, schema: Schema, resource: Resource | None) -> Json:

@@ -2,17 +2,21 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from json import JSONEncoder
-from typing import Final
+from typing import Final, TypeAlias
 
 from orchestra.api.rest.calls import Route
 from orchestra.api.rest.health import KUBERNETES_VERSION
-from orchestra.api.rest.openapi.definitions import Definitions, Json
+from orchestra.api.rest.openapi.custom import Json
+from orchestra.api.rest.openapi.definitions import Definitions
 from orchestra.api.rest.openapi.operations import paths
 
 INFO: Final = {"title": "Kubernetes", "version": KUBERNETES_VERSION.rpartition(".")[0]}
 _TOKEN: Final = {
     "BearerToken": {"type": "apiKey", "name": "authorization", "in": "header", "description": "Bearer TOKEN"}
 }
+
+# Paths or definitions by their names. None is a pause.
+Members: TypeAlias = Iterable[tuple[str, Json] | None]
 
 _dumps = JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
@@ -27,17 +31,41 @@ def v3_json(routes: Sequence[Route]) -> Iterator[bytes]:
     yield b"}}}"
 
 
-def v2_json(versions: Iterable[Sequence[Route]]) -> Iterator[bytes]:
-    """Yields the one document of all groups, given the routes of each of their versions."""
-    definitions = Definitions(2)
-    head = {"swagger": "2.0", "info": INFO, "securityDefinitions": _TOKEN, "security": [{"BearerToken": []}]}
-    yield f'{_dumps(head)[:-1]},"paths":{{'.encode()
-    yield from _members(path for routes in versions for path in paths(routes, definitions))
-    yield b'},"definitions":{'
-    yield from _members(definitions.all())
-    yield b"}}"
+class V2Json:
+    """Writes the one document of all groups from parts, so that a change of one kind makes only its own anew.
+
+    A part has the paths or the definitions of the built-in kinds, which come first, or of one custom kind.
+    """
+
+    def definitions(self) -> Definitions:
+        """Returns what gathers the definitions of a part."""
+        return Definitions(2)
+
+    def of_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
+        """Yields a part with paths."""
+        yield b"" if is_first else b","
+        yield from _members(members)
+
+    def of_definitions(self, members: Members, is_first: bool) -> Iterator[bytes]:
+        """Yields a part with definitions."""
+        return self.of_paths(members, is_first)
+
+    def frame(self, paths_size: int, definitions_size: int) -> tuple[bytes, bytes, bytes]:
+        """Returns what comes before the paths, between them and the definitions, and after those."""
+        head = {
+            "swagger": "2.0",
+            "info": INFO,
+            "securityDefinitions": _TOKEN,
+            "security": [{"BearerToken": []}],
+        }
+        return f'{_dumps(head)[:-1]},"paths":{{'.encode(), b'},"definitions":{', b"}}"
 
 
-def _members(members: Iterable[tuple[str, Json]]) -> Iterator[bytes]:
-    for count, (name, value) in enumerate(members):
-        yield f"{',' * bool(count)}{_dumps(name)}:{_dumps(value)}".encode()
+def _members(members: Members) -> Iterator[bytes]:
+    comma = ""
+    for member in members:
+        if member is None:
+            yield b""
+        else:
+            yield f"{comma}{_dumps(member[0])}:{_dumps(member[1])}".encode()
+            comma = ","

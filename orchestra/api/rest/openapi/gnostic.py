@@ -4,43 +4,42 @@ Source of the field numbers: openapiv2/OpenAPIv2.proto in github.com/google/gnos
 """
 
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+import struct
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, TypeAlias
 
-from orchestra.api.rest.calls import Route
-from orchestra.api.rest.openapi.definitions import Definitions, Json
-from orchestra.api.rest.openapi.documents import INFO
-from orchestra.api.rest.openapi.operations import paths
+from orchestra.api.rest.openapi.custom import Json
+from orchestra.api.rest.openapi.definitions import Definitions
+from orchestra.api.rest.openapi.documents import INFO, Members, V2Json
 from orchestra.base.varint import varint
 
 # Encodes the value of one key of a JSON object as fields of a message.
 _Encode: TypeAlias = Callable[[Any], bytes]
 
 
-def v2_protobuf(versions: Iterable[Sequence[Route]]) -> Iterator[bytes]:
-    """Yields the document of all groups. Most pieces are empty, because a message states its size first."""
-    definitions = Definitions(2)
-    yield _field(1, b"2.0") + _field(2, _text(1)(INFO["title"]) + _text(2)(INFO["version"]))
-    parts = []
-    for routes in versions:
-        for path, item in paths(routes, definitions):
-            parts.append(_field(2, _named(path, _path_item(item))))
-            yield b""
-    yield from _long_field(8, parts)
-    parts = []
-    for name, schema in definitions.all():
-        parts.append(_field(1, _named(name, _schema(schema))))
-        yield b""
-    yield from _long_field(9, parts)
+class V2Protobuf(V2Json):
+    """The same parts in protobuf."""
+
+    def definitions(self) -> Definitions:
+        return Definitions(2, _schema)
+
+    def of_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
+        return (_field(2, _named(each[0], _path_item(each[1]))) if each else b"" for each in members)
+
+    def of_definitions(self, members: Members, is_first: bool) -> Iterator[bytes]:
+        return (_field(1, _named(each[0], _schema(each[1]))) if each else b"" for each in members)
+
+    def frame(self, paths_size: int, definitions_size: int) -> tuple[bytes, bytes, bytes]:
+        head = _field(1, b"2.0") + _field(2, _text(1)(INFO["title"]) + _text(2)(INFO["version"]))
+        return head + _head(8, paths_size), _head(9, definitions_size), b""
+
+
+def _head(number: int, size: int) -> bytes:
+    return varint(number << 3 | 2) + varint(size)
 
 
 def _field(number: int, value: bytes) -> bytes:
-    return varint(number << 3 | 2) + varint(len(value)) + value
-
-
-def _long_field(number: int, parts: list[bytes]) -> Iterator[bytes]:
-    yield varint(number << 3 | 2) + varint(sum(map(len, parts)))
-    yield from parts
+    return _head(number, len(value)) + value
 
 
 def _named(name: str, value: bytes) -> bytes:
@@ -57,7 +56,12 @@ def _text(number: int) -> _Encode:
 
 
 def _flag(number: int) -> _Encode:
-    return lambda value: varint(number << 3) + varint(value)
+    """Encodes true, false or a whole number of 64 bits."""
+    return lambda value: varint(number << 3) + varint(value % (1 << 64))
+
+
+def _double(number: int) -> _Encode:
+    return lambda value: b"" if value is None else varint(number << 3 | 1) + struct.pack("<d", value)
 
 
 def _one(number: int, encode: _Encode) -> _Encode:
@@ -86,18 +90,36 @@ def _message(fields: Mapping[str, _Encode], extensions: int) -> _Encode:
     return encode
 
 
-def _schema(value: Json) -> bytes:
-    return _SCHEMA(value)
+def _schema(value: Json | bytes) -> bytes:
+    return value if isinstance(value, bytes) else _SCHEMA(value)
+
+
+def _schema_or_flag(value: Json | bytes | bool) -> bytes:
+    return _flag(2)(value) if isinstance(value, bool) else _field(1, _schema(value))
 
 
 _SCHEMA: Final = _message(
     {
         "$ref": _text(1),
         "format": _text(2),
+        "title": _text(3),
         "description": _text(4),
+        "multipleOf": _double(6),
+        "maximum": _double(7),
+        "exclusiveMaximum": _flag(8),
+        "minimum": _double(9),
+        "exclusiveMinimum": _flag(10),
+        "maxLength": _flag(11),
+        "minLength": _flag(12),
+        "pattern": _text(13),
+        "maxItems": _flag(14),
+        "minItems": _flag(15),
+        "uniqueItems": _flag(16),
+        "maxProperties": _flag(17),
+        "minProperties": _flag(18),
         "required": _each(19),
         "enum": _each(20, _any),
-        "additionalProperties": _one(21, _one(1, _schema)),
+        "additionalProperties": _one(21, _schema_or_flag),
         "type": _one(22, _text(1)),
         "items": _one(23, _one(1, _schema)),
         "properties": _one(25, _by_name(_schema)),

@@ -5,7 +5,8 @@ from typing import Final, NamedTuple
 
 from orchestra.api.rest.calls import ANY_VERB, Route
 from orchestra.api.rest.formats import JSON, PROTOBUF, STATUS, YAML, Type
-from orchestra.api.rest.openapi.definitions import PATCH, TYPE_KEY, Definitions, Json, type_key
+from orchestra.api.rest.openapi.custom import Json
+from orchestra.api.rest.openapi.definitions import PATCH, TYPE_KEY, Definitions, type_key
 from orchestra.pb import meta
 
 _MEDIA: Final = (JSON, YAML, PROTOBUF)
@@ -13,6 +14,9 @@ _PATCHES: Final = tuple(
     f"application/{name}"
     for name in ("json-patch+json", "merge-patch+json", "strategic-merge-patch+json", "apply-patch+yaml")
 )
+# kubectl chooses the type of its patches by these.
+_CUSTOM_PATCHES: Final = tuple(each for each in _PATCHES if "strategic" not in each)
+_CUSTOM_MEDIA: Final = (JSON, YAML)
 _DELETE_OPTIONS: Final = Type("v1", "DeleteOptions", meta.DeleteOptions)
 
 # The type and the meaning of each parameter.
@@ -133,9 +137,10 @@ def _operation(route: Route, name: str, subject: str, definitions: Definitions) 
     }
     if route.message is None or route.is_stream:
         return {**operation, **_responses(("200",), {"type": "string"}, ("*/*",), major)}
+    forms, patches = (_CUSTOM_MEDIA, _CUSTOM_PATCHES) if route.is_custom else (_MEDIA, _PATCHES)
     parameters = [_parameter(each, False, major) for each in verb.parameters]
     if verb.method != "get":
-        is_required, media = verb.method != "delete", _PATCHES if name == "patch" else _MEDIA
+        is_required, media = verb.method != "delete", patches if name == "patch" else forms
         body = _body(route, name, definitions)
         if major == 3:
             content = {each: {"schema": body} for each in media}
@@ -145,7 +150,7 @@ def _operation(route: Route, name: str, subject: str, definitions: Definitions) 
             parameters.insert(0, {"name": "body", "in": "body", "required": is_required, "schema": body})
     if parameters:
         operation["parameters"] = parameters
-    return {**operation, **_responses(verb.codes, _result(route, name, definitions), _MEDIA, major)}
+    return {**operation, **_responses(verb.codes, _result(route, name, definitions), forms, major)}
 
 
 def _body(route: Route, verb: str, definitions: Definitions) -> Json:

@@ -3,19 +3,26 @@
 import asyncio
 import hashlib
 import zlib
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import chain, groupby
 from typing import Final, NamedTuple
 
+from orchestra import __version__
+from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.rpc.web import Reply, json_reply
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call, Route
 from orchestra.api.rest.discovery import grouped
-from orchestra.api.rest.openapi.documents import v2_json, v3_json
-from orchestra.api.rest.openapi.gnostic import v2_protobuf
-from orchestra.api.rest.openapi.operations import root_of
+from orchestra.api.rest.openapi.documents import V2Json, v3_json
+from orchestra.api.rest.openapi.gnostic import V2Protobuf
+from orchestra.api.rest.openapi.operations import paths, root_of
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import NotAcceptable, no_such_path
+from orchestra.objects.custom import Version
+from orchestra.objects.kinds import Kind
+from orchestra.objects.kinds.resources import Resource
 
 V2: Final = "/openapi/v2"
 V3: Final = "/openapi/v3"
@@ -26,82 +33,157 @@ _GZIP: Final = 16 + zlib.MAX_WBITS
 # Other tasks run after this many pieces of a document, which take a few milliseconds.
 _PIECES_PER_TURN: Final = 8
 _CHUNK_BYTES: Final = 8 << 10
+_SLICE_BYTES: Final = 64 << 10
+# Counted compressed.
+DOCUMENTS_BYTES: Final = 32 << 20
 
 
-class _Document(NamedTuple):
-    # What the document was made from.
-    source: Hashable
+class _Packed(NamedTuple):
+    """A document or a part of one, in the format of gzip."""
+
     digest: str
+    size: int
     compressed: bytes
 
 
+class _Section(NamedTuple):
+    """What the built-in kinds, or one version of a custom kind, add to the document of version 2."""
+
+    paths: _Packed
+    definitions: _Packed
+
+
 class OpenApi:
-    """The documents of one master. Bound: one for each version of each group, and two for all of them."""
+    """The documents of one master.
+
+    Bound: DOCUMENTS_BYTES, from which the least recently used are dropped, and the sections of the kinds that
+    are served.
+    """
 
     def __init__(self, routes: Routes) -> None:
         self._routes = routes
-        # The registry's version, and at that version the routes below each path such as apis/apps/v1.
-        self._known: tuple[int, Mapping[str, Sequence[Route]]] = -1, {}
-        self._documents: dict[str, _Document] = {}
-        self._making = asyncio.Lock()
+        # By path or media type, each with what it was made from.
+        self._documents: OrderedDict[str, tuple[Hashable, _Packed]] = OrderedDict()
+        # By kind, which is None for all built-in ones; then by media type and form.
+        self._sections: dict[Kind | None, dict[tuple[str, Resource | None], _Section]] = {}
+        self._making_v2, self._making_v3 = asyncio.Lock(), asyncio.Lock()
+        routes.kinds.follow(self._forget)
+
+    def _forget(self, kind: Kind) -> None:
+        self._sections.pop(kind, None)
 
     async def answer(self, call: Call) -> Reply | None:
         """Answers a GET of /openapi/v2, of the index /openapi/v3, or of a document that it lists."""
-        path, versions = call.target.path.rstrip("/"), await self._versions()
+        path = call.target.path.rstrip("/")
+        media = _media(call, (V2_PROTOBUF, _V2_PROTOBUF_ASKED) if path == V2 else ())
+        await self._routes.defined.catch_up()
         if path == V2:
-            media = _media(call, (V2_PROTOBUF, _V2_PROTOBUF_ASKED))
-            write = v2_json if media == formats.JSON else v2_protobuf
-            document = await self._made(media, self._known[0], partial(write, list(versions.values())))
-            return await _send(call, document, media)
-        _media(call, ())
+            make = partial(self._v2, media)
+            return await _send(
+                call, await self._kept(media, self._routes.kinds.version, make, self._making_v2), media
+            )
         if path == V3:
-            urls = {root: _url(root, await self._v3(root, routes)) for root, routes in versions.items()}
+            roots = await self._roots(None)
+            urls = {root: f"{V3}/{root}?hash={await self._hash(root, each)}" for root, each in roots.items()}
             return json_reply({"paths": {root: {"serverRelativeURL": url} for root, url in urls.items()}})
         root = path.removeprefix(f"{V3}/")
-        if root not in versions:
+        routes = (await self._roots(root.rpartition("/")[0].partition("/")[2])).get(root)
+        if routes is None:
             raise no_such_path()
-        document, digest = await self._v3(root, versions[root]), call.query.text("hash")
-        if digest and digest != document.digest:
+        digest, asked = await self._hash(root, routes), call.query.text("hash")
+        if asked and asked != digest:
             # The new address has no hash: in an upgrade, two masters would send a client back and forth.
             return Reply(307, (("location", f"{V3}/{root}"),))
-        return await _send(call, document, formats.JSON, is_immutable=bool(digest))
+        document = (await self._v3(root, routes))._replace(digest=digest)
+        return await _send(call, document, formats.JSON, is_immutable=bool(asked))
 
-    async def _versions(self) -> Mapping[str, Sequence[Route]]:
-        if (version := self._routes.kinds.version) != self._known[0]:
-            groups = grouped(await self._routes.all()).values()
-            found = {root_of(routes[0].api_version): routes for group in groups for routes in group.values()}
-            self._known = version, found
-            self._documents = {root: kept for root, kept in self._documents.items() if root in found}
-        return self._known[1]
+    async def _roots(self, group: str | None) -> Mapping[str, Sequence[Route]]:
+        """Returns the routes below each path such as apis/apps/v1, of one group or of all."""
+        groups = grouped(await self._routes.all(group)).values()
+        return {root_of(routes[0].api_version): routes for each in groups for routes in each.values()}
 
-    async def _v3(self, root: str, routes: Sequence[Route]) -> _Document:
-        source = tuple((route.name, route.resource) for route in routes)
-        return await self._made(root, source, partial(v3_json, routes))
+    async def _hash(self, root: str, routes: Sequence[Route]) -> str:
+        """Returns what changes with a document of version 3. That of custom kinds is not made for this."""
+        return _fingerprint(routes) or (await self._v3(root, routes)).digest
 
-    async def _made(self, key: str, source: Hashable, write: Callable[[], Iterator[bytes]]) -> _Document:
-        kept = self._documents.get(key)
-        if kept is not None and kept.source == source:
-            return kept
-        async with self._making:
-            kept = self._documents.get(key)
-            if kept is None or kept.source != source:
-                kept = self._documents[key] = _Document(source, *await _compressed(write()))
-            return kept
+    async def _v3(self, root: str, routes: Sequence[Route]) -> _Packed:
+        return await self._kept(root, _fingerprint(routes), lambda: _packed(v3_json(routes)), self._making_v3)
+
+    async def _v2(self, media: str) -> _Packed:
+        writer = V2Json() if media == formats.JSON else V2Protobuf()
+        by_form: dict[Resource | None, list[Sequence[Route]]] = {None: []}
+        for routes in (await self._roots(None)).values():
+            by_form[None].append([route for route in routes if not route.is_custom])
+            for form, its in groupby((each for each in routes if each.is_custom), lambda each: each.resource):
+                by_form.setdefault(form, []).append(list(its))
+        sections = [await self._section(media, writer, form, routes) for form, routes in by_form.items()]
+        first, second = zip(*sections, strict=True)
+        head, middle, end = writer.frame(*(sum(part.size for part in each) for each in (first, second)))
+        return await _packed(
+            chain((head,), *map(_inflated, first), (middle,), *map(_inflated, second), (end,))
+        )
+
+    async def _section(
+        self, media: str, writer: V2Json, form: Resource | None, versions: Sequence[Sequence[Route]]
+    ) -> _Section:
+        kind = None if form is None else form.stored
+        kept = self._sections.setdefault(kind, {}) if kind is None or kind in self._routes.kinds else {}
+        if (media, form) not in kept:
+            wanted, is_first = writer.definitions(), form is None
+            members = (path for routes in versions for path in paths(routes, wanted))
+            kept[media, form] = _Section(
+                await _packed(writer.of_paths(members, is_first)),
+                await _packed(writer.of_definitions(wanted.all() if is_first else wanted.custom(), is_first)),
+            )
+        return kept[media, form]
+
+    async def _kept(
+        self, key: str, source: Hashable, make: Callable[[], Awaitable[_Packed]], making: asyncio.Lock
+    ) -> _Packed:
+        documents = self._documents
+        if key not in documents or documents[key][0] != source:
+            async with making:
+                if key not in documents or documents[key][0] != source:
+                    documents[key] = source, await make()
+                    release_memory_soon()
+        documents.move_to_end(key)
+        while (
+            len(documents) > 1
+            and sum(len(each.compressed) for _, each in documents.values()) > DOCUMENTS_BYTES
+        ):
+            documents.popitem(last=False)
+        return documents[key][1]
 
 
-async def _compressed(pieces: Iterator[bytes]) -> tuple[str, bytes]:
-    """Returns the digest of a document, and the document in the format of gzip."""
-    digest, compressor, parts = hashlib.sha256(), zlib.compressobj(4, wbits=_GZIP), []
-    for count, piece in enumerate(pieces):
+def _fingerprint(routes: Sequence[Route]) -> str:
+    """Returns a hash of all that the document of these routes is made from, "" without custom kinds."""
+    made_from = [
+        (
+            route.name,
+            route.namespaced,
+            form.kind,
+            form.list_kind,
+            form.schema_hash,
+            [each.jsonPath for each in form.spec.selectableFields],
+        )
+        for route in routes
+        if isinstance(form := route.resource, Version)
+    ]
+    return hashlib.sha256(repr((__version__, made_from)).encode()).hexdigest().upper() if made_from else ""
+
+
+async def _packed(pieces: Iterable[bytes]) -> _Packed:
+    digest, compressor, parts, size = hashlib.sha256(), zlib.compressobj(4, wbits=_GZIP), [], 0
+    slices = (
+        piece[at : at + _SLICE_BYTES] for piece in pieces for at in range(0, len(piece) or 1, _SLICE_BYTES)
+    )
+    for count, piece in enumerate(slices):
         digest.update(piece)
         parts.append(compressor.compress(piece))
+        size += len(piece)
         if count % _PIECES_PER_TURN == 0:
             await asyncio.sleep(0)
-    return digest.hexdigest().upper(), b"".join(parts) + compressor.flush()
-
-
-def _url(root: str, document: _Document) -> str:
-    return f"{V3}/{root}?hash={document.digest}"
+    return _Packed(digest.hexdigest().upper(), size, b"".join(parts) + compressor.flush())
 
 
 def _media(call: Call, protobuf: tuple[str, ...]) -> str:
@@ -117,7 +199,7 @@ def _media(call: Call, protobuf: tuple[str, ...]) -> str:
     )
 
 
-async def _send(call: Call, document: _Document, media: str, *, is_immutable: bool = False) -> Reply | None:
+async def _send(call: Call, document: _Packed, media: str, *, is_immutable: bool = False) -> Reply | None:
     tag = f'"{document.digest}"'
     caching = "private, max-age=31536000, immutable" if is_immutable else "no-cache, private"
     headers = [("etag", tag), ("cache-control", caching), ("vary", "Accept, Accept-Encoding")]
@@ -127,10 +209,10 @@ async def _send(call: Call, document: _Document, media: str, *, is_immutable: bo
         return Reply(
             200, (("content-type", media), ("content-encoding", "gzip"), *headers), document.compressed
         )
-    return await call.send(media, _inflated(document.compressed), headers)
+    return await call.send(media, _inflated(document), headers)
 
 
-def _inflated(compressed: bytes) -> Iterator[bytes]:
-    inflater = zlib.decompressobj(_GZIP)
+def _inflated(packed: _Packed) -> Iterator[bytes]:
+    inflater, compressed = zlib.decompressobj(_GZIP), packed.compressed
     for at in range(0, len(compressed), _CHUNK_BYTES):
         yield inflater.decompress(compressed[at : at + _CHUNK_BYTES])

@@ -12,6 +12,7 @@ from orchestra.base.varint import read_varint
 from orchestra.objects.docs.choices import CHOICES
 from orchestra.objects.kinds.resources import built_in
 from tests.unit.api.rest.asking import Exchange, Rest
+from tests.unit.objects.custom.samples import definition, version
 
 TYPE = "x-kubernetes-group-version-kind"
 
@@ -129,3 +130,77 @@ async def test_other_tasks_run_while_a_document_is_made_and_its_client_may_leave
     assert not left.done()
     left.cancel()
     assert "io.k8s.api.core.v1.Pod" in (await document(rest, "/openapi/v2"))["definitions"]
+
+
+WIDGET = "com.example.v1.Widget"
+SPEC = {
+    "type": "object",
+    "required": ["maybe", "size"],
+    "properties": {
+        "size": {"type": "number", "minimum": -1.5, "default": 1, "example": 2},
+        "maybe": {"type": "string", "nullable": True, "maxLength": 3},
+        "port": {"x-kubernetes-int-or-string": True},
+        "open": {
+            "type": "object",
+            "x-kubernetes-preserve-unknown-fields": True,
+            "properties": {"a": {"type": "string"}},
+        },
+        "inner": {
+            "type": "object",
+            "x-kubernetes-embedded-resource": True,
+            "properties": {"a": {"type": "string"}},
+        },
+        "any": {"type": "object", "additionalProperties": True},
+    },
+}
+
+
+def widgets(spec=SPEC, **more):
+    return definition(version(schema={"type": "object", "properties": {"spec": spec}}, **more))
+
+
+async def test_a_custom_schema_is_whole_in_version_3_and_loose_in_version_2(rest: Rest) -> None:
+    scale = {"specReplicasPath": ".spec.n", "statusReplicasPath": ".status.n"}
+    rest.objects.kinds.add(widgets(subresources={"scale": scale}))
+    v3 = await document(rest, "/openapi/v3/apis/example.com/v1")
+    assert references(v3) == set(v3["components"]["schemas"])
+    patch = v3["paths"]["/apis/example.com/v1/namespaces/{namespace}/widgets/{name}"]["patch"]
+    assert "application/strategic-merge-patch+json" not in patch["requestBody"]["content"]
+    whole = v3["components"]["schemas"][WIDGET]
+    assert list(whole["properties"]) == ["apiVersion", "kind", "metadata", "spec"]
+    fields_v3 = whole["properties"]["spec"]["properties"]
+    assert fields_v3["size"] == {"type": "number", "minimum": -1.5, "default": 1}
+    assert fields_v3["port"]["anyOf"] == [{"type": "integer"}, {"type": "string"}]
+    assert fields_v3["inner"]["required"] == ["kind", "apiVersion"]
+    assert all(fields_v3[name] == SPEC["properties"][name] for name in ("maybe", "open", "any"))
+    v2 = await document(rest, "/openapi/v2")
+    assert references(v2) == set(v2["definitions"])
+    loose = v2["definitions"][WIDGET]["properties"]["spec"]
+    assert loose["required"] == ["size"]
+    assert [loose["properties"][name] for name in ("size", "maybe", "open")] == [
+        {"type": "number", "minimum": -1.5},
+        {"maxLength": 3},
+        {"x-kubernetes-preserve-unknown-fields": True},
+    ]
+    encoded = (await get(rest, "/openapi/v2", accept=V2_PROTOBUF)).body
+    names = [next(fields(each, 1)).decode() for each in fields(next(fields(encoded, 9)), 1)]
+    assert names == list(v2["definitions"])
+
+
+async def test_the_documents_follow_a_custom_kind(rest: Rest) -> None:
+    async def published():
+        index = (await document(rest, "/openapi/v3"))["paths"]
+        return index.get("apis/example.com/v1"), (await document(rest, "/openapi/v2"))["definitions"].get(
+            WIDGET
+        )
+
+    rest.objects.kinds.add(widgets())
+    first = await published()
+    rest.objects.kinds.add(changed := widgets({"type": "string"}))
+    address, schema = await published()
+    assert schema["properties"]["spec"] == {"type": "string"}
+    assert (await get(rest, first[0]["serverRelativeURL"])).status == 307
+    v3 = await document(rest, address["serverRelativeURL"])
+    assert v3["components"]["schemas"][WIDGET]["properties"]["spec"] == {"type": "string"}
+    rest.objects.kinds.remove(changed.kind)
+    assert await published() == (None, None)
