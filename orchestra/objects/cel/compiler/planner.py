@@ -271,9 +271,13 @@ def _operator(node: Node, parts: list[_Planned]) -> _Planned | None:
             return _Planned(
                 _fallback(parts[0].step, _charged(parts[1]), node.name == "orValue"), parts[0].cost
             )
-        case "_?._":
-            operand, name = parts[0].step, node.args[1].value
-            return _Planned(lambda run: element(run, Optional(operand(run)), name), parts[0].cost + 1)
+        case "_[_]":
+            operand, key = parts[0].step, parts[1].step
+            return _Planned(lambda run: element(run, operand(run), key(run)), parts[0].cost + parts[1].cost + 1)
+        case "_?._" | "_[?_]":
+            operand, key = parts[0].step, parts[1].step
+            cost = parts[0].cost + parts[1].cost + 1
+            return _Planned(lambda run: element(run, Optional(operand(run)), key(run)), cost)
         case "_+_" if node.args[0].name == ACCUMULATOR and node.args[1].kind == "list":
             # Only the macro sees its list, so it can grow in place.
             collected, more = parts[0].step, parts[1].step

@@ -179,7 +179,7 @@ def _unwrapped(run: Run, items: Sequence[Any]) -> list[Any]:
 
 
 def _planned(*_: Any) -> Any:
-    """Stands for the operators that skip an argument. The planner has them."""
+    """Stands for the operators that the planner carries out itself."""
     raise no_overload()
 
 
@@ -213,10 +213,10 @@ def _comparisons() -> Iterator[Overload]:
 def _containers() -> Iterator[Overload]:
     items, entries = list_of(A), map_of(A, B)
     for container, key, value in ((items, INT, A), (entries, A, B)):
-        yield function("_[_]", (container, key), value, element)
-        yield function("_[_]", (optional_of(container), key), optional_of(value), element)
-        yield function("_[?_]", (container, key), optional_of(value), _optional_element)
-        yield function("_[?_]", (optional_of(container), key), optional_of(value), element)
+        yield function("_[_]", (container, key), value, _planned)
+        yield function("_[_]", (optional_of(container), key), optional_of(value), _planned)
+        yield function("_[?_]", (container, key), optional_of(value), _planned)
+        yield function("_[?_]", (optional_of(container), key), optional_of(value), _planned)
     yield function(
         "@in", (A, items), BOOL, lambda run, one, all_: contains(run, all_, one), lambda _, all_: len(all_)
     )
