@@ -21,11 +21,13 @@ WORK_PER_COST: Final = 2
 class Budget:
     """What several evaluations may cost together. After OutOfBudget, `left` is negative."""
 
-    __slots__ = ("left", "work_left")
+    __slots__ = ("left", "patterns", "work_left")
 
     def __init__(self, cost: int = REQUEST_COST_MAX) -> None:
         self.left = cost
         self.work_left = cost * WORK_PER_COST
+        # Some of the patterns whose compiling has been charged.
+        self.patterns: dict[str, Any] = {}
 
 
 class Exhausted(Exception):
@@ -37,12 +39,11 @@ class Run:
 
     __slots__ = ("left", "patterns", "slots", "work_left")
 
-    def __init__(self, slots: list[Any], cost: int, work: int) -> None:
+    def __init__(self, slots: list[Any], cost: int, work: int, patterns: dict[str, Any]) -> None:
         self.slots = slots
         self.left = cost
         self.work_left = work
-        # The patterns whose compiling has been charged.
-        self.patterns: dict[str, Any] = {}
+        self.patterns = patterns
 
     def charge(self, cost: int) -> None:
         """Spends cost. Raises: Exhausted."""

@@ -34,11 +34,13 @@ class Program:
         cost = min(CALL_COST_MAX, budget.left)
         work = min(CALL_COST_MAX * WORK_PER_COST, budget.work_left)
         slots = [_read(of_type, values.get(name, ABSENT)) for name, of_type in self.variables.items()]
-        run = Run(slots + [None] * self._slots, cost, work)
+        run = Run(slots + [None] * self._slots, cost, work, budget.patterns)
         try:
             return self._run(run)
         except Exhausted:
             raise CostLimitExceeded from None
+        except OverflowError:
+            raise EvalError("a number of the object is too large for a double") from None
         except RecursionError:
             raise EvalError("the values or variables are nested too deeply") from None
         finally:
@@ -68,7 +70,7 @@ class Environment:
         self.variables = variables
 
     def compile(self, expression: str) -> Program:
-        """Parses and checks an expression, in about 0.3 ms for a usual one. Raises: CompileError."""
+        """Parses and checks an expression, in about 0.7 ms for a usual one. Raises: CompileError."""
         from orchestra.objects.cel.compiler import checker, estimator, literals, parser, planner
 
         try:

@@ -46,7 +46,7 @@ def located(text: str, issues: Sequence[Issue]) -> CompileError:
         start = text.rfind("\n", 0, offset) + 1
         number, column = text.count("\n", 0, offset) + 1, offset - start
         line = text[start:].partition("\n")[0].replace("\t", " ")
-        shown.append(f"ERROR: <input>:{number}:{column + 1}: {message}")
+        shown.append(f"ERROR: <input>:{number}:{column + 1}: {message[:_LINE_SHOWN]}")
         if 0 < len(line) <= _LINE_SHOWN:
             shown += [f" | {line}", f" | {'.' * column}^"]
     if len(issues) > _ISSUES_SHOWN:

@@ -167,7 +167,7 @@ class SchemaType(Type):
             return _Object(value, self) if isinstance(self, _ObjectType) else _Map(value, self.params[1])
         if found is list and kind == "list":
             return _List(value, self)
-        if found is int and kind == "double":
+        if found is int and kind == "double" and value.bit_length() < 1024:
             return float(value)
         if found is float and kind in ("int", "dyn") and value.is_integer():
             return int(value)

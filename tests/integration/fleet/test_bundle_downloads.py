@@ -67,6 +67,15 @@ async def test_wheels_are_the_hosts_and_are_downloaded_once(needing, index, said
     assert len(said) == 1
 
 
+@pytest.mark.parametrize(("libc", "version"), [("musl", (1, 2, 5)), ("glibc", (2, 26))])
+async def test_a_host_without_wheels_for_cel_gets_the_other_libraries(needing, index, libc, version):
+    index("there")
+    bundle = await needing("there", "cel-expr-python", "google-re2").for_host(
+        replace(PI, libc=libc, libc_version=version)
+    )
+    assert list(content(bundle.libraries)) == ["there.txt"]
+
+
 async def test_a_wheel_for_32_bit_arm_is_missing_and_then_in_its_index(needing, index):
     facts = replace(PI, user_arch="armv7l")
     with pytest.raises(OrchestraError, match=r"no wheel of fast>=1 for Python 3.12 on armv7l .*pip wheel"):

@@ -30,7 +30,7 @@ def literal_issues(tree: Node) -> Iterator[Issue]:
             yield from _format(node)
         elif node.kind == "call" and node.name in _CONVERSIONS and node.args[0].kind == "const":
             try:
-                node.overloads[0].function(Run([], CALL_COST_MAX, CALL_COST_MAX), node.args[0].value)
+                node.overloads[0].function(Run([], CALL_COST_MAX, CALL_COST_MAX, {}), node.args[0].value)
             except EvalError as error:
                 is_time = node.name in ("duration", "timestamp")
                 yield node.args[0].offset, f"invalid {node.name} argument" if is_time else str(error)

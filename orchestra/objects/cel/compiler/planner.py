@@ -273,7 +273,9 @@ def _operator(node: Node, parts: list[_Planned]) -> _Planned | None:
             )
         case "_[_]":
             operand, key = parts[0].step, parts[1].step
-            return _Planned(lambda run: element(run, operand(run), key(run)), parts[0].cost + parts[1].cost + 1)
+            return _Planned(
+                lambda run: element(run, operand(run), key(run)), parts[0].cost + parts[1].cost + 1
+            )
         case "_?._" | "_[?_]":
             operand, key = parts[0].step, parts[1].step
             cost = parts[0].cost + parts[1].cost + 1

@@ -107,7 +107,7 @@ def _double(clause: Clause, number: float) -> str:
     if clause.verb == "f":
         return f"{number:,.{clause.precision}f}"
     digits, _, exponent = f"{number:e}".partition("e")
-    return f"{digits}\u202f×\u202f10{exponent.translate(_RAISED)}".rjust(clause.precision)
+    return f"{digits}×10{exponent.translate(_RAISED)}".rjust(clause.precision)
 
 
 def _plain(run: Run, value: Any) -> str:

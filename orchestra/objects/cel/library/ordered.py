@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from orchestra.objects import quantity
@@ -29,10 +29,18 @@ class Quantity(Opaque):
 
     type_name = QUANTITY.name
     nanos: int
+    # Kubernetes goes by the notation: `1.5k` is an integer, and `1.0`, `1000m` and `1.5Gi` are none.
+    is_whole: bool = field(compare=False)
 
     def is_integer(self) -> bool:
-        """Whether an int can hold it."""
-        return self.nanos % NANO == 0 and -(2**63) <= self.nanos // NANO < 2**63
+        """Whether it converts to an int."""
+        return self.is_whole and -(2**63) <= self.nanos // NANO < 2**63
+
+    def plus(self, other: "Quantity | int", sign: int) -> "Quantity":
+        """The sum, or with the sign -1 the difference."""
+        if isinstance(other, int):
+            other = Quantity(other * NANO, True)
+        return Quantity(self.nanos + sign * other.nanos, self.is_whole and other.is_whole)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -50,7 +58,12 @@ class Semver(Opaque):
 
 def _quantity(text: str) -> Quantity:
     # The parser's cache would keep a long text.
-    return Quantity(quantity.parse_quantity(text[: quantity.LENGTH_MAX + 1]).nanos)
+    nanos = quantity.parse_quantity(text[: quantity.LENGTH_MAX + 1]).nanos
+    number = text[: len(text) - len(text.lstrip("+-.0123456789"))]
+    # What the last digit is worth.
+    step = quantity.parse_quantity(re.sub(r"[0-9]", "0", number.rstrip("."))[:-1] + "1" + text[len(number) :])
+    is_binary_fraction = text.endswith("i") and "." in number
+    return Quantity(nanos, step.nanos % NANO == 0 and not is_binary_fraction)
 
 
 def _as_integer(_: Run, amount: Quantity) -> int:
@@ -97,10 +110,8 @@ OVERLOADS: Final = (
     method("isInteger", (QUANTITY,), BOOL, lambda _, amount: amount.is_integer()),
     method("asInteger", (QUANTITY,), INT, _as_integer),
     method("asApproximateFloat", (QUANTITY,), DOUBLE, _as_float),
-    method("add", (QUANTITY, QUANTITY), QUANTITY, lambda _, one, other: Quantity(one.nanos + other.nanos)),
-    method("sub", (QUANTITY, QUANTITY), QUANTITY, lambda _, one, other: Quantity(one.nanos - other.nanos)),
-    method("add", (QUANTITY, INT), QUANTITY, lambda _, one, units: Quantity(one.nanos + units * NANO)),
-    method("sub", (QUANTITY, INT), QUANTITY, lambda _, one, units: Quantity(one.nanos - units * NANO)),
+    *(method("add", (QUANTITY, of), QUANTITY, lambda _, a, b: a.plus(b, 1)) for of in (QUANTITY, INT)),
+    *(method("sub", (QUANTITY, of), QUANTITY, lambda _, a, b: a.plus(b, -1)) for of in (QUANTITY, INT)),
     *(
         function("semver", params, SEMVER, parsing(_semver), reading_first)
         for params in ((STRING,), (STRING, BOOL))

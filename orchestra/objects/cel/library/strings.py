@@ -20,7 +20,7 @@ _SPACES: Final = (
 _QUOTED: Final = str.maketrans(
     {plain: "\\" + name for plain, name in zip('\a\b\f\n\r\t\v\\"', 'abfnrtv\\"', strict=True)}
 )
-_PATTERNS_KEPT: Final = 16
+_PATTERNS_KEPT: Final = 32
 
 
 def quoted(run: Run, text: str) -> str:
@@ -104,7 +104,7 @@ def _matches(run: Run, text: str, source: str) -> bool:
 
 def _find_all(run: Run, text: str, source: str, limit: int = -1) -> list[str]:
     pattern, found = _pattern(run, text, source), []
-    for match in islice(pattern.find_all(text), None if limit < 0 else limit):
+    for match in islice(pattern.find_all(text), None if limit < 0 else min(limit, len(text) + 1)):
         # Each match may have looked at the whole rest of the text.
         run.work(8 + (len(text) >> 10))
         found.append(match)

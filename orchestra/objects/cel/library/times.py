@@ -50,6 +50,11 @@ def _moment(ns: int) -> Timestamp:
     return Timestamp(ns)
 
 
+def _duration_ns(text: str) -> int:
+    # Go also takes the Greek letter for the micro sign.
+    return parse_duration_ns(text.replace("\u03bc", "µ"))
+
+
 def _parser(parse: Callable[[str], int], made: Callable[[int], object], name: str) -> Function:
     def parsed(run: Run, text: str) -> object:
         run.work(PARSING_WORK + len(text) // 64)
@@ -101,7 +106,7 @@ OVERLOADS: Final = (
     *_getters(),
     function("timestamp", (STRING,), TIMESTAMP, _parser(rfc3339_ns, _moment, TIMESTAMP.value_kind)),
     function("timestamp", (INT,), TIMESTAMP, lambda _, seconds: _moment(seconds * NS_PER_SECOND)),
-    function("duration", (STRING,), DURATION, _parser(parse_duration_ns, Duration, DURATION.value_kind)),
+    function("duration", (STRING,), DURATION, _parser(_duration_ns, Duration, DURATION.value_kind)),
     function("int", (DURATION,), INT, lambda _, length: length.ns),
     function(
         "_+_", (DURATION, DURATION), DURATION, lambda _, one, other: Duration(signed(one.ns + other.ns))

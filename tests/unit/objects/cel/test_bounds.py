@@ -1,0 +1,228 @@
+"""No expression, value or pattern takes unbounded time or memory, or fails with another than CEL's errors."""
+
+import contextlib
+import random
+import sys
+from typing import Any
+
+import pytest
+
+from orchestra.objects import cel
+from orchestra.objects.cel import patterns
+from orchestra.objects.cel.compiler import parser
+from orchestra.objects.cel.library import FUNCTIONS
+
+ENVIRONMENT = cel.Environment(dict.fromkeys(("text", "items", "entries"), cel.DYN))
+VALUES = {"text": "a" * 10_000, "items": list(range(1000)), "entries": {str(n): n for n in range(1000)}}
+
+
+def doubled(start: str, step: str) -> str:
+    return f"[{start}]" + f".map(x, {step})" * 25
+
+
+TREE = doubled("dyn([])", "dyn([x, x, x, x])")
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "items.all(a, items.all(b, items.all(c, true)))",
+        "items.all(a, items.all(b, entries.absent == 1)) || true",
+        "items.all(a, [entries] == [entries])",
+        "items.all(a, !isURL(text))",
+        doubled("text", "x + x"),
+        doubled("items", "x + x"),
+        f"{TREE} == {TREE}",
+        f"'%s'.format([{TREE}])",
+        f"{TREE}.flatten(99)",
+        "text.replace('a', text)",
+        "items.map(a, text).join()",
+        "items.distinct()",
+        "lists.range(99999999999)",
+        "text.findAll('a*b|a')",
+        "text.matches('(.*a){900}b')",
+        "items.all(a, !''.matches(string(a) + '(.{30}){30}'))",
+    ],
+    ids=lambda expression: expression[:60],
+)
+def test_a_blow_up_ends_with_the_budget(expression: str) -> None:
+    budget = cel.Budget(cel.QUICK_COST)
+    with pytest.raises(cel.OutOfBudget):
+        ENVIRONMENT.compile(expression).evaluate(VALUES, budget)
+    assert budget.left < 0
+
+
+def test_one_expression_has_a_limit_below_the_budget() -> None:
+    budget = cel.Budget()
+    with pytest.raises(cel.CostLimitExceeded, match="operation cancelled: actual cost limit exceeded"):
+        ENVIRONMENT.compile("items.all(a, text.contains(text))").evaluate(VALUES, budget)
+    assert budget.left == cel.REQUEST_COST_MAX - cel.CALL_COST_MAX - 1
+
+
+def test_evaluations_share_a_budget() -> None:
+    # Each round costs 5: the loop's condition 2, its result so far 1, the variable 1 and the comparison 1.
+    program, budget = ENVIRONMENT.compile("items.all(a, a >= 0)"), cel.Budget(12_000)
+    assert [(program.evaluate(VALUES, budget), budget.left) for _ in range(2)] == [(True, 6998), (True, 1996)]
+    with pytest.raises(cel.OutOfBudget):
+        program.evaluate(VALUES, budget)
+
+
+def test_a_deep_value_is_an_error() -> None:
+    deep: list[Any] = []
+    for _ in range(5000):
+        deep = [deep]
+    with pytest.raises(cel.EvalError, match="nested too deeply"):
+        ENVIRONMENT.compile("items == items").evaluate({"items": deep})
+
+
+@pytest.mark.parametrize(
+    ("expression", "message"),
+    [
+        ("1" + " " * 100_000, "size exceeds limit"),
+        ("(" * 40_000 + ")" * 40_000, "may nest 32 levels"),
+        ("1" + " + 1" * 33, "may nest 32 levels"),
+        ("(" * 8 + "1" + (")" + "+1" * 20) * 8, "may nest 32 levels"),
+        ("[" + "1," * 5001 + "]", "may have 5000 operators"),
+        (doubled("1", "{x: x}"), "its types are too large"),
+        ("@" * 50_000, "Syntax error"),
+        ("x" * 50_000, "undeclared reference"),
+    ],
+    ids=lambda text: text[:20],
+)
+def test_a_huge_expression_gets_a_short_refusal(expression: str, message: str) -> None:
+    with pytest.raises(cel.CompileError, match=message) as refused:
+        ENVIRONMENT.compile(expression)
+    assert len(str(refused.value)) < 5000
+
+
+def test_long_chains_and_lists_are_taken() -> None:
+    assert ENVIRONMENT.compile(" || ".join(f"items[7] == {n}" for n in range(300))).evaluate(VALUES)
+    assert ENVIRONMENT.compile(f"'999' in {list(VALUES['entries'])}").evaluate({})
+
+
+ATOMS = [
+    *("0", "-1", "2", "9223372036854775807", "-9223372036854775808", "1u", "0.0", "1e308", "double('NaN')"),
+    *(
+        "true",
+        "null",
+        "''",
+        "'a,é'",
+        "'%s%.2f'",
+        "'('",
+        "'+25:00'",
+        "'1.2.3'",
+        "'/%'",
+        "b'\\xff'",
+        "int",
+        "text",
+    ),
+    *("[]", "[1, 2]", "['a']", "[[1]]", "[dyn(1), dyn('a')]", "[null]", "{}", "{'a': 1}", "{true: [1.0]}"),
+    *("optional.none()", "optional.of([])", "duration('-2562047h')", "timestamp('0001-01-01T00:00:00Z')"),
+    *(
+        "quantity('1e25')",
+        "ip('::1')",
+        "cidr('1.0.0.0/0')",
+        "url('/a?%')",
+        "semver('1.0.0-a')",
+        "format.uri()",
+    ),
+]
+FORMS = [
+    "{}.a",
+    "{}.?a",
+    "has({}.a)",
+    "{}[{}]",
+    "{}[?{}]",
+    "[?{}]",
+    "{{?{}: {}}}",
+    "{{{}: {}}}",
+    "-{}",
+    "!{}",
+    "{} in {}",
+]
+FORMS += [
+    "{} ? {} : {}",
+    "{}.all(k, v, {})",
+    "{}.map(x, {})",
+    "{}.sortBy(x, x)",
+    "{}.transformMapEntry(k, v, {})",
+]
+FORMS += [f"{{}} {name} {{}}" for name in ("+", "-", "*", "/", "%", "<", "==", "&&", "||")]
+FORMS += sorted(
+    {
+        f"{'{}.' * one.is_method}{name}({', '.join(['{}'] * (len(one.params) - one.is_method))})"
+        for name, overloads in FUNCTIONS.items()
+        for one in overloads
+        if name[0].isalpha() and "@" not in name
+    }
+)
+
+
+def invented(chance: random.Random, depth: int) -> str:
+    if not depth:
+        return chance.choice(ATOMS)
+    return chance.choice(FORMS).format(
+        *(f"dyn({invented(chance, chance.randrange(depth))})" for _ in range(4))
+    )
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_any_function_takes_any_values(seed: int) -> None:
+    chance, values = random.Random(seed), {"text": "half of a pair: \ud800"}
+    for _ in range(500):
+        program = ENVIRONMENT.compile(invented(chance, 2))
+        with contextlib.suppress(cel.EvalError):
+            program.evaluate(values)
+
+
+def test_any_text_compiles_or_is_refused() -> None:
+    chance, compiled = random.Random(0), 0
+    for _ in range(1000):
+        text = list(invented(chance, 2).replace("dyn(", "("))
+        text[chance.randrange(len(text))] = chance.choice(["", "", *"(){}[].,?:'\"\\`\n\0é\ud800 1e-"])
+        with contextlib.suppress(cel.CompileError, cel.EvalError):
+            program = ENVIRONMENT.compile("".join(text))
+            compiled += 1
+            program.evaluate(VALUES)
+    assert compiled > 0
+
+
+def test_a_pattern_that_backtracks_elsewhere_is_linear() -> None:
+    assert not patterns.compiled("^(a+)+$").search("a" * 100_000 + "b")
+
+
+def test_a_pattern_may_repeat_a_unicode_class() -> None:
+    assert patterns.compiled(r"^[\p{L}\p{N}]{1,128}$").search("Grüße1")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "message"),
+    [
+        ("(a", "missing closing ): `(a`"),
+        ("a{1001}", "invalid repeat count: `{1001}`"),
+        ("(?!a)", "invalid or unsupported Perl syntax: `(?!`"),
+        (r"\1", r"invalid escape sequence: `\1`"),
+        (r"\pL{999}", r"expression too large: `\pL{999}`"),
+        ("a" * 40_000, "expression too large: more than 32768 characters"),
+    ],
+    ids=lambda text: text[:20],
+)
+def test_a_bad_pattern_is_refused_in_silence(
+    pattern: str, message: str, capfd: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(patterns.PatternError) as refused:
+        patterns.compiled(pattern)
+    assert str(refused.value) == f"error parsing regexp: {message}"
+    assert capfd.readouterr() == ("", "")
+
+
+def test_a_master_without_the_libraries_names_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("cel_expr_python", "re2"):
+        monkeypatch.setitem(sys.modules, name, None)
+    parser._library.cache_clear()
+    with pytest.raises(cel.CompileError, match="this master cannot compile CEL: the package cel-expr-python"):
+        ENVIRONMENT.compile("true")
+    with pytest.raises(
+        patterns.PatternError, match="this master cannot match patterns: the package google-re2"
+    ):
+        patterns.compiled("in no cache")
