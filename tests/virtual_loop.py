@@ -90,6 +90,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def time(self) -> float:
         return self._now
 
+    def compute(self, seconds: float) -> None:
+        """Lets time pass within one step, as for a task that holds the loop."""
+        self._now += seconds
+        self._turns = 0
+
     def add_reader(self, fd: Any, callback: Any, *args: Any) -> None:
         """Fails, because nothing real can be waited for in virtual time.
 

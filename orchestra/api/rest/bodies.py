@@ -1,12 +1,11 @@
 """Reads the bodies of requests, and decodes large ones, in bounded memory and without holding up the loop."""
 
-import asyncio
 from collections import Counter
 from collections.abc import Callable
 from typing import Final, TypeVar
 
 from orchestra.aio.rpc.web import Request
-from orchestra.aio.waiting import in_thread
+from orchestra.aio.turns import aside
 from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
 
 T = TypeVar("T")
@@ -25,7 +24,6 @@ class Bodies:
     def __init__(self) -> None:
         self._held: Counter[str] = Counter()
         self._total = 0
-        self._decoding = asyncio.Lock()
 
     async def read(self, request: Request, caller: str) -> bytes:
         """Reads a whole body, which counts until `release`. Raises: BadRequest, TooManyRequests."""
@@ -57,10 +55,7 @@ class Bodies:
 
     async def decode(self, body: bytes, decode: Callable[[], T]) -> T:
         """Runs a body's decoder: for a large body in a thread, and one at a time."""
-        if len(body) <= SMALL_BYTES:
-            return decode()
-        async with self._decoding:
-            return await in_thread(decode)
+        return decode() if len(body) <= SMALL_BYTES else await aside(decode, "decoding")
 
     def _count(self, caller: str, change: int) -> None:
         self._total += change

@@ -76,7 +76,17 @@ class Route:
 class Call:
     """One request that has a handler. `route` is set unless the request is about a path alone."""
 
-    __slots__ = ("_bodies", "_body", "_reader", "_warnings", "query", "request", "route", "target")
+    __slots__ = (
+        "_bodies",
+        "_body",
+        "_reader",
+        "_warnings",
+        "flow_headers",
+        "query",
+        "request",
+        "route",
+        "target",
+    )
 
     route: Route
 
@@ -90,6 +100,8 @@ class Call:
         self._body: bytes | None = None
         self._reader = ""
         self._warnings = warnings
+        # They name the request's FlowSchema and priority level.
+        self.flow_headers: Headers = ()
 
     @property
     def resource(self) -> Resource:
@@ -106,9 +118,9 @@ class Call:
         """Sends a warning with the response."""
         CALLER.get().warn(text)
 
-    def warning_headers(self) -> Headers:
-        """Returns the warnings so far as headers. Source: RFC 7234 §5.5."""
-        headers, size = [], 0
+    def own_headers(self) -> Headers:
+        """Returns the headers of flow control, and the warnings so far. Source: RFC 7234 §5.5."""
+        headers, size = list(self.flow_headers), 0
         for text in self._warnings():
             quoted = text[:_WARNING_CHARS_MAX].replace("\\", "\\\\").replace('"', '\\"')
             if (size := size + len(quoted) + 64) > _WARNINGS_CHARS_MAX:
@@ -207,7 +219,7 @@ class Call:
                 await asyncio.sleep(0)
             if held:
                 if not self.request.has_begun:
-                    await self.request.begin(200, (*headers, *self.warning_headers()))
+                    await self.request.begin(200, (*headers, *self.own_headers()))
                 await self.request.write(held, SILENCE_SECONDS)
             held = chunk
         if not self.request.has_begun:

@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.deadlines import Deadlines
@@ -29,7 +30,8 @@ from orchestra.base.errors import (
 from orchestra.base.log import get_logger
 from orchestra.security.access.gate import Gate
 from orchestra.security.access.web import WebContext, is_from_browser
-from orchestra.security.auth.model import Attributes
+from orchestra.security.auth.flows.classes import FlowClass
+from orchestra.security.auth.model import Attributes, User
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.objects.errors import api_error
 
@@ -81,8 +83,8 @@ class RestApi:
                 call.close()
         if call is not None:
             self._count(call, 200 if reply is None else reply.status)
-            if reply is not None and context.trailing_metadata():
-                return reply._replace(headers=(*reply.headers, *call.warning_headers()))
+            if reply is not None and (call.flow_headers or context.trailing_metadata()):
+                return reply._replace(headers=(*reply.headers, *call.own_headers()))
         return reply
 
     def end_watches(self) -> None:
@@ -108,6 +110,8 @@ class RestApi:
         metrics.gauge(
             "apiserver_longrunning_requests", "Watches and streams of the REST API.", len(self._streams)
         )
+        if self._gate is not None:
+            self._gate.flows.add_metrics(metrics)
 
     async def _admitted(self, call: Call, context: WebContext) -> Reply | None:
         """Runs the request's handler, if its caller may."""
@@ -118,6 +122,8 @@ class RestApi:
             page, is_stream = self._routes.page(target.path), False
             handler = _not_found if page is None else page.handler if target.verb == "get" else _not_allowed
             if page is not None and page.is_public:
+                if gate is not None:
+                    _classify(gate, call, await context.public_user(gate), _named_right(target))
                 return await handler(call)
         # An open cluster does not look at a token that comes without TLS, so any web page could make one up.
         if gate is not None and not (
@@ -146,7 +152,8 @@ class RestApi:
 
         if gate is None:
             return await run(call)
-        return await context.guarded(gate, _rights, run, call, is_stream=is_stream)
+        classify = partial(_classify, gate, call)
+        return await context.guarded(gate, _rights, run, call, is_stream=is_stream, classify=classify)
 
     def _route(self, call: Call) -> tuple[Handler, bool]:
         """Finds the handler of a request about a resource, and whether it is a stream."""
@@ -219,14 +226,22 @@ def _check_stranger(gate: Gate, request: Request) -> None:
 def _rights(call: Call) -> Sequence[Attributes]:
     """Returns the rights that a request needs. They follow from its path, whether or not that exists."""
     target = call.target
-    if not target.plural:
-        return (Attributes(target.verb, path=target.path),)
     route = getattr(call, "route", None)
     asked = _named_right(target) if route is None or route.resource is None else _stored_right(call)
     return (asked,) if route is None or route.rights is None else route.rights(call, asked)
 
 
+def _classify(gate: Gate, call: Call, user: User, asked: Attributes) -> FlowClass:
+    """Finds the class of a request, and has its response name it."""
+    # A request that needs no right, such as a review of one's own rights, is classified by its path.
+    found = gate.flows.classify(user, _named_right(call.target) if asked.path else asked)
+    call.flow_headers = found.headers
+    return found
+
+
 def _named_right(target: Target) -> Attributes:
+    if not target.plural:
+        return Attributes(target.verb, path=target.path)
     return Attributes(
         target.verb, target.group, target.plural, target.namespace, target.name, target.subresource
     )

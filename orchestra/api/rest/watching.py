@@ -59,7 +59,7 @@ class Watching:
                 )
                 return
             media = f"{PROTOBUF};stream=watch" if showing.form.media == PROTOBUF else showing.form.media
-            await call.request.begin(200, (("content-type", media), *call.warning_headers()))
+            await call.request.begin(200, (("content-type", media), *call.own_headers()))
             await events.send(watch, lambda pieces: _write(call.request, pieces), seconds)
 
 

@@ -4,7 +4,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from orchestra.objects import names
+from orchestra.objects.codec.zeros import same
 from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
+from orchestra.objects.policies.flow_defaults import MANDATORY, SCHEMAS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
@@ -20,9 +22,6 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
     """The rules of FlowSchemas."""
 
     status_metadata = ()
-    unheeded = (
-        "Orchestra stores FlowSchemas and does not follow them: each caller has the masters' own limits"
-    )
     columns = ("NAME", "PRIORITYLEVEL", "MATCHINGPRECEDENCE", "DISTINGUISHERMETHOD", "AGE", "MISSINGPL")
     docs = FLOW_CONTROL_DOCS
 
@@ -53,6 +52,8 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
         )
         for path, rule in each("spec.rules", spec.rules):
             _rule(found, rule, path)
+        if (name := obj.metadata.name) in MANDATORY and not same(spec, SCHEMAS[name].spec):
+            found.invalid("spec", spec, f"spec of '{name}' must equal the fixed value")
 
     def validate_status_update(
         self, found: Findings, new: flowcontrol.FlowSchema, old: flowcontrol.FlowSchema

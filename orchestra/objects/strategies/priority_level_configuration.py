@@ -3,8 +3,10 @@
 import math
 from typing import Any
 
+from orchestra.objects.codec.zeros import same
 from orchestra.objects.defaults import default_number
 from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
+from orchestra.objects.policies.flow_defaults import CATCH_ALL, LEVELS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
@@ -23,7 +25,6 @@ class PriorityLevelStrategy(Strategy[Level]):
     """The rules of priority levels."""
 
     status_metadata = ()
-    unheeded = "Orchestra only stores PriorityLevelConfigurations: each caller has the masters' own limits"
     columns = ("NAME", "TYPE", "NOMINALCONCURRENCYSHARES", "QUEUES", "HANDSIZE", "QUEUELENGTHLIMIT", "AGE")
     docs = FLOW_CONTROL_DOCS
 
@@ -42,6 +43,8 @@ class PriorityLevelStrategy(Strategy[Level]):
         spec = obj.spec
         if (obj.metadata.name == "exempt") != (spec.type == "Exempt"):
             found.invalid("spec.type", spec.type, "must be 'Exempt' if and only if `name` is 'exempt'")
+        if obj.metadata.name == CATCH_ALL and not same(spec, LEVELS[CATCH_ALL].spec):
+            found.invalid("spec", spec, f"spec of '{CATCH_ALL}' must equal the fixed value")
         if not choice(found, "spec.type", spec.type, ("Exempt", "Limited")):
             return
         if spec.type == "Exempt":

@@ -6,6 +6,7 @@ writes the audit record. It checks open streams again whenever a credential or a
 
 import asyncio
 import contextlib
+import random
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
@@ -13,10 +14,11 @@ from typing import Any, Final, NamedTuple, Protocol
 from orchestra.aio.rpc.contract import Context, Metadata
 from orchestra.aio.rpc.metadata import AUTHORIZATION
 from orchestra.aio.rpc.status import code_of
-from orchestra.base.errors import ApiError, Unavailable
+from orchestra.base.errors import ApiError, TooManyRequests, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.security.access.audit import AuditLog, AuditSettings
 from orchestra.security.access.authentication import Authenticator, Identity, RetiredToken, UnknownCredential
+from orchestra.security.access.flow_control import FlowControl
 from orchestra.security.access.impersonation import impersonated
 from orchestra.security.access.keys import MasterKeys
 from orchestra.security.access.policy import Policy
@@ -38,6 +40,10 @@ _EXPIRY_SECONDS: Final = 60.0
 # Anyone can cause any number of refusals. Within this time each is logged once, and only so many.
 _REFUSALS_SECONDS: Final = 10.0
 _REFUSALS_MAX: Final = 100
+# A caller that is told to slow down more often than this in a second has to wait for those answers.
+_PROMPT_REJECTIONS: Final = 25
+# The delays differ, so that its connections do not all come back at once.
+_REJECTION_SECONDS: Final = (0.5, 1.5)
 
 
 class Known(NamedTuple):
@@ -84,6 +90,7 @@ class Gate:
         self.audit = audit
         self.usage = Usage(limits)
         self.limits = limits
+        self.flows = FlowControl()
         self.streams: dict[asyncio.Task[Any], OpenStream] = {}
         # Grows whenever a credential or a right may be gone.
         self.epoch = 0
@@ -91,6 +98,7 @@ class Gate:
         self.is_local = self._authenticator.is_local
         # Counts the denials in the audit log: a flood of them would push its history out.
         self.denials = Usage(CallerLimits(requests_per_second=5))
+        self._rejections = Usage(CallerLimits(requests_per_second=_PROMPT_REJECTIONS))
         self._doubted = asyncio.Event()
         self._doubts_all = False
         self._refusals: set[tuple[str, str]] = set()
@@ -105,6 +113,7 @@ class Gate:
     def attach(self, records: Records, policy: Policy) -> None:
         """The store is open."""
         self._authenticator.attach(records, policy)
+        self.flows.attach(policy.informers.of)
         records.on_removal, policy.on_loss = self._doubt, self._doubt_objects
 
     @property
@@ -172,11 +181,18 @@ class Gate:
         self._authenticator.check_expiry(known.identity)
         self.usage.request(known.identity.user, time.monotonic())
 
+    async def slow_down(self, user: User) -> None:
+        """Delays the rejection of a caller that ignores them: at full speed they too would fill the loop."""
+        try:
+            self._rejections.request(User(user.name), time.monotonic())
+        except TooManyRequests:
+            await asyncio.sleep(random.uniform(*_REJECTION_SECONDS))
+
     async def _found(self, find: Callable[[], Awaitable[Identity]]) -> Identity:
         try:
             return await find()
         except UnknownCredential:
-            await self._catch_up()
+            await self.catch_up()
             return await find()
 
     async def allows(self, user: User, asked: Attributes) -> bool:
@@ -186,10 +202,11 @@ class Gate:
         """
         if user.is_superuser or self.policy.allows(user, asked):
             return True
-        await self._catch_up()
+        await self.catch_up()
         return self.policy.allows(user, asked)
 
-    async def _catch_up(self) -> None:
+    async def catch_up(self) -> None:
+        """Waits until the caches of credentials and roles have every write so far. Raises: Unavailable."""
         try:
             async with asyncio.timeout(_CATCH_UP_SECONDS):
                 for cache in self._authenticator.caches:

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, cast
@@ -25,8 +25,9 @@ from orchestra.security.access.calls import (
     no_credentials,
 )
 from orchestra.security.access.gate import Gate, Known
+from orchestra.security.auth.flows.classes import FlowClass
 from orchestra.security.auth.machines import CONNECT_AGENT
-from orchestra.security.auth.model import AUTHENTICATED, UNAUTHENTICATED, Attributes, User, denial
+from orchestra.security.auth.model import AUTHENTICATED, EVERYTHING, UNAUTHENTICATED, Attributes, User, denial
 
 log = get_logger("access")
 
@@ -35,6 +36,9 @@ _BUILT_IN: Final = {"/grpc.health.": no_credentials, "/grpc.reflection.": any_us
 # The different rights that one stream may ask for.
 _RIGHTS_MAX: Final = 16384
 _WARNING_CHARS_MAX: Final = 4096
+
+# Finds the class of a request, given its user and the first right that it needs.
+Classify = Callable[[User, Attributes], FlowClass]
 # For the annotations of one record in the audit log.
 _ANNOTATIONS_MAX: Final = 256
 _ANNOTATION_CHARS_MAX: Final = 32 << 10
@@ -86,7 +90,9 @@ class PortGuard:
         if describe is no_credentials:
             return replace(method, behave=partial(_unchecked, method))
         is_stream = method.streams_requests or method.streams_responses
-        return replace(method, behave=partial(guarded, gate, self._refuse, path, describe, inner, is_stream))
+        classify = gate.flows.classify
+        behave = partial(guarded, gate, self._refuse, path, describe, classify, inner, is_stream)
+        return replace(method, behave=behave)
 
 
 async def guarded(
@@ -94,6 +100,7 @@ async def guarded(
     refuse: Refuse,
     path: str,
     describe: Describe,
+    classify: Classify | None,
     behave: Callable[[Any, Context], Awaitable[Any]],
     is_stream: bool,
     request: Any,
@@ -102,6 +109,7 @@ async def guarded(
     """Runs `behave` for a call that passes the Gate, and `refuse` for one that does not.
 
     `path` names the call in the audit log. A stream lasts only as long as its caller keeps its rights.
+    Flow control leaves out a call without `classify`, and every stream but a watch.
     """
     visit, code = None, "CANCELLED"
     try:
@@ -111,9 +119,12 @@ async def guarded(
         if known.is_free:
             for asked in describe(request):
                 visit.note(asked)
+            gate.flows.pacing.note_exempt(time.monotonic())
+            if classify is not None:
+                classify(known.user, EVERYTHING)
+            response = await (visit.stream(behave, request) if is_stream else behave(request, context))
         else:
-            await visit.admit(describe, request)
-        response = await (visit.stream(behave, request) if is_stream else behave(request, context))
+            response = await visit.admit(describe, classify, behave, request)
         code = "OK"
         return response
     except Aborted as ended:
@@ -123,6 +134,8 @@ async def guarded(
         code = code_of(error).name
         if isinstance(error, Unauthorized):
             gate.refused(path, context.peer(), error)
+        elif isinstance(error, TooManyRequests) and visit is not None and not visit.is_served:
+            await gate.slow_down(visit.actor)
         await refuse(context, error)
     finally:
         if visit is not None and visit.audited is not None:
@@ -137,7 +150,9 @@ async def _unchecked(method: Method, request: Any, context: Context) -> Any:
 class _Visit(Caller):
     """One call. audited: the request to record when the call ends."""
 
-    __slots__ = ("_context", "_ended_by", "_gate", "_known", "_more", "_path", "_rights", "audited")
+    __slots__ = (
+        "_context", "_ended_by", "_gate", "_known", "_more", "_path", "_rights", "audited", "is_served"
+    )  # fmt: skip
 
     def __init__(self, gate: Gate, known: Known, context: Context, path: str, is_stream: bool) -> None:
         self._gate = gate
@@ -149,6 +164,8 @@ class _Visit(Caller):
         self._ended_by: ApiError | None = None
         self._more: dict[str, Any] = {}
         self.audited: Attributes | None = None
+        # Whether the call has passed its caller's limits and flow control.
+        self.is_served = known.is_free
 
     @property
     def user(self) -> User:
@@ -162,20 +179,40 @@ class _Visit(Caller):
     def credential(self) -> str:
         return "" if self._known.rights else self._known.identity.credential
 
-    async def admit(self, describe: Describe, request: Any) -> None:
-        """Checks the caller's limits, its impersonation, and each right that the request needs.
+    async def admit(
+        self,
+        describe: Describe,
+        classify: Classify | None,
+        behave: Callable[[Any, Context], Awaitable[Any]],
+        request: Any,
+    ) -> Any:
+        """Checks the caller's limits and its impersonation, and serves the request in its flow's turn.
 
         Raises: ApiError.
         """
         self._gate.count(self._known)
         await self._check_impersonation()
         rights = describe(request)
+        asked = rights[0] if rights else Attributes("post", path=self._path)
+        serve = partial(self._serve, rights, behave, request)
+        if classify is None or (self._rights is not None and asked.verb != "watch"):
+            return await serve()
+        return await self._gate.flows.run(classify(self.user, asked), self.user, asked, serve)
+
+    async def _serve(
+        self, rights: Sequence[Attributes], behave: Callable[[Any, Context], Awaitable[Any]], request: Any
+    ) -> Any:
+        """Checks each right that the request needs, and runs its handler."""
+        self.is_served = True
         if not rights and AUTHENTICATED not in self.user.groups:
             if UNAUTHENTICATED in self.user.groups:
                 raise Denied(f'forbidden: User "{self.user.name}" is not authenticated')
             raise Denied("a join token lets a machine join, and nothing else")
         for asked in rights:
             await self.require(asked)
+        return await (
+            behave(request, self._context) if self._rights is None else self.stream(behave, request)
+        )
 
     async def _check_impersonation(self) -> None:
         for right in self._known.rights:

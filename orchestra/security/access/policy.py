@@ -36,9 +36,10 @@ class Policy:
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
-        self._informers = Informers(objects)
+        self.kinds = objects.kinds
+        self.informers = Informers(objects)
         self._caches: dict[Kind, Informer] = {}
-        self.run = self._informers.run
+        self.run = self.informers.run
         # Called when a right may be gone.
         self.on_loss: Callable[[], None] = lambda: None
 
@@ -46,7 +47,7 @@ class Policy:
         """The objects of a kind."""
         cache = self._caches.get(kind)
         if cache is None:
-            cache = self._caches[kind] = self._informers.of(kind)
+            cache = self._caches[kind] = self.informers.of(kind)
             if kind in (ROLE_BINDING, CLUSTER_ROLE_BINDING):
                 cache.add_index(_BY_SUBJECT, subjects_of)
 

@@ -1,6 +1,8 @@
 """Takes HTTP requests through the Gate, which knows calls."""
 
+import asyncio
 import base64
+import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NoReturn, cast
 
@@ -10,11 +12,14 @@ from orchestra.aio.rpc.web import Reply, Request
 from orchestra.base.errors import ApiError
 from orchestra.security.access.calls import Describe
 from orchestra.security.access.gate import Gate
-from orchestra.security.access.guard import guarded
+from orchestra.security.access.guard import Classify, guarded
+from orchestra.security.auth.model import ANONYMOUS, UNAUTHENTICATED, User
 
 # A browser cannot set headers on a WebSocket, so Kubernetes takes the token from among its protocols.
 TOKEN_PROTOCOL: Final = "base64url.bearer.authorization.k8s.io."
 _TARGET_CHARS_MAX: Final = 500
+# A probe does not wait longer for a master that cannot check credentials now.
+_PUBLIC_SECONDS: Final = 0.2
 
 
 class WebContext:
@@ -57,13 +62,26 @@ class WebContext:
         argument: Any,
         *,
         is_stream: bool = False,
+        classify: Classify | None = None,
     ) -> Reply | None:
         """Runs `behave` on `argument` if the caller has the rights that `describe` finds in it."""
         path = f"{self._request.method} {self._request.target[:_TARGET_CHARS_MAX]}"
         reply = await guarded(
-            gate, _raise, path, describe, behave, is_stream, argument, cast("Context", self)
+            gate, _raise, path, describe, classify, behave, is_stream, argument, cast("Context", self)
         )
         return cast("Reply | None", reply)
+
+    async def public_user(self, gate: Gate) -> User:
+        """Returns who asks for a public page, for its class alone. Wrong credentials count as none."""
+        context = cast("Context", self)
+        if self.has_credentials:
+            with contextlib.suppress(ApiError, TimeoutError):
+                async with asyncio.timeout(_PUBLIC_SECONDS):
+                    known = gate.known(context) or await gate.identify(context)
+                    actor = known.identity.user
+                    may_act = all([await gate.allows(actor, right) for right in known.rights])
+                    return known.user if may_act else actor
+        return User(ANONYMOUS, (UNAUTHENTICATED,))
 
     def invocation_metadata(self) -> Metadata:
         """Returns the headers that say who calls."""

@@ -12,6 +12,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol
 from urllib.parse import quote, urlsplit
 
+from orchestra.aio.turns import ACCOUNT
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.kinds import ApiObject
@@ -143,6 +144,8 @@ class Remote:
         limit: int = ANSWER_BYTES_MAX,
     ) -> Answer:
         """Transport.send, with errors that name the request."""
+        # The other server may hang, or call the API itself.
+        ACCOUNT.get().stand_aside()
         try:
             if self.transport is None:
                 raise RemoteError(Why.NO_AGENT, "this master does not serve yet")

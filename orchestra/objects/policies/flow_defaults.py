@@ -1,0 +1,133 @@
+"""The FlowSchemas and priority levels that every cluster has.
+
+Source: k8s.io/apiserver/pkg/apis/flowcontrol/bootstrap.
+"""
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from orchestra.pb import flowcontrol
+
+EXEMPT: Final = "exempt"
+CATCH_ALL: Final = "catch-all"
+# The schemas and levels of these names always exist, with fixed specs. The others are suggestions.
+MANDATORY: Final = (EXEMPT, CATCH_ALL)
+# While this annotation is true, the masters own an object's spec.
+AUTO_UPDATE: Final = "apf.kubernetes.io/autoupdate-spec"
+
+Json = dict[str, Any]
+
+
+def _metadata(name: str) -> Json:
+    return {"name": name, "annotations": {AUTO_UPDATE: "true"}}
+
+
+def _level(name: str, **spec: Any) -> flowcontrol.PriorityLevelConfiguration:
+    fields: Json = {"metadata": _metadata(name), "spec": spec}
+    return flowcontrol.PriorityLevelConfiguration(**fields)
+
+
+def _limited(
+    name: str, shares: int, lendable: int, queues: int = 0, hand: int = 6
+) -> flowcontrol.PriorityLevelConfiguration:
+    queuing = {"queues": queues, "handSize": hand, "queueLengthLimit": 50}
+    response = {"type": "Queue", "queuing": queuing} if queues else {"type": "Reject"}
+    limited = {"nominalConcurrencyShares": shares, "lendablePercent": lendable, "limitResponse": response}
+    return _level(name, type="Limited", limited=limited)
+
+
+def _resources(
+    group: str, *resources: str, verbs: Sequence[str] = ("*",), has_cluster: bool | None = True
+) -> Json:
+    return {
+        "verbs": verbs,
+        "apiGroups": [group],
+        "resources": resources,
+        "namespaces": ["*"],
+        "clusterScope": has_cluster,
+    }
+
+
+def _schema(
+    name: str, level: str, precedence: int, by: str, subjects: Sequence[Json], **rules: Sequence[Json]
+) -> flowcontrol.FlowSchema:
+    """Without rules, a schema matches all requests of its subjects."""
+    rules = rules or {
+        "resourceRules": [_resources("*", "*")],
+        "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
+    }
+    spec = {
+        "priorityLevelConfiguration": {"name": level},
+        "matchingPrecedence": precedence,
+        "distinguisherMethod": {"type": by} if by else None,
+        "rules": [{"subjects": subjects, **rules}],
+    }
+    fields: Json = {"metadata": _metadata(name), "spec": spec}
+    return flowcontrol.FlowSchema(**fields)
+
+
+def _groups(*names: str) -> list[Json]:
+    return [{"kind": "Group", "group": {"name": f"system:{name}"}} for name in names]
+
+
+def _users(*names: str) -> list[Json]:
+    return [{"kind": "User", "user": {"name": f"system:{name}"}} for name in names]
+
+
+_EVERYONE: Final = _groups("unauthenticated", "authenticated")
+_SYSTEM_ACCOUNTS: Final[Json] = {
+    "kind": "ServiceAccount",
+    "serviceAccount": {"namespace": "kube-system", "name": "*"},
+}
+_COMPONENTS: Final = ("kube-controller-manager", "kube-scheduler")
+_LEASES: Final = ("coordination.k8s.io", "leases")
+
+LEVELS: Final = {
+    each.metadata.name: each
+    for each in (
+        _level(EXEMPT, type="Exempt", exempt={"nominalConcurrencyShares": 0, "lendablePercent": 0}),
+        _limited(CATCH_ALL, 5, 0),
+        _limited("system", 30, 33, 64),
+        _limited("node-high", 40, 25, 64),
+        _limited("leader-election", 10, 0, 16, 4),
+        _limited("workload-high", 40, 50, 128),
+        _limited("workload-low", 100, 90, 128),
+        _limited("global-default", 20, 50, 128),
+    )
+}
+SCHEMAS: Final = {
+    each.metadata.name: each
+    for each in (
+        _schema(EXEMPT, EXEMPT, 1, "", _groups("masters")),
+        _schema(
+            "probes",
+            EXEMPT,
+            2,
+            "",
+            _EVERYONE,
+            nonResourceRules=[{"verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"]}],
+        ),
+        _schema(
+            "system-leader-election",
+            "leader-election",
+            100,
+            "ByUser",
+            [*_users(*_COMPONENTS), _SYSTEM_ACCOUNTS],
+            resourceRules=[_resources(*_LEASES, verbs=("get", "create", "update"), has_cluster=None)],
+        ),
+        _schema(
+            "system-node-high",
+            "node-high",
+            400,
+            "ByUser",
+            _groups("nodes"),
+            resourceRules=[_resources("", "nodes", "nodes/status"), _resources(*_LEASES, has_cluster=None)],
+        ),
+        _schema("system-nodes", "system", 500, "ByUser", _groups("nodes")),
+        *(_schema(name, "workload-high", 800, "ByNamespace", _users(name)) for name in _COMPONENTS),
+        _schema("kube-system-service-accounts", "workload-high", 900, "ByNamespace", [_SYSTEM_ACCOUNTS]),
+        _schema("service-accounts", "workload-low", 9000, "ByUser", _groups("serviceaccounts")),
+        _schema("global-default", "global-default", 9900, "ByUser", _EVERYONE),
+        _schema(CATCH_ALL, CATCH_ALL, 10_000, "ByUser", _EVERYONE),
+    )
+}
