@@ -21,6 +21,7 @@ from orchestra.security.access.gate import Gate
 from orchestra.security.access.key_file import load_keys
 from orchestra.security.access.keys import MasterKeys
 from orchestra.security.access.policy import Policy
+from orchestra.security.access.policy_rights import authorize
 from orchestra.security.access.records import Records
 from orchestra.security.access.sealed_store import SealedStore
 from orchestra.security.access.write_review import caller_plugins, calling_author
@@ -90,7 +91,12 @@ async def start_access(
     sealed = SealedStore(backend.store, keys)
     plugins = (*for_the_api(), *caller_plugins(gate, sealed))
     objects = ObjectStore(
-        sealed, clock=clock, rng=random.Random(), plugins=plugins, author=partial(calling_author, gate)
+        sealed,
+        clock=clock,
+        rng=random.Random(),
+        plugins=plugins,
+        authorize=partial(authorize, gate),
+        author=partial(calling_author, gate),
     )
     records, policy = Records(backend.store, keys, clock, backend.names), Policy(objects)
     await records.load()

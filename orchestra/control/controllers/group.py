@@ -19,6 +19,7 @@ from orchestra.control.controllers.deployments import DeploymentReconciler
 from orchestra.control.controllers.dns_service import DnsServiceReconciler
 from orchestra.control.controllers.endpoints import EndpointsReconciler
 from orchestra.control.controllers.ephemeral_volumes import EphemeralVolumesReconciler
+from orchestra.control.controllers.flow_control import FlowControlReconciler
 from orchestra.control.controllers.garbage import GarbageCollector
 from orchestra.control.controllers.job_cleanup import ExpiredJobsReconciler, StrayPodsReconciler
 from orchestra.control.controllers.jobs import JobsReconciler
@@ -28,6 +29,7 @@ from orchestra.control.controllers.mirroring import MirroringReconciler
 from orchestra.control.controllers.namespaces import NamespacesReconciler
 from orchestra.control.controllers.nodes import NodesReconciler
 from orchestra.control.controllers.pod_garbage import PodGarbageCollector
+from orchestra.control.controllers.policy_status import PolicyStatusReconciler
 from orchestra.control.controllers.quotas import QuotasReconciler
 from orchestra.control.controllers.replicas import ReplicasReconciler
 from orchestra.control.controllers.roles import RolesReconciler
@@ -96,12 +98,14 @@ class ControllerGroup:
             Controller("attributes-class", AttributesClassesReconciler(context), 1),
             Controller("disruption", BudgetsReconciler(context), 2),
             Controller("resourcequota", QuotasReconciler(context), 2),
+            Controller("validatingadmissionpolicy-status", PolicyStatusReconciler(context), 1),
             Controller("namespace", NamespacesReconciler(context), 2),
         )
         if settings.default_objects:
             self.controllers += (
                 Controller("storageclass", StorageClassesReconciler(context), 1),
                 Controller("system-objects", SystemObjectsReconciler(context), 1),
+                Controller("flow-control", FlowControlReconciler(context), 1),
                 Controller("clusterrole", RolesReconciler(context), 1),
                 Controller("serviceaccount", ServiceAccountsReconciler(context), 2),
             )

@@ -47,13 +47,10 @@ _CEL_WORDS = [
 
 
 class PolicyStrategy(Strategy[Policy]):
-    """The rules of policies. Their expressions are only checked for being there."""
+    """The rules of policies."""
 
     update_needs_version = True
     status_metadata = ()
-    unheeded = (
-        "this ValidatingAdmissionPolicy is NOT ENFORCED: Orchestra only stores it, and it refuses no write"
-    )
     columns = ("NAME", "VALIDATIONS", "PARAMKIND", "AGE")
     docs = ADMISSION_DOCS
 
@@ -81,6 +78,7 @@ class PolicyStrategy(Strategy[Policy]):
         for path, validation in each("spec.validations", spec.validations):
             _validation(found, validation, path)
         _audit_annotations(found, obj)
+        webhooks.validate_expressions(found, obj)
 
     def validate_status_update(self, found: Findings, new: Policy, old: Policy) -> None:
         validate_conditions(found, new.status.conditions, "status.conditions")

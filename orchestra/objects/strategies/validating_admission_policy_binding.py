@@ -22,9 +22,6 @@ class PolicyBindingStrategy(Strategy[Binding]):
     """The rules of policies' bindings."""
 
     update_needs_version = True
-    unheeded = (
-        "the policy of this binding is NOT ENFORCED: Orchestra only stores both, and they refuse no write"
-    )
     columns = ("NAME", "POLICYNAME", "PARAMREF", "AGE")
     docs = ADMISSION_DOCS
 

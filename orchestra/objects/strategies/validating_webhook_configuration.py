@@ -32,6 +32,7 @@ class WebhooksStrategy(Strategy[ApiObject]):
             webhooks.validate_webhook(found, hook, path)
             if hook.name:
                 found.unique(f"{path}.name", hook.name, seen)
+        webhooks.validate_expressions(found, obj)
 
     def row(self, obj: ApiObject, now_ns: int) -> list[str]:
         return [obj.metadata.name, str(len(obj.webhooks)), age(obj.metadata, now_ns)]

@@ -1,7 +1,4 @@
-"""Rules of webhooks, and of what selects the writes that a webhook or an admission policy sees.
-
-Expressions in CEL are only checked for being there.
-"""
+"""Rules of webhooks, and of what selects the writes that a webhook or an admission policy sees."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -151,6 +148,14 @@ def validate_match_conditions(
         present(found, f"{item_path}.expression", condition.expression.strip())
         if found.check_required(f"{item_path}.name", condition.name, names.qualified_name):
             found.unique(f"{item_path}.name", condition.name, seen)
+
+
+def validate_expressions(found: Findings, obj: Any) -> None:
+    """Compiles the expressions of a policy or of webhooks. Only an expression loads CEL."""
+    if not hasattr(obj, "webhooks") or any(each.matchConditions for each in obj.webhooks):
+        from orchestra.objects.validation.expressions import report_problems
+
+        report_problems(found, obj)
 
 
 def validate_match_resources(found: Findings, match: admission.MatchResources, path: str) -> None:

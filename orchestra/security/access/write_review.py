@@ -33,6 +33,7 @@ from orchestra.pb import rbac
 from orchestra.security.access.audit import REQUEST
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.gate import Gate
+from orchestra.security.access.policy_rights import ReadableParameters
 from orchestra.security.access.signing import require_for_signer, review_request
 from orchestra.security.auth.model import EVERYTHING, Attributes, User
 from orchestra.security.auth.rules import allows, rights_of
@@ -56,6 +57,7 @@ def caller_plugins(gate: Gate, store: Store) -> tuple[Plugin, ...]:
         RightToCreate(gate, store),
         CallerObjects(gate, store),
         NoEscalation(gate, store),
+        ReadableParameters(gate),
         TrustBundleAttest(gate, store),
         SigningRequests(gate, store),
         PodSecurityWarnings(gate, store),

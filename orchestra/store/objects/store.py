@@ -15,9 +15,10 @@ from orchestra.pb import autoscaling, core, meta
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import scaling
-from orchestra.store.objects.admission.configurations import Configurations
+from orchestra.store.objects.admission.configurations import Authorize, Configurations
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.namespaces import PERMANENT
+from orchestra.store.objects.admission.policy_plugins import PolicyReviewer
 from orchestra.store.objects.admission.reviewing import Reviewer, Reviewing
 from orchestra.store.objects.applying import ApplyingWriter
 from orchestra.store.objects.authors import AUTHOR, Author
@@ -43,6 +44,7 @@ class ObjectStore(ApplyingWriter):
     plugins: further plugins of admission, after the built-in ones.
     remote: calls webhooks and aggregated servers.
     reviewers: further reviewers, before the webhooks. They also see Orchestra's own writes.
+    authorize: answers the `authorizer` of policies and match conditions.
     author: returns who makes the current write.
     """
 
@@ -58,6 +60,7 @@ class ObjectStore(ApplyingWriter):
         kinds: Registry | None = None,
         remote: Remote | None = None,
         reviewers: Sequence[Reviewer] = (),
+        authorize: Authorize | None = None,
         author: Callable[[], Author] = AUTHOR.get,
         configurations: Configurations | None = None,
         defined: DefinedKinds | None = None,
@@ -69,7 +72,8 @@ class ObjectStore(ApplyingWriter):
         self._reviewers = reviewers
         decoder, rng = decoder or Decoder(), rng or random.Random()
         self.defined = defined or DefinedKinds(GuardedStore(store), self.kinds, rng)
-        configurations = configurations or Configurations(GuardedStore(store), decoder)
+        configurations = configurations or Configurations(GuardedStore(store), decoder, authorize)
+        reviewers = (PolicyReviewer(self), *reviewers)
         super().__init__(
             GuardedStore(store, guards),
             decoder,

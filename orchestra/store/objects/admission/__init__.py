@@ -19,6 +19,7 @@ from orchestra.store.objects.admission.pods import (
     PriorityClassRules,
 )
 from orchestra.store.objects.admission.policies import LimitRanger
+from orchestra.store.objects.admission.policy_plugins import CompiledExpressions
 from orchestra.store.objects.admission.volumes import ClaimGrowth, DefaultStorageClass, StorageProtection
 from orchestra.store.objects.cluster_ips import ClusterIps
 from orchestra.store.objects.node_ports import NodePorts
@@ -40,6 +41,7 @@ def built_in(
         DefaultStorageClass(facts),
         ClaimGrowth(facts),
         DefaultIngressClass(facts),
+        CompiledExpressions(),
         ServiceRanges(facts),
         ServiceAddresses(ports, addresses),
     )

@@ -6,7 +6,7 @@ started. That takes no watch, and no read while nothing changes.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 from orchestra.base.log import get_logger
@@ -20,6 +20,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, Put, Range, Result, Target
+from orchestra.store.objects.authors import Author
 from orchestra.store.objects.claims import Claims
 from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -27,6 +28,8 @@ from orchestra.store.objects.guarded_store import GuardedStore
 log = get_logger("admission")
 
 T = TypeVar("T")
+# Answers the `authorizer` of an expression: it takes an AccessCheck of `objects.cel`, and returns a Decision.
+Authorize = Callable[[Author, Any], Awaitable[Any]]
 
 # No webhook and no policy sees a write of these kinds, so that each can always be removed.
 CONFIGURING: Final = (
@@ -43,8 +46,12 @@ STAMPING: Final = Claims(released=(Put(STAMP, b""),))
 class Configured:
     """The objects of CONFIGURING as of one stamp. It never changes. Their status may be outdated."""
 
-    def __init__(self, stamp: int, objects: Mapping[Kind, Sequence[ApiObject]]) -> None:
+    def __init__(
+        self, stamp: int, objects: Mapping[Kind, Sequence[ApiObject]], authorize: Authorize | None = None
+    ) -> None:
         self.stamp = stamp
+        # None for a store without roles, where everything is allowed.
+        self.authorize = authorize
         self.is_empty = not any(objects.values())
         # Holds while this is what the store has.
         self.holds = (Compare(STAMP, Target.MOD, Result.EQUAL, stamp),)
@@ -66,8 +73,8 @@ class Configured:
 class Configurations:
     """Holds the newest `Configured` that this master knows. All its ObjectStores share one."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder) -> None:
-        self.current = Configured(0, {})
+    def __init__(self, store: GuardedStore, decoder: Decoder, authorize: Authorize | None = None) -> None:
+        self.current = Configured(0, {}, authorize)
         self._store = store
         self._decoder = decoder
         self._loading = asyncio.Lock()
@@ -78,7 +85,8 @@ class Configurations:
             async with self._loading:
                 # A change after this read fails the next comparison, even if the lists have it already.
                 if (stamp := await self._stamp()) != self.current.stamp:
-                    self.current = Configured(stamp, {kind: await self._list(kind) for kind in CONFIGURING})
+                    objects = {kind: await self._list(kind) for kind in CONFIGURING}
+                    self.current = Configured(stamp, objects, self.current.authorize)
         return self.current
 
     async def _stamp(self) -> int:

@@ -1,0 +1,118 @@
+"""Runs the CEL expressions of webhooks and policies for one request, without holding up the loop."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from orchestra.aio.turns import aside
+from orchestra.objects.cel import QUICK_COST, AccessCheck, Authorizer, Budget, Decision
+from orchestra.objects.expressions.compiling import (
+    Compiled,
+    Source,
+    compiled,
+    conditions_source,
+)
+from orchestra.objects.expressions.evaluating import Evaluation, TooCostly
+from orchestra.objects.generic.documents import document_of
+from orchestra.objects.kinds import NAMESPACE
+from orchestra.objects.kinds.resources import Resource
+from orchestra.store.objects.admission.attributes import Attributes, Json
+from orchestra.store.objects.admission.configurations import Configured
+
+T = TypeVar("T")
+
+# What expressions do not see of a namespace's metadata.
+_HIDDEN: Final = ("managedFields", "ownerReferences")
+
+
+class _Unanswered(Exception):
+    """An expression has asked the authorizer something new. Its argument is the AccessCheck."""
+
+
+async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, form: Resource) -> bool | str:
+    """Evaluates a webhook's `matchConditions` for a request that its rules match in `form`.
+
+    Returns whether they hold, or the text of an error, to which the failure policy applies.
+    Raises: ApiError if the objects cannot be converted.
+    """
+    source, known = conditions_source(conditions), attributes.configured.derived(_programs)
+    if source not in known:
+        known[source] = await programs_of(source)
+    return await Expressions(attributes).run(known[source], form, None, Evaluation.match)
+
+
+def _programs(configured: Configured) -> dict[Source, Compiled]:
+    """Holds the programs of the webhooks, however many there are."""
+    return {}
+
+
+async def programs_of(source: Source) -> Compiled:
+    """Compiles a stored policy or webhook, unless this master has done so."""
+    return await aside(partial(compiled, source), "compiling")
+
+
+class Expressions:
+    """The evaluations of one request. They run on the loop while they are cheap, and else in a thread."""
+
+    def __init__(self, attributes: Attributes) -> None:
+        self._attributes = attributes
+        self._trial = Budget(QUICK_COST)
+        self._decisions: dict[AccessCheck, Decision] = {}
+
+    async def run(
+        self, programs: Compiled, form: Resource, params: Json | None, what: Callable[[Evaluation], T]
+    ) -> T:
+        """Returns `what` of an evaluation for the request in a form. Raises: ApiError."""
+        values = await self._values(programs.names, form) | {"params": params}
+        is_cheap = True
+        while True:
+            if self._trial.left < QUICK_COST // 2:
+                self._trial = Budget(QUICK_COST)
+                await asyncio.sleep(0)
+            try:
+                if is_cheap:
+                    return what(Evaluation(programs, values, self._trial))
+                return await aside(partial(what, Evaluation(programs, values)), "evaluating")
+            except TooCostly:
+                is_cheap = False
+            except _Unanswered as unanswered:
+                authorize, asked = self._attributes.configured.authorize, unanswered.args[0]
+                self._decisions[asked] = (
+                    Decision(True) if authorize is None else await authorize(self._attributes.author, asked)
+                )
+
+    def _decide(self, asked: AccessCheck) -> Decision:
+        if asked not in self._decisions:
+            raise _Unanswered(asked)
+        return self._decisions[asked]
+
+    async def _values(self, names: set[str], form: Resource) -> dict[str, Any]:
+        """Makes the values of the variables that are named."""
+        attributes, values = self._attributes, dict[str, Any]()
+        if "object" in names or "oldObject" in names:
+            values["object"], values["oldObject"] = await attributes.objects(form)
+        if "request" in names:
+            values["request"] = attributes.request(form)
+        if "namespaceObject" in names:
+            values["namespaceObject"] = await self._namespace()
+        authorizer = values["authorizer"] = Authorizer(self._decide)
+        if "authorizer.requestResource" in names:
+            own = AccessCheck(
+                group=attributes.form.group,
+                resource=attributes.form.plural,
+                subresource=attributes.subresource,
+                namespace=attributes.namespace,
+                name=attributes.name,
+            )
+            values["authorizer.requestResource"] = authorizer.resource_check(own)
+        return values
+
+    async def _namespace(self) -> Json | None:
+        attributes = self._attributes
+        if attributes.form.stored is NAMESPACE or (stored := await attributes.namespace_object()) is None:
+            return None
+        document = document_of(Resource(NAMESPACE), stored)
+        for field in _HIDDEN:
+            document["metadata"].pop(field, None)
+        return document
