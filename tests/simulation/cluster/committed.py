@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from orchestra.objects.kinds import (
+    CUSTOM_RESOURCE_DEFINITION,
     ENDPOINT_SLICE,
     EVENT,
     NAMESPACE,
@@ -24,7 +25,7 @@ from orchestra.store.mvcc.commands import Command
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Event, Range, Target, Txn
-from tests.simulation.cluster.state import State, Violation, controller_uid, is_evicted, title
+from tests.simulation.cluster.state import State, Violation, controller_uid, is_deleting, is_evicted, title
 from tests.simulation.group.record import Record
 
 REGISTRY = b"/registry/"
@@ -154,6 +155,9 @@ def _check_unguarded(kind: Kind, old: Any, new: Any) -> None:
     elif new is not None and kind is not NAMESPACE:
         if kind is POD and new.spec.nodeName != old.spec.nodeName:
             what = "was bound"
+        elif kind is CUSTOM_RESOURCE_DEFINITION and is_deleting(new) and not is_deleting(old):
+            # A user's delete sets the condition Terminating.
+            pass
         elif hasattr(new, "status") and new.status != old.status:
             what = "has another status"
     if what:

@@ -14,6 +14,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core
+from tests.simulation.cluster import custom_kinds
 from tests.simulation.cluster.rollouts import Rollouts
 from tests.simulation.cluster.state import (
     Violation,
@@ -89,6 +90,7 @@ class Invariants:
         if kind is ENDPOINT_SLICE:
             self._note_listed(old, new)
         self.rollouts.saw(kind, old, new)
+        custom_kinds.check(self.state, kind, old, new)
 
     # -- monotonic fields -------------------------------------------------------------------
 

@@ -1,23 +1,35 @@
 """Bugs planted in masters, to check that the simulation finds them."""
 
+import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.control.controllers import node_health
+from orchestra.control.controllers.definitions import CleanupReconciler, DefinitionsReconciler
+from orchestra.control.controllers.garbage import GarbageCollector
 from orchestra.control.controllers.node_health import NodeHealth
+from orchestra.control.controllers.plans.garbage import OwnerState
 from orchestra.control.controllers.plans.nodes import Disruption
 from orchestra.store.kv.election import LEADER_KEY
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Compare, Txn
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.replication.replicated_log import ReplicatedLog
 
 
 def _unguarded(self: ObjectStore, guards: Sequence[Compare]) -> ObjectStore:
     """The controllers write without a guard."""
-    return ObjectStore(self.store, clock=self.clock, rng=self.rng, decoder=self.decoder)
+    return ObjectStore(
+        self.store,
+        clock=self.clock,
+        rng=self.rng,
+        decoder=self.decoder,
+        kinds=self.kinds,
+        defined=self.defined,
+    )
 
 
 def _guards_ignored(real: Any) -> Any:
@@ -46,6 +58,29 @@ async def _reads_at_once(self: ReplicatedLog) -> None:
     """Reads do not wait for earlier writes."""
 
 
+async def _nothing(self: object, *_: object) -> None:
+    """A step is left out."""
+
+
+def _late(real: Any) -> Any:
+    """A master hears of definitions only after its controllers have begun."""
+
+    async def run(self: DefinedKinds) -> None:
+        await asyncio.sleep(5.0)
+        await real(self)
+
+    return run
+
+
+def _unknown_is_absent(real: Any) -> Any:
+    """The garbage collector takes an owner whose kind it does not know for deleted."""
+
+    async def state(self: GarbageCollector, obj: Any, reference: Any) -> OwnerState:
+        return OwnerState.ABSENT if self._kind_named(reference) is None else await real(self, obj, reference)
+
+    return state
+
+
 # Owner, attribute, and a function that makes the replacement from the original.
 _Patch = tuple[Any, str, Callable[[Any], Any]]
 _MUTANTS: dict[str, tuple[_Patch, ...]] = {
@@ -57,6 +92,19 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
     ),
     "a deposed leader keeps its agents": ((AgentsService, "close", lambda real: _doors_stay_open),),
     "reads do not wait": ((ReplicatedLog, "read_barrier", lambda real: _reads_at_once),),
+    "a definition is no premise": ((DefinedKinds, "admit", lambda real: _nothing),),
+    "a master does not catch up": (
+        (DefinedKinds, "catch_up", lambda real: _nothing),
+        (DefinedKinds, "run", _late),
+    ),
+    "a definition goes before its objects": ((CleanupReconciler, "_has_objects", lambda real: _nothing),),
+    "names are given twice": (
+        (DefinitionsReconciler, "_is_claimed", lambda real: lambda self, claim: False),
+    ),
+    "an owner of an unknown kind is gone": (
+        (GarbageCollector, "_state", _unknown_is_absent),
+        (DefinedKinds, "run", _late),
+    ),
 }
 
 

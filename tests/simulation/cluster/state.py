@@ -3,11 +3,18 @@
 from collections.abc import Iterable
 from typing import Any
 
-from orchestra.objects.kinds import BY_PLURAL, KINDS, Kind
+from orchestra.objects.kinds import BY_PLURAL, KINDS, Kind, added_kind
 from orchestra.pb import core, meta
 from orchestra.store.mvcc.model import Event, EventType
 
 Key = tuple[str, str]
+
+GROUP = "example.com"
+# The custom kinds of the simulation, by their plurals. The last two compete for one name.
+CUSTOM = {
+    plural: added_kind(GROUP, kind, plural)
+    for plural, kind in (("widgets", "Widget"), ("gadgets", "Gadget"), ("rivals", "Gadget"))
+}
 
 
 class Violation(AssertionError):
@@ -19,7 +26,7 @@ class State:
 
     def __init__(self) -> None:
         self.revision = 0
-        self._objects: dict[Kind, dict[Key, Any]] = {kind: {} for kind in KINDS}
+        self._objects: dict[Kind, dict[Key, Any]] = {kind: {} for kind in (*KINDS, *CUSTOM.values())}
         self._uids: dict[str, Any] = {}
 
     def of(self, kind: Kind) -> list[Any]:
@@ -41,7 +48,8 @@ class State:
         object.
         """
         words = event.kv.key.decode().split("/")
-        kind = BY_PLURAL.get(words[2]) if len(words) > 3 and words[1] == "registry" else None
+        kinds = CUSTOM if words[2:3] == [GROUP] and words.pop(2) else BY_PLURAL
+        kind = kinds.get(words[2]) if len(words) > 3 and words[1] == "registry" else None
         if kind is None:
             return None
         key = (words[3], words[4]) if kind.namespaced else ("", words[3])

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from tests.simulation.cluster.custom_kinds import KindsWorkload, release_all, unserved
 from tests.simulation.cluster.faults import Faults, MasterFaults
 from tests.simulation.cluster.workload import Workload
 from tests.simulation.cluster.world import World
@@ -30,6 +31,7 @@ async def turbulence(world: World, seconds: float = TURBULENT_SECONDS, idle: flo
     end = world.now() + seconds
     loop = asyncio.get_running_loop()
     of_masters = world.driver.start(MasterFaults(world, end).run(), "master faults")
+    of_kinds = world.driver.start(KindsWorkload(world).run(end), "custom kinds")
     acting: set[asyncio.Task[None]] = set()
     while world.now() < end:
         act = loop.create_task(faults.act() if rng.random() < share else workload.act())
@@ -38,14 +40,16 @@ async def turbulence(world: World, seconds: float = TURBULENT_SECONDS, idle: flo
         await world.sleep(rng.expovariate(1.0) * pace)
         while len(acting) >= ACTS_AT_ONCE:
             await asyncio.wait(tuple(sorted(acting, key=hash)), return_when=asyncio.FIRST_COMPLETED)
-    await asyncio.wait((of_masters, *sorted(acting, key=hash)))
-    for task in (of_masters, *acting):
+    await asyncio.wait((of_masters, of_kinds, *sorted(acting, key=hash)))
+    for task in (of_masters, of_kinds, *acting):
         task.result()
     faults.heal()
     world.masters.heal()
     await world.start_master()
     await workload.put_right()
+    await release_all(world)
     took = await world.converge()
+    await world.until(lambda: unserved(world), 10.0)
     world.trace.say(f"all is as it was asked for, {took:.3f} s after the faults ended")
     await world.stay_quiet(idle)
     world.trace.say(

@@ -83,6 +83,11 @@ class User:
             raise Violation(f"a list of {kind.plural} is of revision {page.revision}; {newest} was answered")
         return list(page.items)
 
+    async def anywhere(self, ask: Asked[T], *, write: bool = False) -> T:
+        """Runs a call at any master."""
+        self._at = self._rng.randrange(len(self._world.masters.nodes))
+        return await self._call(ask, write=write)
+
     async def compact(self, revision: int) -> None:
         """Compacts the history."""
         await self._call(lambda objects: objects.store.compact(revision), write=True)
