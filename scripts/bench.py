@@ -12,6 +12,7 @@ import uvloop
 import orchestra.aio.rpc  # noqa: F401 - sets the environment that gRPC reads when it is imported
 from orchestra.base import log as logging
 from scripts.benchmarks import (
+    definitions,
     dns,
     etcd_benchmark,
     idle,
@@ -68,6 +69,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "calls_per_s": etcd_benchmark.calls_per_s,
     "etcd_benchmark": etcd_benchmark.etcd_benchmark,
     "rest": rest.rest,
+    "definitions": definitions.definitions,
     "load_balancer_failover_ms": load_balancer.load_balancer_failover_ms,
     "leader_failover_ms": store.leader_failover_ms,
     "security_cost": security.security_cost,

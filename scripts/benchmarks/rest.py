@@ -53,10 +53,10 @@ async def rest() -> list[Figure]:
         for pods in (_PODS, _WATCHED):
             # On a whole cluster a controller makes this account.
             await theirs.create(pods.replace("pods", "serviceaccounts"), "default")
-        figures = [await _compare(name, loads, ours, theirs) for name, loads in _rounds().items()]
+        figures = [await compare(name, loads, ours, theirs) for name, loads in _rounds().items()]
         for server in (ours, theirs):
             await server.run(replace(creates(JSON), path=_WATCHED, count=WATCHED_PODS))
-        figures += [await _compare(name, loads, ours, theirs) for name, loads in _watch_rounds().items()]
+        figures += [await compare(name, loads, ours, theirs) for name, loads in _watch_rounds().items()]
         memory = Figure(
             "rest_mb", ours.resident_mb(), "MB", None, _ANCHOR, theirs.resident_mb(), {"pods": PODS}
         )
@@ -110,7 +110,7 @@ def _watch_rounds() -> dict[str, list[Load]]:
     }
 
 
-async def _compare(name: str, loads: Sequence[Load], ours: Server, theirs: Server) -> Figure:
+async def compare(name: str, loads: Sequence[Load], ours: Server, theirs: Server) -> Figure:
     """The median of the rounds, and the servers' and the client's processor time for one request or event."""
     rounds = [(await ours.run(load), await theirs.run(load)) for load in loads]
     is_time = "_ms_" in name

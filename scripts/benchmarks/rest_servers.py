@@ -7,7 +7,7 @@ import json
 import secrets
 import subprocess
 import tempfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -62,11 +62,15 @@ class Took:
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A Kubernetes API, the token of a member of system:masters, and the processes that serve it."""
+    """A Kubernetes API, the token of a member of system:masters, and the processes that serve it.
+
+    restart: kills the first of the processes, and returns once it has been started again.
+    """
 
     address: str
     token: str
     pids: list[int]
+    restart: Callable[[], Awaitable[None]]
 
     def resident_mb(self) -> float:
         """The memory of all its processes."""
@@ -100,16 +104,22 @@ class Server:
 async def server_of(cluster: LocalCluster, client: Client) -> Server:
     """The first master of a cluster."""
     install("rest-load")
-    assert cluster.master is not None
-    return Server(
-        cluster.server, (await client.create_user("rest", [SUPERUSERS])).token, [cluster.master.pid]
-    )
+    master = cluster.master
+    assert master is not None
+    pids = [master.pid]
+
+    async def restart() -> None:
+        cluster.kill(master)
+        await cluster.restart(master)
+        pids[0] = master.pid
+
+    return Server(cluster.server, (await client.create_user("rest", [SUPERUSERS])).token, pids, restart)
 
 
 @contextlib.asynccontextmanager
 async def orchestra() -> AsyncIterator[Server]:
     """Runs one master. Like its peer it keeps no audit log; unlike it, it runs all controllers."""
-    async with cluster_of(0, master_flags=["--audit-level=none"]) as (cluster, client):
+    async with cluster_of(0, master_flags=["--audit-level=none"], keep=False) as (cluster, client):
         yield await server_of(cluster, client)
 
 
@@ -137,12 +147,23 @@ async def kubernetes() -> AsyncIterator[Server]:
                 "--enable-priority-and-fairness=false",
                 *("--max-requests-inflight=0", "--max-mutating-requests-inflight=0"),
             ]
-            with (folder / "log").open("wb") as log:
-                process = await asyncio.create_subprocess_exec(
-                    *command, cwd=folder, env={"PATH": search_path()}, stdout=log, stderr=log
-                )
+
+            async def start() -> asyncio.subprocess.Process:
+                with (folder / "log").open("ab") as log:
+                    return await asyncio.create_subprocess_exec(
+                        *command, cwd=folder, env={"PATH": search_path()}, stdout=log, stderr=log
+                    )
+
+            async def restart() -> None:
+                nonlocal process
+                process.kill()
+                await process.wait()
+                process = await start()
+                server.pids[0] = process.pid
+
+            process = await start()
             try:
-                server = Server(f"127.0.0.1:{port}", token, [process.pid, etcd.processes[0].pid])
+                server = Server(f"127.0.0.1:{port}", token, [process.pid, etcd.processes[0].pid], restart)
                 await _until_ready(server, process, folder / "log")
                 yield server
             finally:
