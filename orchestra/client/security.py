@@ -159,6 +159,10 @@ class SecurityCalls:
         """Makes a new key for Secrets."""
         return await self._status("RotateSecretKey", pb.RotateSecretKeyRequest(), write=True)
 
+    async def encrypt(self, resources: Sequence[str]) -> pb.SecurityStatus:
+        """Has further resources encrypted like Secrets. Call it until no master and no object is behind."""
+        return await self._status("Encrypt", pb.EncryptRequest(resources=resources))
+
     async def export_keyring(self) -> trust.Keyring:
         """The keys that open the cluster's backups."""
         answer: trust.Keyring = await self._ask("Access/ExportKeyring", pb.ExportKeyringRequest())

@@ -95,6 +95,7 @@ async def start_access(
         clock=clock,
         rng=random.Random(),
         plugins=plugins,
+        encrypts=sealed.encrypts,
         authorize=partial(authorize, gate),
         author=partial(calling_author, gate),
     )

@@ -40,13 +40,21 @@ def restore_images(file: Path, data_dir: Path) -> None:
         ) from error
 
 
+def _some(count: int, noun: str) -> str:
+    return f"{count} {noun}{'s' * (count != 1)}"
+
+
 def tell_contents(session: Session, file: Path) -> Contents:
-    """Says which images and volumes a backup holds, and warns of those that could not be read."""
+    """Says which custom kinds, images and volumes a backup holds, and warns of what could not be read."""
     contents = contents_of(file)
     for problem in contents.problems:
         session.warn(f"Warning: the backup lacks {problem}")
     if getattr(session.options, "output", "") or getattr(session.options, "no_headers", False):
         return contents
+    if custom := contents.custom:
+        session.say(
+            f"It holds {_some(len(custom), 'custom kind')} with {_some(sum(custom.values()), 'object')}"
+        )
     for noun, count, how in (
         ("pushed images", contents.images, "`snapshot save` and --backup-images take them"),
         ("volumes", contents.volumes, "--volumes and --backup-volumes take them from a running cluster"),

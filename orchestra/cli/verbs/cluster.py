@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.addresses import is_loopback
-from orchestra.base.errors import NotSupported, OrchestraError
+from orchestra.base.errors import NotSupported, OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.tabs import align
@@ -15,6 +15,7 @@ from orchestra.cli.session import Session
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Context, load_config
 from orchestra.client.credentials import of_context
+from orchestra.objects.kinds import kind_named
 from orchestra.objects.times import format_seconds
 from orchestra.pb.access_v1_pb2 import SecurityStatus
 from orchestra.pb.trust_v1_pb2 import MOVING, OPEN, PREPARING, SECURE, Credential
@@ -34,7 +35,7 @@ def _behind(status: SecurityStatus) -> str:
     if status.masters_behind:
         return f"masters {', '.join(status.masters_behind)}"
     if status.secrets_behind:
-        return f"{status.secrets_behind} Secrets"
+        return f"{status.secrets_behind} {'objects' if status.encrypted else 'Secrets'}"
     return f"nodes {', '.join(status.nodes_behind)}" if status.nodes_behind else "the next step"
 
 
@@ -137,6 +138,7 @@ async def _status(session: Session) -> int:
     if status.stage >= MOVING:
         rest = f", except for {status.secrets_behind}" if status.secrets_behind else ""
         lines.append(f"Secrets:\tencrypted with key {status.secret_keys}{rest}")
+        lines += [f"Also encrypted:\t{', '.join(status.encrypted)}"] * bool(status.encrypted)
     if status.stage != OPEN:
         lines.append(f"Masters behind:\t{', '.join(status.masters_behind) or '<none>'}")
         lines.append(f"Nodes behind:\t{', '.join(status.nodes_behind) or '<none>'}")
@@ -187,6 +189,23 @@ async def _rotate_secret_key(session: Session) -> int:
     return 0
 
 
+async def _encrypt(session: Session) -> int:
+    if not session.words:
+        raise UsageError("name at least one RESOURCE, such as configmaps or widgets.example.com")
+    resources = [kind.resource if (kind := kind_named(word)) else word for word in session.words]
+    remedy = "start all masters with this version of Orchestra, and run this again"
+    await _wait(
+        session,
+        lambda: session.client.encrypt(resources),
+        lambda status: not (status.masters_behind or status.secrets_behind),
+        remedy,
+    )
+    session.say(
+        f"All {', '.join(resources)} are encrypted from now on. Earlier backups have them in plain text."
+    )
+    return 0
+
+
 _TIMEOUT = Flag("timeout", "How long to wait for each step.", shape="duration", default=60.0)
 _FORCE = Flag("force", "Do not wait for nodes that are behind.", shape="bool")
 _PREPARE = Flag(
@@ -204,6 +223,9 @@ COMMANDS = (
         commands=(
             Command("cluster authority", "Print the certificates that clients trust, as PEM.", "", (),
                     "orchestra cluster authority", _authority),
+            Command("cluster encrypt", "Store further resources encrypted, like Secrets.",
+                    "RESOURCE... [options]", (_TIMEOUT,),
+                    "orchestra cluster encrypt configmaps widgets.example.com '*.example.org'", _encrypt),
             Command("cluster rotate-authority", "Replace the cluster's authority, in two steps.",
                     "[--finish] [options]", (_FINISH, _FORCE, _TIMEOUT),
                     "orchestra cluster rotate-authority --finish", _rotate_authority),

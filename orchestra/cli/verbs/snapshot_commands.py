@@ -58,6 +58,7 @@ def _tell(
             "index": info.index,
             "images": contents.images._asdict(),
             "volumes": contents.volumes._asdict(),
+            "customResources": contents.custom,
             **(more or {}),
         }
         session.write(STRUCTURED[form](fields))
@@ -262,7 +263,7 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
     from orchestra.store.replication.backup import copy_without, restore_backup, store_of
 
     data_dir, store = Path(session.options.data_dir), store_of(path)
-    if not (session.options.no_keys and backups.trust_in(store)):
+    if not (session.options.no_keys and (trust := backups.trust_in(store))):
         # Only a file that was saved by hand has its keys beside it.
         has_keys = session.options.key_file or path == _file(session)
         keys = backups.restored_keys(store, _key_file(session, path) if has_keys else None)
@@ -271,10 +272,11 @@ def _make_data_dir(session: Session, path: Path, bootstrap: "Bootstrap") -> "Bac
         raise UsageError("--no-keys restores one master: let the others join it")
     else:
         with tempfile.TemporaryDirectory() as folder:
-            copy_without(path, backups.ENCRYPTED, copy := Path(folder, "backup"))
+            copy_without(path, backups.needing_keys(trust), copy := Path(folder, "backup"))
             keys, info = backups.new_keys(), restore_backup(SystemDisk(), copy, data_dir, bootstrap)
+        lost = ", ".join(("Secrets", *trust.encrypted))
         session.warn(
-            "Warning: all Secrets are left out. Nodes need a new join string, and users new credentials"
+            f"Warning: all {lost} are left out. Nodes need a new join string, and users new credentials"
         )
     if keys is not None:
         key_file.save_keys(data_dir / key_file.NAME, keys)

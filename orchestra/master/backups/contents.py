@@ -5,13 +5,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from orchestra.images.registry.backups import records_in
-from orchestra.objects.kinds import PERSISTENT_VOLUME
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, PERSISTENT_VOLUME, REGISTRY
 from orchestra.objects.volumes.backups import VOLUMES, saved_as, saved_volume
 from orchestra.pb import storage
 from orchestra.store.image_records import PIECE_ITEMS, TAGS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import Machine
-from orchestra.store.mvcc.model import Range
+from orchestra.store.mvcc.model import Range, RangeResult
 from orchestra.store.objects.encoding import encoded
 from orchestra.store.persistence.annex import Annex, Item
 from orchestra.store.persistence.disk import SystemDisk
@@ -27,12 +27,14 @@ class Count(NamedTuple):
 
 
 class Contents(NamedTuple):
-    """The images and the volumes of a backup."""
+    """The images, the volumes and the custom objects of a backup."""
 
     images: Count
     volumes: Count
     # What was to be saved and could not be read, each with its reason.
     problems: list[str]
+    # The number of objects, by the name of each CustomResourceDefinition.
+    custom: dict[str, int]
 
 
 def contents_of(file: Path) -> Contents:
@@ -55,7 +57,20 @@ def contents_of(file: Path) -> Contents:
         Count(sum(each.repository not in lacking for each in tags), len(tags), _bytes(pieces)),
         Count(sum(not each.problem for each in volumes), len(names), _bytes(volumes)),
         problems,
+        _custom_objects(store),
     )
+
+
+def _custom_objects(store: Machine) -> dict[str, int]:
+    def found(prefix: str) -> RangeResult:
+        return store.range(Range(prefix.encode(), prefix_end(prefix.encode()), keys_only=True))
+
+    counts = {}
+    for kv in found(CUSTOM_RESOURCE_DEFINITION.prefix).kvs:
+        name = kv.key.decode(errors="replace").rpartition("/")[2]
+        plural, _, group = name.partition(".")
+        counts[name] = found(f"{REGISTRY}{group}/{plural}/").count
+    return counts
 
 
 def _volume_items(store: Machine) -> set[str]:

@@ -6,9 +6,11 @@ This blocks, so a master runs it in a child process.
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
+from orchestra.objects.kinds import REGISTRY
 from orchestra.pb.trust_v1_pb2 import Keyring, MasterKeys
 from orchestra.security.access.backups import restored_keys
-from orchestra.security.access.sealed_store import SECRETS, key_number, unsealed
+from orchestra.security.access.encrypted import prefixes
+from orchestra.security.access.sealed_store import key_number, unsealed
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import KeyValue, Range
 from orchestra.store.persistence.disk import SystemDisk
@@ -18,9 +20,9 @@ from orchestra.store.replication.member import Member
 
 
 async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[str]:
-    """Restores a backup into `data_dir`, and checks its number of keys and its Secrets.
+    """Restores a backup into `data_dir`, and checks its number of keys and its encrypted objects.
 
-    Returns the Secrets that do not decrypt, as NAMESPACE/NAME. Raises: OrchestraError.
+    Returns those that do not decrypt, as secrets/NAMESPACE/NAME. Raises: OrchestraError.
     """
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
     keys = restored_keys(store_of(file), key_file) or MasterKeys()
@@ -28,13 +30,13 @@ async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[s
     try:
         # The keys are counted at the backup's revision, because leases begin to expire once the store runs.
         everything = await member.store.range(Range(b"\0", b"\0", revision=info.revision, count_only=True))
-        secrets = await member.store.range(Range(SECRETS, prefix_end(SECRETS)))
+        sealed = [await member.store.range(Range(each, prefix_end(each))) for each in prefixes(keys.trust)]
     finally:
         await member.close()
     if everything.count != info.keys:
         raise OrchestraError(f"the restored store has {everything.count} keys of {info.keys}")
-    closed = (kv.key for kv in secrets.kvs if not _opens(kv, keys.keyring))
-    return [key.removeprefix(SECRETS).decode(errors="replace") for key in closed]
+    closed = (kv.key for each in sealed for kv in each.kvs if not _opens(kv, keys.keyring))
+    return [key.removeprefix(REGISTRY.encode()).decode(errors="replace") for key in closed]
 
 
 def _opens(secret: KeyValue, keyring: Keyring) -> bool:

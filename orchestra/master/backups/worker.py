@@ -32,7 +32,7 @@ async def carry_out(job: Job) -> Outcome:
             await place.put(backup.name, job.file)
         await _read_back(place, backup.name, job.file)
     if closed := await restore_on_trial(job.file, job.key_file, job.file.with_name("restored")):
-        return Outcome(backup, f"Secrets do not decrypt ({len(closed)}): {', '.join(closed[:5])}")
+        return Outcome(backup, f"objects do not decrypt ({len(closed)}): {', '.join(closed[:5])}")
     contents = contents_of(job.file)
     if problems := contents.problems:
         # An older backup may be the last one with that volume.

@@ -45,7 +45,6 @@ class SecretStrategy(Strategy[core.Secret]):
     Source: Kubernetes' ValidateSecret and ValidateSecretUpdate.
     """
 
-    is_encrypted = True
     columns = ("NAME", "TYPE", "DATA", "AGE")
     describes_events = "if any"
     docs = DOCS

@@ -60,9 +60,8 @@ class Strategy(Generic[T]):
     has_generation: bool | None = None
     # Parts of the spec that are written on their own, by name.
     subresources: ClassVar[Mapping[str, Subresource[Any]]] = {}
-    # Whether the store drops an object after a while, and whether it holds it encrypted.
+    # Whether the store drops an object after a while.
     expires = False
-    is_encrypted = False
 
     # The following hold for strict writes. The metadata that a write of the status also changes:
     status_metadata: tuple[str, ...] = WRITERS_METADATA

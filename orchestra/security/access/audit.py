@@ -16,7 +16,7 @@ from orchestra.security.auth.model import ORCHESTRA_GROUP, READ_VERBS, Attribute
 log = get_logger("audit")
 
 # changes: refusals, writes, commands in pods, and reads of Secrets, snapshots and keys. metadata: every call.
-# request: also the objects that are written, but for Secrets.
+# request: also the objects that are written, but for Secrets and other encrypted ones.
 NONE, CHANGES, METADATA, REQUEST = LEVELS = ("none", "changes", "metadata", "request")
 _FLUSH_SECONDS: Final = 0.2
 _QUEUED_BYTES_MAX: Final = 16 << 20

@@ -4,16 +4,13 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.pb import trust_v1_pb2 as pb
-from orchestra.security.access import layout
+from orchestra.security.access import encrypted, layout
 from orchestra.security.access.key_file import NAME, load_keys, save_keys
-from orchestra.security.access.sealed_store import SECRETS
 from orchestra.security.access.trust import exported
 from orchestra.security.pki.keys import new_key
 from orchestra.store.mvcc.machine import Machine
 from orchestra.store.mvcc.model import Range
 
-# The prefixes of what is useless without the keyring.
-ENCRYPTED = (SECRETS, layout.TRUST, layout.CREDENTIALS)
 _ANOTHER = "name another --key-file"
 
 
@@ -40,8 +37,13 @@ def keyring_in(data_dir: Path) -> pb.Keyring:
     return exported(stored.trust, stored.keyring)
 
 
+def needing_keys(trust: pb.Trust) -> tuple[bytes, ...]:
+    """The prefixes of all in a backup that is useless without the keyring."""
+    return (*encrypted.prefixes(trust), layout.TRUST, layout.CREDENTIALS)
+
+
 def new_keys() -> pb.MasterKeys:
-    """For a master that is restored without ENCRYPTED: it makes a new authority when it starts."""
+    """For a master that is restored without its keys: it makes a new authority when it starts."""
     return pb.MasterKeys(private_key=new_key(), trust=pb.Trust(stage=pb.SECURE))
 
 
@@ -67,13 +69,14 @@ def restored_keys(store: Machine, path: Path | None) -> pb.MasterKeys | None:
         raise OrchestraError(
             f"the backup's Secrets are encrypted, and {why}: set --key-file to the file that "
             f"`orchestra snapshot save` or `snapshot keys` wrote, or to a master's {NAME}. If all are lost, "
-            "--no-keys restores everything but Secrets and credentials"
+            f"--no-keys restores everything but {', '.join(('Secrets', *trust.encrypted))} and credentials"
         )
     if keyring.version > trust.keyring_version > 0:
         # Nodes may trust only a later authority, and one that was retired stays so.
         trust = pb.Trust(
             version=trust.version + 1,
             stage=trust.stage,
+            encrypted=trust.encrypted,
             authorities=keyring.authorities,
             keyring_version=keyring.version,
         )

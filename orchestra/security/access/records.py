@@ -184,7 +184,7 @@ class Records:
 
     async def _do_own_part(self) -> None:
         keys = self.keys
-        stage, keyring_version = keys.trust.stage, keys.keyring.version
+        stage, keyring_version, encrypted = keys.trust.stage, keys.keyring.version, len(keys.trust.encrypted)
         # A master confirms only what is on its disk.
         await keys.save()
 
@@ -198,6 +198,7 @@ class Records:
             own = trust.masters[keys.name]
             if own.public_key == keys.public_key:
                 own.stage, own.keyring_version = min(stage, keys.stage_max), keyring_version
+                own.encrypted = encrypted
             trusts.maintain(trust, keyring, members, self.now_seconds())
 
         await self.change_trust(change)

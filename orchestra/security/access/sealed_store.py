@@ -1,4 +1,8 @@
-"""Encrypts Secrets on their way into the store: its log, its snapshots and etcd's API never show them."""
+"""Encrypts Secrets on their way into the store: its log, its snapshots and etcd's API never show them.
+
+So it does with the further resources of `encrypted`. A value says itself whether it is sealed, so a master
+reads it also before it has heard that its resource is encrypted.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
@@ -6,8 +10,9 @@ from dataclasses import replace
 from typing import Final, Self
 
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import SECRET
+from orchestra.objects.kinds import REGISTRY, Kind
 from orchestra.pb import trust_v1_pb2 as pb
+from orchestra.security.access import encrypted
 from orchestra.security.access.keys import WAIT_SECONDS, MasterKeys
 from orchestra.security.pki.sealing import seal, unseal
 from orchestra.store.kv.contract import NotProposed, Store, StoreUnavailable, Watch, WatchBatch
@@ -27,7 +32,7 @@ from orchestra.store.mvcc.model import (
 
 log = get_logger("access")
 
-SECRETS: Final = SECRET.prefix.encode()
+_OBJECTS: Final = REGISTRY.encode()
 # No message begins with a zero. Two bytes with the number of the key follow.
 _MARK: Final = b"\0sealed1"
 _HEAD_BYTES: Final = len(_MARK) + 2
@@ -50,8 +55,12 @@ def is_plain(value: bytes) -> bool:
     return value.startswith(b"\x0a")
 
 
+def _has_sealed(result: RangeResult) -> bool:
+    return any(kv.value.startswith(_MARK) and kv.key.startswith(_OBJECTS) for kv in result.kvs)
+
+
 class SealedStore:
-    """A Store for the ObjectStore, whose requests stay within one kind and write only in `success`."""
+    """A Store for the ObjectStore, whose transactions write only in `success` and read only in `failure`."""
 
     def __init__(self, store: Store, keys: MasterKeys) -> None:
         self._store = store
@@ -60,23 +69,37 @@ class SealedStore:
         self.lease_revoke = store.lease_revoke
         self.lease_keep_alive = store.lease_keep_alive
         self.compact = store.compact
+        # How many further resources are encrypted, and the prefixes of all.
+        self._known = 0, encrypted.prefixes(pb.Trust())
 
     @property
     def revision(self) -> int:
         """The revision of the underlying store."""
         return self._store.revision
 
+    def encrypts(self, kind: Kind) -> bool:
+        """Whether the objects of a kind are encrypted, unless the cluster is open."""
+        return kind.prefix.encode().startswith(self._prefixes())
+
+    def _prefixes(self) -> tuple[bytes, ...]:
+        if self._known[0] != (count := len(self._keys.trust.encrypted)):
+            self._known = count, encrypted.prefixes(self._keys.trust)
+        return self._known[1]
+
     async def range(self, request: Range) -> RangeResult:
-        """Reads a range of keys, and decrypts the values if they are Secrets."""
+        """Reads a range of keys, and decrypts the objects that are sealed."""
         result = await self._store.range(request)
-        return await self._opened_all(result) if request.key.startswith(SECRETS) else result
+        return await self._opened_all(result) if _has_sealed(result) else result
 
     async def txn(self, request: Txn) -> TxnResult:
-        """Runs a transaction. If it touches Secrets, it encrypts those written and decrypts those read."""
-        if not any(not isinstance(op, Txn) and op.key.startswith(SECRETS) for op in request.success):
-            return await self._store.txn(request)
-        success = [await self.sealed(op) if isinstance(op, Put) else op for op in request.success]
-        result = await self._store.txn(replace(request, success=success))
+        """Runs a transaction. It encrypts the objects that are to be, and decrypts those that it reads."""
+        prefixes = self._prefixes()
+        if any(isinstance(op, Put) and op.key.startswith(prefixes) for op in request.success):
+            success = [await self.sealed(op) if isinstance(op, Put) else op for op in request.success]
+            request = replace(request, success=success)
+        result = await self._store.txn(request)
+        if result.succeeded:
+            return result
         responses = [
             await self._opened_all(each) if isinstance(each, RangeResult) else each
             for each in result.responses
@@ -86,9 +109,9 @@ class SealedStore:
     def watch(
         self, key: bytes, range_end: bytes = b"", *, start_revision: int = 0, prev_kv: bool = False
     ) -> Watch:
-        """Watches a range of keys, and decrypts the events if they are about Secrets."""
+        """Watches a range of keys, and decrypts the objects that are sealed."""
         watch = self._store.watch(key, range_end, start_revision=start_revision, prev_kv=prev_kv)
-        return _SecretsWatch(watch, self) if key.startswith(SECRETS) else watch
+        return _OpeningWatch(watch, self) if key.startswith(_OBJECTS) else watch
 
     async def _key(self, number: int) -> bytes:
         keys = self._keys
@@ -101,7 +124,7 @@ class SealedStore:
 
     async def sealed(self, put: Put) -> Put:
         """The put as the store gets it. Raises: NotProposed."""
-        if self._keys.trust.stage < pb.MOVING or not put.key.startswith(SECRETS):
+        if self._keys.trust.stage < pb.MOVING or not put.key.startswith(self._prefixes()):
             return put
         number = max(len(self._keys.keyring.secret_keys), 1)
         return replace(
@@ -116,28 +139,27 @@ class SealedStore:
         try:
             return replace(kv, value=unsealed(kv, await self._key(number)))
         except ValueError as error:
-            log.warning("cannot decrypt a Secret", key=kv.key, why=error)
+            log.warning("cannot decrypt an object", key=kv.key, why=error)
             return kv
 
     async def _opened_all(self, result: RangeResult) -> RangeResult:
         return replace(result, kvs=[await self.opened(kv) for kv in result.kvs])
 
     async def behind(self) -> AsyncIterator[Sequence[KeyValue]]:
-        """The Secrets that the newest key has not sealed, page by page. Raises: StoreUnavailable."""
-        start = SECRETS
-        while True:
-            page = await self._store.range(Range(start, prefix_end(SECRETS), limit=_PAGE_KEYS))
-            yield [
-                kv
-                for kv in page.kvs
-                if is_plain(kv.value) or 0 < key_number(kv.value) < len(self._keys.keyring.secret_keys)
-            ]
-            if not page.more:
-                return
-            start = page.kvs[-1].key + b"\0"
+        """The objects that the newest key has yet to seal, page by page. Raises: StoreUnavailable."""
+        for prefix in self._prefixes():
+            start: bytes | None = prefix
+            while start is not None:
+                page = await self._store.range(Range(start, prefix_end(prefix), limit=_PAGE_KEYS))
+                yield [
+                    kv
+                    for kv in page.kvs
+                    if is_plain(kv.value) or 0 < key_number(kv.value) < len(self._keys.keyring.secret_keys)
+                ]
+                start = page.kvs[-1].key + b"\0" if page.more else None
 
     async def reseal(self) -> None:
-        """Seals all Secrets with the newest key, and again when another master has taken it up. Endless."""
+        """Seals all with the newest key, and again when a master has confirmed a change. Endless."""
         keys = self._keys
         await keys.until(lambda: keys.trust.stage >= pb.MOVING and keys.has_keyring)
         while True:
@@ -161,7 +183,7 @@ class SealedStore:
             await self.txn(Txn([unchanged], [Put(kv.key, value, kv.lease)]))
 
 
-class _SecretsWatch:
+class _OpeningWatch:
     def __init__(self, watch: Watch, store: SealedStore) -> None:
         self._watch = watch
         self._opened = store.opened
@@ -173,6 +195,11 @@ class _SecretsWatch:
 
     async def __anext__(self) -> WatchBatch:
         batch, opened = await anext(self._watch), self._opened
+        if not any(
+            each.kv.value.startswith(_MARK) or (each.prev_kv and each.prev_kv.value.startswith(_MARK))
+            for each in batch.events
+        ):
+            return batch
         events = [
             Event(each.type, await opened(each.kv), each.prev_kv and await opened(each.prev_kv))
             for each in batch.events

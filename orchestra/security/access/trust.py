@@ -128,10 +128,12 @@ def maintain(trust: pb.Trust, keyring: pb.Keyring, members: Collection[str], now
 
 
 def masters_behind(trust: pb.Trust, members: Collection[str]) -> list[str]:
-    """The masters that have not confirmed the stage and the newest keyring."""
+    """The masters that have not confirmed the stage, the newest keyring and the encrypted resources."""
     current = {
         name
         for name, master in trust.masters.items()
-        if master.stage == trust.stage and master.keyring_version >= max(trust.keyring_version, 1)
+        if master.stage == trust.stage
+        and master.keyring_version >= max(trust.keyring_version, 1)
+        and master.encrypted >= len(trust.encrypted)
     }
     return sorted(set(members or trust.masters or ("all",)) - current)

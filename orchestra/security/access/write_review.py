@@ -19,7 +19,6 @@ from orchestra.objects.kinds import (
     POD,
     ROLE,
     ROLE_BINDING,
-    SECRET,
     SERVICE,
     SERVICE_CIDR,
     ApiObject,
@@ -34,10 +33,10 @@ from orchestra.security.access.audit import REQUEST
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.gate import Gate
 from orchestra.security.access.policy_rights import ReadableParameters
+from orchestra.security.access.sealed_store import SealedStore
 from orchestra.security.access.signing import require_for_signer, review_request
 from orchestra.security.auth.model import EVERYTHING, Attributes, User
 from orchestra.security.auth.rules import allows, rights_of
-from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Operation, Plugin, Request
@@ -50,7 +49,7 @@ _SHOWN_MAX: Final = 10
 _TURN_SECONDS: Final = 0.002
 
 
-def caller_plugins(gate: Gate, store: Store) -> tuple[Plugin, ...]:
+def caller_plugins(gate: Gate, store: SealedStore) -> tuple[Plugin, ...]:
     """The plugins that the API's ObjectStore has beside the built-in ones, in their order."""
     return (
         AuditedObject(gate, store),
@@ -81,20 +80,20 @@ class _CallerPlugin(Plugin):
     operations: ClassVar[Collection[Operation]] = (CREATE, UPDATE)
     needs_caller = True
 
-    def __init__(self, gate: Gate, store: Store) -> None:
+    def __init__(self, gate: Gate, store: SealedStore) -> None:
         self._gate = gate
         self._store = store
 
 
 class AuditedObject(_CallerPlugin):
-    """Adds the written object to the call's record, if the audit log wants requests."""
+    """Adds a written object to the call's record, if the audit log wants requests, unless it is encrypted."""
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         is_routine = subresource == "status" and kind is not CERTIFICATE_SIGNING_REQUEST
-        return operation in self.operations and kind is not SECRET and not is_routine
+        return operation in self.operations and not is_routine
 
     async def admit(self, request: Request) -> None:
-        if self._gate.audit.level == REQUEST:
+        if self._gate.audit.level == REQUEST and not self._store.encrypts(request.kind):
             CALLER.get().annotate("requestObject", to_manifest(public(request.obj)))
 
 

@@ -45,6 +45,7 @@ class ObjectStore(ApplyingWriter):
     remote: calls webhooks and aggregated servers.
     reviewers: further reviewers, before the webhooks. They also see Orchestra's own writes.
     authorize: answers the `authorizer` of policies and match conditions.
+    encrypts: whether `store` holds the objects of a kind encrypted.
     author: returns who makes the current write.
     """
 
@@ -64,8 +65,10 @@ class ObjectStore(ApplyingWriter):
         author: Callable[[], Author] = AUTHOR.get,
         configurations: Configurations | None = None,
         defined: DefinedKinds | None = None,
+        encrypts: Callable[[Kind], bool] = lambda kind: False,
     ) -> None:
         self.store = store
+        self.encrypts = encrypts
         self.kinds = kinds or Registry()
         self.remote = remote or Remote()
         self._plugins = plugins
@@ -101,6 +104,7 @@ class ObjectStore(ApplyingWriter):
             plugins=[each for each in self._plugins if not each.needs_caller],
             kinds=self.kinds,
             defined=self.defined,
+            encrypts=self.encrypts,
             remote=self.remote,
             reviewers=self._reviewers,
             configurations=self.reviewing.configurations,

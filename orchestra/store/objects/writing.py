@@ -43,6 +43,8 @@ Make = Callable[[ApiObject], ApiObject | None]
 class Writer:
     """The writing half of ObjectStore. `plugins` follow the built-in ones in the chain."""
 
+    encrypts: Callable[[Kind], bool]
+
     def __init__(
         self,
         store: GuardedStore,
@@ -221,7 +223,7 @@ class Writer:
         patched = patching.patched_scale if subresource == "scale" else patching.patched
         make = partial(patched, kind, patch_type=patch_type, patch=body, how=how, repeated=repeated)
         # A JSON patch can copy the resourceVersion, and a pipelined write compares the stored bytes.
-        pipelined = patch_type != "json" and not strategy_of(kind).is_encrypted and not dry_run
+        pipelined = patch_type != "json" and not self.encrypts(kind) and not dry_run
         return await self._rewrite(
             kind, namespace, name, make, subresource, dry_run, pipelined=pipelined, how=how
         )

@@ -56,7 +56,7 @@ async def test_old_backups_go_only_after_a_good_new_one(where, tmp_path):
             await attempt(2, "cut")
         with pytest.raises(OrchestraError, match="Secrets are encrypted"):
             await attempt(3, "good", "lost.keys")
-        assert (await attempt(4, "closed")).warning == "Secrets do not decrypt (1): default/s"
+        assert (await attempt(4, "closed")).warning == "objects do not decrypt (1): secrets/default/s"
         assert set(await place.sizes()) == names(1, 3, 4)
         assert await attempt(5, "good") == Outcome(Backup(5, SERIES))
         assert set(await place.sizes()) == names(5)

@@ -15,6 +15,7 @@ from orchestra.pb.identity_v1_pb2 import JoinRequest
 from orchestra.pb.trust_v1_pb2 import MOVING, OPEN, PREPARING, SECURE, Credential, Keyring, Trust
 from orchestra.security.access import trust as trusts
 from orchestra.security.access.credentials import JOIN_TOKENS, Credentials
+from orchestra.security.access.encrypted import add_resources
 from orchestra.security.access.gate import Gate
 from orchestra.security.access.sealed_store import SealedStore
 from orchestra.security.auth.tokens import JoinString
@@ -145,6 +146,7 @@ class AccessService:
             nodes_behind=sorted(nodes - {each.name for each in known if each.version == version}),
             secret_keys=len(self._keys.keyring.secret_keys),
             secrets_behind=sum([len(page) async for page in self._secrets.behind()]),
+            encrypted=trust.encrypted,
         )
 
     async def Secure(self, request: pb.SecureRequest, context: Context) -> pb.SecurityStatus:
@@ -159,16 +161,27 @@ class AccessService:
         if stage >= min(request.stage, SECURE) or status.masters_behind or is_waiting:
             return status
         if stage == MOVING:
-            # The history has Secrets in plain text, and would carry them into backups.
-            await self._records.touch()
-            with contextlib.suppress(Compacted):
-                await self._secrets.compact(self._secrets.revision)
+            await self._drop_history()
 
         def advance(trust: Trust, keyring: Keyring) -> None:
             trust.stage = max(trust.stage, _NEXT_STAGE[stage])
 
         await self._records.change_trust(advance)
         return await self.Status(request, context)
+
+    async def Encrypt(self, request: pb.EncryptRequest, context: Context) -> pb.SecurityStatus:
+        await self._records.ready()
+        await self._records.change_trust(lambda trust, _: add_resources(trust, request.resources))
+        status = await self.Status(request, context)
+        if not status.masters_behind and not status.secrets_behind:
+            await self._drop_history()
+        return status
+
+    async def _drop_history(self) -> None:
+        """The history has in plain text what is encrypted now, and would carry it into backups."""
+        await self._records.touch()
+        with contextlib.suppress(Compacted):
+            await self._secrets.compact(self._secrets.revision)
 
     async def RotateAuthority(
         self, request: pb.RotateAuthorityRequest, context: Context

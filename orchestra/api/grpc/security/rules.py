@@ -160,7 +160,9 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
         "ListCredentials": needs("list", "credentials"),
         "Revoke": _for_admins("delete", "credentials", "token", "user", "node", "master"),
         "Status": needs("get", "security"),
-        **dict.fromkeys(("Secure", "RotateAuthority", "RotateSecretKey"), _for_admins("update", "security")),
+        **dict.fromkeys(
+            ("Secure", "RotateAuthority", "RotateSecretKey", "Encrypt"), _for_admins("update", "security")
+        ),
         "ExportKeyring": _for_admins("export", "keyrings"),
         "JoinMaster": _for_name(JOIN_MASTER, "name"),
     },
