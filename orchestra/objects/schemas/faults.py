@@ -56,7 +56,8 @@ def violations_of(faults: Iterable[Fault]) -> list[Violation]:
         return texts[id(value)]
 
     violations = []
-    for link, reason, value, detail in faults:
+    # The list keeps each value alive, so that no other takes its id.
+    for link, reason, value, detail in list(faults):
         path = text_of(link)
         if reason == NOT_SUPPORTED:
             listed = (said(one) if isinstance(one, str) else shown(said(one)) for one in detail[:_LISTED_MAX])

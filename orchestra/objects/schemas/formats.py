@@ -7,8 +7,6 @@ from datetime import date
 from ipaddress import IPv6Address
 from typing import Final
 
-from orchestra.objects import names
-
 
 def _matches(pattern: str, flags: int = 0) -> Callable[[str], object]:
     """The check that a whole text matches. The pattern is compiled at its first use."""
@@ -76,7 +74,8 @@ def _mac(text: str) -> bool:
 
 
 def _hostname(text: str) -> bool:
-    if len(text.encode(errors="replace")) > 255 or any(len(part.encode()) > 63 for part in text.split(".")):
+    data = text.encode(errors="replace")
+    if len(data) > 255 or any(len(part) > 63 for part in data.split(b".")):
         return False
     # A letter of any script becomes `a`, and a symbol counts as a digit does.
     shape = "".join({"L": "a", "S": "0"}.get(unicodedata.category(sign)[0], sign) for sign in text)
@@ -169,8 +168,6 @@ _CHECKS: Final[dict[str, Callable[[str], object]]] = {
     "isbn": lambda text: _isbn10(text) or _isbn13(text),
     "isbn10": _isbn10,
     "isbn13": _isbn13,
-    "k8slongname": lambda text: names.dns_subdomain(text) is None,
-    "k8sshortname": lambda text: names.dns_label(text) is None,
     "mac": _mac,
     "password": lambda text: True,
     "rgbcolor": _matches(rf"rgb\({_SHADE},{_SHADE},{_SHADE}\)"),

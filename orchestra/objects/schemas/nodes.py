@@ -13,7 +13,7 @@ from orchestra.pb import apiextensions
 
 Props: TypeAlias = apiextensions.JSONSchemaProps
 
-_ACCEPTED: Final[dict[str, tuple[type, ...]]] = {
+TYPES: Final[dict[str, tuple[type, ...]]] = {
     "array": (list,),
     "boolean": (bool,),
     "integer": (int,),
@@ -32,7 +32,7 @@ class Rule(NamedTuple):
     message_expression: str
     reason: str
     field_path: str
-    optional_old_self: bool
+    optional_old_self: bool | None
 
 
 class Limits:
@@ -156,7 +156,7 @@ def _build(props: Props) -> Node:
             case "description":
                 pass
             case "type":
-                node.type, node.accepted = intern(value), _ACCEPTED.get(value, ())
+                node.type, node.accepted = intern(value), TYPES.get(value, ())
             case "properties":
                 node.properties = {intern(name): compile_node(value[name]) for name in sorted(value)}
             case "required":
@@ -208,7 +208,7 @@ def _rule(given: apiextensions.ValidationRule) -> Rule:
         given.messageExpression,
         given.reason,
         given.fieldPath,
-        given.optionalOldSelf,
+        given.optionalOldSelf if given.HasField("optionalOldSelf") else None,
     )
 
 

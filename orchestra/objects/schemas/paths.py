@@ -16,12 +16,19 @@ def steps_of(link: Link) -> Path:
     steps: list[str | int] = []
     while link is not None:
         link, step = link
-        if isinstance(step, str) and len(step) > _STEP_LENGTH_MAX:
-            step = type(step)(step[:_STEP_LENGTH_MAX] + "…")
-        steps.append(step)
+        steps.append(_cut(step) if isinstance(step, str) else step)
     return tuple(reversed(steps))
 
 
 def text_of(link: Link) -> str:
     """The path as Kubernetes writes it."""
     return render_path(steps_of(link))
+
+
+def property_path(path: str, name: str) -> str:
+    """The path of a property's schema in a definition."""
+    return f"{path}.properties[{_cut(name)}]"
+
+
+def _cut(key: str) -> str:
+    return key if len(key) <= _STEP_LENGTH_MAX else type(key)(key[:_STEP_LENGTH_MAX] + "…")

@@ -1,16 +1,43 @@
 """The limits of a number and of a string."""
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from orchestra.objects.cel import patterns
 from orchestra.objects.codec.problems import INVALID, TYPE_INVALID
+from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.faults import PATH, TOO_LONG, Fault
 from orchestra.objects.schemas.formats import format_check
 from orchestra.objects.schemas.nodes import Limits
 from orchestra.objects.schemas.paths import Link
 from orchestra.objects.schemas.values import EXACT_MAX
 from orchestra.objects.validation.findings import shown
+
+_PATTERNS_HELD_MAX: Final = 32
+# A search usually takes one instruction for each character, and at worst all of them.
+_INSTRUCTIONS_PER_STEP: Final = 500
+
+
+class Matcher:
+    """Matches the patterns of one walk, and counts the most that this can take."""
+
+    __slots__ = ("_effort", "_seen")
+
+    def __init__(self, effort: Effort) -> None:
+        self._effort = effort
+        self._seen: dict[str, patterns.Pattern] = {}
+
+    def matches(self, source: str, text: str) -> bool:
+        """Whether a pattern matches anywhere in a text. Raises: PatternError."""
+        pattern = self._seen.get(source)
+        if pattern is None:
+            if len(self._seen) >= _PATTERNS_HELD_MAX:
+                self._seen.clear()
+            pattern = self._seen[source] = patterns.compiled(source)
+            # It may just have been compiled.
+            self._effort.spend(20 + pattern.size // 4)
+        self._effort.spend(3 + pattern.size * len(text) // _INSTRUCTIONS_PER_STEP)
+        return pattern.search(text)
 
 
 def should(link: Link, value: Any, *what: Any) -> Fault:
@@ -23,15 +50,19 @@ def wrong_type(link: Link, wanted: str, given: str) -> Fault:
     return Fault(link, TYPE_INVALID, given, (PATH, " in body must be of type ", wanted, ": ", shown(given)))
 
 
-def string_faults(limits: Limits, text: str, link: Link) -> Iterator[Fault]:
+def string_faults(limits: Limits, text: str, link: Link, matcher: Matcher) -> Iterator[Fault]:
     """The first of length and pattern that a text breaks, and its format."""
     if limits.maxLength is not None and len(text) > limits.maxLength:
         unit = "byte" if limits.maxLength == 1 else "bytes"
         yield Fault(link, TOO_LONG, text, f"may not be more than {limits.maxLength} {unit}")
     elif limits.minLength is not None and len(text) < limits.minLength:
         yield should(link, text, f"be at least {limits.minLength} chars long")
-    elif limits.pattern and not patterns.compiled(limits.pattern).search(text):
-        yield should(link, text, "match '", limits.pattern, "'")
+    elif limits.pattern:
+        try:
+            if not matcher.matches(limits.pattern, text):
+                yield should(link, text, "match '", limits.pattern, "'")
+        except patterns.PatternError as problem:
+            yield should(link, text, "match '", limits.pattern, f", but pattern is invalid: {problem}'")
     if limits.format and (check := format_check(limits.format)) and not check(text):
         yield wrong_type(link, limits.format, text)
 

@@ -6,16 +6,23 @@ from orchestra.base.errors import TooLarge, Violation
 from orchestra.objects.codec import FieldProblem
 from orchestra.objects.schemas.correlation import ABSENT, Comparison, old_field
 from orchestra.objects.schemas.defaulting import ADDED_MAX, Defaulter, TooManyDefaults
-from orchestra.objects.schemas.faults import FAULTS_MAX, FORBIDDEN, violations_of
+from orchestra.objects.schemas.effort import STEPS_MAX, Effort, TooManySteps
+from orchestra.objects.schemas.faults import BLOCKING, FAULTS_MAX, FORBIDDEN, violations_of
 from orchestra.objects.schemas.nodes import Node, Props, compile_node
 from orchestra.objects.schemas.pruning import Pruner
-from orchestra.objects.schemas.validating import STEPS_MAX, TooManySteps, Validator
+from orchestra.objects.schemas.rules import RuleRunner
+from orchestra.objects.schemas.validating import Validator
 
 _TOO_MANY_STEPS = Violation(
     "",
     f"Forbidden: checking the object against its schema takes more than {STEPS_MAX} steps: "
-    "make its lists shorter, or use fewer allOf, anyOf, oneOf and not in the schema",
+    "make its lists and strings shorter, or give the schema fewer alternatives, patterns and rules",
     FORBIDDEN,
+)
+_RULES_SKIPPED = Violation(
+    "",
+    "Invalid value: null: some validation rules were not checked because the object was invalid; "
+    "correct the existing errors to complete validation",
 )
 
 
@@ -27,18 +34,19 @@ class Schema:
     restrict apiVersion, kind, metadata.name and metadata.generateName.
     """
 
-    __slots__ = ("_root", "_source")
+    __slots__ = ("_state",)
 
     def __init__(self, props: Props) -> None:
-        self._source = props.SerializeToString()
-        self._root: Node | None = None
+        self._state: bytes | Node = props.SerializeToString()
 
     @property
     def root(self) -> Node:
         """The node of the whole object."""
-        if self._root is None:
-            self._root, self._source = compile_node(Props.FromString(self._source)), b""
-        return self._root
+        # It is read once, because a thread may compile it at the same time.
+        state = self._state
+        if isinstance(state, bytes):
+            state = self._state = compile_node(Props.FromString(state))
+        return state
 
     @property
     def has_defaults(self) -> bool:
@@ -91,27 +99,52 @@ class Schema:
         status_only: the write is one of the status subresource.
         warnings: gets the rules that unchanged values break.
         """
-        comparison = Comparison()
+        check = _Validation(self.root, obj, ABSENT if old is None else old, status_only)
         try:
-            return self._violations(obj, old, status_only, comparison)[:FAULTS_MAX]
+            violations = check.against_schema()
+            if self.root.has_rules:
+                is_blocked = any(one.reason in BLOCKING for one in violations)
+                violations += [_RULES_SKIPPED] if is_blocked else check.against_rules(warnings)
         except TooManySteps:
             return [_TOO_MANY_STEPS]
+        return violations[:FAULTS_MAX]
 
-    def _violations(self, obj: Any, old: Any, status_only: bool, comparison: Comparison) -> list[Violation]:
-        walk = self._walk(obj, ABSENT, status_only, comparison)
-        if old is not None and walk.faults:
-            walk = self._walk(obj, old, status_only, comparison)
-        if old is not None and walk.duplicates and self._walk(old, ABSENT, False, comparison).duplicates:
-            walk.duplicates.clear()
+
+class _Validation:
+    """The walks of one validate()."""
+
+    __slots__ = ("_comparison", "_effort", "_obj", "_old", "_root", "_status_only")
+
+    def __init__(self, root: Node, obj: Any, old: Any, status_only: bool) -> None:
+        self._root, self._obj, self._old, self._status_only = root, obj, old, status_only
+        self._effort = Effort()
+        self._comparison = Comparison()
+
+    def against_schema(self) -> list[Violation]:
+        """The violations of all but the rules. Only an object that has some is compared with the old one."""
+        walk = self._walk(self._obj, ABSENT)
         if not (walk.faults or walk.embedded or walk.duplicates):
             return []
-        embedded = [] if status_only else walk.embedded
+        if self._old is not ABSENT and walk.faults:
+            walk = self._walk(self._obj, self._old)
+        # As in Kubernetes, one repeated item in the stored object excuses all.
+        if self._old is not ABSENT and walk.duplicates and self._walk(self._old, ABSENT).duplicates:
+            walk.duplicates.clear()
+        embedded = [] if self._status_only else walk.embedded
         return [*violations_of(walk.faults), *embedded, *violations_of(walk.duplicates)]
 
-    def _walk(self, obj: dict[str, Any], old: Any, status_only: bool, comparison: Comparison) -> Validator:
-        walk = Validator(comparison)
-        if not status_only:
-            walk.check(self.root, obj, None, old)
-        elif "status" in obj and (node := self.root.properties.get("status")):
+    def against_rules(self, warnings: list[str] | None) -> list[Violation]:
+        """The violations of the rules, which see the whole object also in a write of the status."""
+        runner = RuleRunner(self._effort, self._comparison)
+        runner.run(self._root, self._obj, None, self._old)
+        if runner.excused and warnings is not None:
+            warnings += map(str, violations_of(runner.excused))
+        return violations_of(runner.faults) if runner.faults else []
+
+    def _walk(self, obj: dict[str, Any], old: Any) -> Validator:
+        walk = Validator(self._effort, self._comparison)
+        if not self._status_only:
+            walk.check(self._root, obj, None, old)
+        elif "status" in obj and (node := self._root.properties.get("status")):
             walk.check(node, obj["status"], (None, "status"), old_field(old, "status"))
         return walk

@@ -5,18 +5,16 @@ from typing import Any, Final
 from orchestra.base.errors import Violation
 from orchestra.objects.codec.problems import INVALID, NOT_SUPPORTED, REQUIRED, MapKey
 from orchestra.objects.schemas.correlation import ABSENT, Comparison, key_of, old_field, old_items
+from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.embedded import embedded_violations
 from orchestra.objects.schemas.faults import DUPLICATE, FAULTS_MAX, PATH, TOO_MANY, Fault
 from orchestra.objects.schemas.formats import format_check
 from orchestra.objects.schemas.nodes import NO_LIMITS, Limits, Node
 from orchestra.objects.schemas.paths import Link, text_of
-from orchestra.objects.schemas.scalars import number_faults, should, string_faults, wrong_type
-from orchestra.objects.schemas.values import EXACT_MAX, identity
+from orchestra.objects.schemas.scalars import Matcher, number_faults, should, string_faults, wrong_type
+from orchestra.objects.schemas.values import EXACT_MAX, identity, weight
 
-# Without allOf, anyOf, oneOf and not, a walk looks at each value once. With them it may look at each value
-# once for each schema. These further looks count as steps, like all other work that grows with the schema.
-STEPS_MAX: Final = 100_000
-_CHARACTERS_PER_STEP: Final = 128
+_CHARACTERS_PER_STEP: Final = 32
 
 _TYPE_NAMES: Final[dict[type, str]] = {
     bool: "boolean",
@@ -29,16 +27,25 @@ _TYPE_NAMES: Final[dict[type, str]] = {
 }
 
 
-class TooManySteps(Exception):
-    """A walk has exceeded STEPS_MAX."""
-
-
 class Validator:
-    """One walk over a value."""
+    """One walk over a value.
 
-    __slots__ = ("_branching", "_comparison", "_found", "_steps", "duplicates", "embedded", "faults")
+    Without allOf, anyOf, oneOf and not it looks at each value once, and with them once for each schema. These
+    further looks count as effort, like all other work that grows with the schema.
+    """
 
-    def __init__(self, comparison: Comparison) -> None:
+    __slots__ = (
+        "_branching",
+        "_comparison",
+        "_found",
+        "_matcher",
+        "_spend",
+        "duplicates",
+        "embedded",
+        "faults",
+    )
+
+    def __init__(self, effort: Effort, comparison: Comparison) -> None:
         self.faults: list[Fault] = []
         # Ratcheting does not apply to these two: repeated items of sets and maps, and embedded resources.
         self.duplicates: list[Fault] = []
@@ -46,7 +53,8 @@ class Validator:
         self._comparison = comparison
         # The number of faults, with those past FAULTS_MAX.
         self._found = 0
-        self._steps = 0
+        self._spend = effort.spend
+        self._matcher = Matcher(effort)
         # Whether the walk is below allOf, anyOf, oneOf or not.
         self._branching = False
 
@@ -78,11 +86,6 @@ class Validator:
         self._found = kept
         del self.faults[kept:]
 
-    def _spend(self, steps: int) -> None:
-        self._steps += steps
-        if self._steps > STEPS_MAX:
-            raise TooManySteps
-
     def _other_type(self, node: Node, value: Any, link: Link) -> None:
         kind = type(value)
         is_whole = kind is float and value.is_integer() and abs(value) <= EXACT_MAX
@@ -98,7 +101,10 @@ class Validator:
         properties, other = node.properties, node.values
         if self._branching:
             self._spend(len(value))
-        if properties or other is not None:
+        if node.additional is False:
+            for key in value:
+                self._add(Fault(link, INVALID, key, (PATH, ".", key, " in body is a forbidden property")))
+        elif properties or other is not None:
             for key, item in value.items():
                 child = properties.get(key, other)
                 if child is None:
@@ -110,15 +116,12 @@ class Validator:
                 is_new = old is ABSENT or (link is None and key in ("apiVersion", "kind"))
                 at = (link, key if child is not other else _Key(key))
                 self.check(child, item, at, ABSENT if is_new else old_field(old, key))
-        elif node.additional is False:
-            for key in value:
-                self._add(Fault(link, INVALID, key, (PATH, ".", key, " in body is a forbidden property")))
         for key in node.required:
             if key not in value:
                 self._spend(1)
                 self._add(Fault((link, key), REQUIRED))
         if node.embedded and link is not None and len(self.embedded) < FAULTS_MAX:
-            self._spend(20)
+            self._spend(20 + 4 * weight(value.get("metadata")))
             for path, message, reason in embedded_violations(value)[:FAULTS_MAX]:
                 self.embedded.append(Violation(f"{text_of(_bracketed(link))}.{path}", message, reason))
 
@@ -126,7 +129,7 @@ class Validator:
         if (child := node.items) is None:
             return
         if self._branching:
-            self._spend(len(value))
+            self._spend(2 * len(value))
         if old is ABSENT:
             for index, item in enumerate(value):
                 self.check(child, item, (link, index))
@@ -163,9 +166,9 @@ class Validator:
             self._alternatives(limits, value, link)
             self._branching = branching
         if kind is str:
-            if self._branching:
-                self._spend(len(value) // _CHARACTERS_PER_STEP)
-            for fault in string_faults(limits, value, link):
+            if limits.format:
+                self._spend(5 + len(value) // _CHARACTERS_PER_STEP)
+            for fault in string_faults(limits, value, link, self._matcher):
                 self._add(fault)
         elif kind is int or kind is float:
             for fault in number_faults(limits, value, link):
@@ -214,18 +217,14 @@ class Validator:
         """Counts the schemas that a value meets, and returns its faults against the nearest other one."""
         passed, nearest, most = 0, [], -1
         for node in nodes:
-            if type(value) in node.accepted and node.limits is NO_LIMITS and type(value) in (int, str):
-                # The anyOf beside x-kubernetes-int-or-string, which real objects meet thousands of times.
+            before = self._found
+            self._spend(3)
+            self.check(node, value, link)
+            if self._found == before:
                 passed += 1
-            else:
-                before = self._found
-                self._spend(2)
-                self.check(node, value, link)
-                if self._found == before:
-                    passed += 1
-                elif (said := self._reach(node, value)) > most:
-                    nearest, most = self.faults[before:], said
-                self._forget(before)
+            elif (said := self._reach(node, value)) > most:
+                nearest, most = self.faults[before:], said
+            self._forget(before)
             if passed == enough:
                 break
         return passed, nearest

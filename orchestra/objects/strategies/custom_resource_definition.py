@@ -2,6 +2,7 @@
 
 from urllib.parse import urlsplit
 
+from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.defaults import default_text
 from orchestra.objects.definition_status import CLEANUP, DELETION_PENDING, set_condition
@@ -9,7 +10,7 @@ from orchestra.objects.docs.extensions import DEFINITION_DOCS
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.tree import VALUES_MAX
 from orchestra.objects.times import format_time, ns_of
-from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.findings import Findings, shown
 from orchestra.objects.validation.rules import each, kind_name, present
 from orchestra.objects.validation.webhooks import (
     set_client_defaults,
@@ -23,7 +24,6 @@ Definition = apiextensions.CustomResourceDefinition
 _APPROVAL = "api-approved.kubernetes.io"
 _COLUMN_TYPES = ("boolean", "date", "integer", "number", "string")
 _COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int64", "password")
-_SELECTABLE_MAX = 8
 _WARNING_LENGTH_MAX = 256
 
 
@@ -88,7 +88,15 @@ class DefinitionStrategy(Strategy[Definition]):
         _approval(found, obj)
         _stored_versions(found, obj)
 
+    def validate_create(self, found: Findings, obj: Definition) -> None:
+        from orchestra.objects.schemas.checks import check_schemas
+
+        check_schemas(found, obj.spec.versions)
+
     def validate_update(self, found: Findings, new: Definition, old: Definition) -> None:
+        from orchestra.objects.schemas.checks import check_schemas
+
+        check_schemas(found, new.spec.versions, old.spec.versions)
         fixed = [
             ("group", new.spec.group, old.spec.group),
             ("names.plural", new.spec.names.plural, old.spec.names.plural),
@@ -98,12 +106,20 @@ class DefinitionStrategy(Strategy[Definition]):
                 ("scope", new.spec.scope, old.spec.scope),
                 ("names.kind", new.spec.names.kind, old.spec.names.kind),
             ]
+            _ca_bundle(found, new, old)
         for path, value, before in fixed:
             if value != before:
                 found.immutable(f"spec.{path}", value)
 
     def validate_status_update(self, found: Findings, new: Definition, old: Definition) -> None:
         _names(found, new.status.acceptedNames, "status.acceptedNames")
+
+    def warnings(self, obj: Definition) -> list[Violation]:
+        from orchestra.objects.schemas.checks import unknown_formats
+
+        return [
+            Violation("", f"unrecognized format {shown(name)}") for name in unknown_formats(obj.spec.versions)
+        ]
 
     def row(self, obj: Definition, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
@@ -158,8 +174,6 @@ def _names(found: Findings, given: apiextensions.CustomResourceDefinitionNames, 
 
 
 def _version(found: Findings, version: apiextensions.CustomResourceDefinitionVersion, path: str) -> None:
-    from orchestra.objects.validation.custom_schemas import validate_schema
-
     found.check(f"{path}.name", version.name, names.dns_1035_label)
     if version.HasField("deprecationWarning"):
         text, at = version.deprecationWarning, f"{path}.deprecationWarning"
@@ -167,19 +181,17 @@ def _version(found: Findings, version: apiextensions.CustomResourceDefinitionVer
             found.invalid(at, text, "can only be set for deprecated versions")
         elif not 0 < len(text.encode()) <= _WARNING_LENGTH_MAX or not text.isprintable():
             found.invalid(at, text, f"must have 1 to {_WARNING_LENGTH_MAX} printable characters")
-    at = f"{path}.schema.openAPIV3Schema"
-    if present(found, at, version.schema.HasField("openAPIV3Schema")):
-        has_status = version.subresources.HasField("status")
-        validate_schema(found, version.schema.openAPIV3Schema, at, has_status=has_status)
     if version.subresources.HasField("scale"):
         _scale(found, version.subresources.scale, f"{path}.subresources.scale")
     for at, column in each(f"{path}.additionalPrinterColumns", version.additionalPrinterColumns):
         present(found, f"{at}.name", column.name)
-        found.one_of(f"{at}.type", column.type, _COLUMN_TYPES, optional=False)
-        found.one_of(f"{at}.format", column.format, _COLUMN_FORMATS)
+        types, formats = (f"must be one of {','.join(known)}" for known in (_COLUMN_TYPES, _COLUMN_FORMATS))
+        if present(found, f"{at}.type", column.type, types) and column.type not in _COLUMN_TYPES:
+            found.invalid(f"{at}.type", column.type, types)
+        if column.format and column.format not in _COLUMN_FORMATS:
+            found.invalid(f"{at}.format", column.format, formats)
         if present(found, f"{at}.jsonPath", column.jsonPath) and not column.jsonPath.startswith("."):
             found.invalid(f"{at}.jsonPath", column.jsonPath, "must be a simple json path starting with .")
-    _selectable_fields(found, version, f"{path}.selectableFields")
 
 
 def _scale(found: Findings, scale: apiextensions.CustomResourceSubresourceScale, path: str) -> None:
@@ -193,29 +205,6 @@ def _scale(found: Findings, scale: apiextensions.CustomResourceSubresourceScale,
             present(found, f"{path}.{field}", text)
         if text and not any(text.startswith(f"{part}.") for part in parts):
             found.invalid(f"{path}.{field}", text, f"should be a json path under {' or '.join(parts)}")
-
-
-def _selectable_fields(
-    found: Findings, version: apiextensions.CustomResourceDefinitionVersion, path: str
-) -> None:
-    from orchestra.objects.validation.custom_schemas import field_at
-
-    seen = set[str]()
-    for item_path, selectable in each(path, version.selectableFields):
-        text, at = selectable.jsonPath, f"{item_path}.jsonPath"
-        if not present(found, at, text):
-            continue
-        first, *steps = text.split(".")
-        schema = None if first else field_at(version.schema.openAPIV3Schema, steps)
-        if schema is None:
-            found.invalid(at, text, "is an invalid path: does not refer to a valid field")
-        elif steps[0] == "metadata":
-            found.invalid(at, text, "must not point to fields in metadata")
-        elif schema.type not in ("string", "boolean", "integer"):
-            found.invalid(at, text, "must point to a field of type string, boolean or integer")
-        found.unique(at, text, seen)
-    if len(seen) > _SELECTABLE_MAX:
-        found.too_many(path, len(seen), _SELECTABLE_MAX)
 
 
 def _conversion(found: Findings, conversion: apiextensions.CustomResourceConversion, path: str) -> None:
@@ -233,6 +222,23 @@ def _conversion(found: Findings, conversion: apiextensions.CustomResourceConvers
     ):
         validate_client(found, webhook.clientConfig, f"{path}.clientConfig")
     validate_review_versions(found, webhook.conversionReviewVersions, f"{path}.conversionReviewVersions")
+
+
+def _ca_bundle(found: Findings, new: Definition, old: Definition) -> None:
+    """A chart may install a placeholder, which an operator replaces. A served kind cannot get a new one."""
+    from orchestra.objects.certificate_requests import are_certificates
+
+    bundle, before = (one.spec.conversion.webhook.clientConfig.caBundle for one in (new, old))
+    if (
+        bundle
+        and bundle != before
+        and not are_certificates(bundle)
+        and (not before or are_certificates(before))
+    ):
+        detail = "unable to load root certificates: unable to parse bytes as PEM block"
+        found.invalid(
+            "spec.conversion.webhook.clientConfig.caBundle", bundle.decode(errors="replace"), detail
+        )
 
 
 STRATEGY = DefinitionStrategy()

@@ -53,6 +53,11 @@ class Findings:
             # Lenient violations must not crowd out every one that refuses the write.
             self.violations[-1] = Violation(path, message, reason)
 
+    def extend(self, path: str, violations: Iterable[Violation]) -> None:
+        """Adds violations whose paths start below `path`."""
+        for inner, message, reason in violations:
+            self._add(f"{path}.{inner}" if path else inner, message, reason)
+
     def required(self, path: str, detail: str = "") -> None:
         """A required field is missing."""
         message = f"Required value: {detail}" if detail else "Required value"

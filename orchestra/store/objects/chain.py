@@ -9,10 +9,11 @@ from collections.abc import Sequence
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
-from orchestra.aio.turns import Turns
+from orchestra.aio.turns import Turns, aside
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, invalid, too_many_values
 from orchestra.objects.codec.wire import count_values
+from orchestra.objects.haste import NeedsTime, quickly
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
@@ -124,7 +125,10 @@ class Chain:
             return Written(request.old)
         if is_large:
             await self.turns.wait()
-        _validate(request)
+        try:
+            quickly(_validate, request)
+        except NeedsTime:
+            await aside(partial(_validate, request), "schemas")
         for plugin in plugins.admitting:
             await plugin.admit(request)
         if review is not None:

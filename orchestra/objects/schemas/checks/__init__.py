@@ -1,0 +1,97 @@
+"""Checks the schemas of a CustomResourceDefinition when it is written."""
+
+import re
+from collections.abc import Iterable
+from typing import Final, TypeAlias
+
+from orchestra.objects.schemas.checks.costs import check_rules
+from orchestra.objects.schemas.checks.defaults import check_defaults
+from orchestra.objects.schemas.checks.structure import check_structure, is_installed
+from orchestra.objects.schemas.effort import Effort, TooManySteps
+from orchestra.objects.schemas.embedded import embedded_violations
+from orchestra.objects.schemas.field_paths import follow
+from orchestra.objects.schemas.formats import format_check
+from orchestra.objects.schemas.nodes import Node, compile_node, digest
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.rules import each, present
+from orchestra.pb import apiextensions
+
+Version: TypeAlias = apiextensions.CustomResourceDefinitionVersion
+
+# For all schemas of a definition. The largest ones of well-known charts take a twentieth of it.
+STEPS_MAX: Final = 4_000_000
+_SELECTABLE_MAX: Final = 8
+_FORMATS_NAMED_MAX: Final = 20
+# In a serialized schema: the type `string`, and the length of the format, which is the next field.
+_FORMAT_OF_STRING: Final = re.compile(rb"\x2a\x06string\x32([\x01-\x7f])")
+
+
+def check_schemas(found: Findings, versions: Iterable[Version], stored: Iterable[Version] = ()) -> None:
+    """Checks the schema and the selectable fields of each version, unless a stored version has the same."""
+    effort, accepted = Effort(STEPS_MAX), set(map(_essence, stored))
+    # Holding the nodes lets later versions share their compiled rules.
+    roots: list[Node] = []
+    for path, version in each("spec.versions", versions):
+        at, before = f"{path}.schema.openAPIV3Schema", len(found.violations)
+        essence = _essence(version)
+        if not present(found, at, version.schema.HasField("openAPIV3Schema")) or essence in accepted:
+            continue
+        props = version.schema.openAPIV3Schema
+        try:
+            if check_structure(found, props, at, effort, has_status=version.subresources.HasField("status")):
+                roots.append(root := compile_node(props))
+                if not root.has_rules or is_installed("cel_expr_python"):
+                    _values(found, root, at, effort)
+                _selectable_fields(found, version, root, f"{path}.selectableFields")
+        except TooManySteps:
+            detail = f"checking the schemas takes more than {STEPS_MAX} steps"
+            found.forbidden(at, f"{detail}: use fewer or shorter rules, patterns and defaults")
+            return
+        if len(found.violations) == before:
+            accepted.add(essence)
+
+
+def _values(found: Findings, root: Node, path: str, effort: Effort) -> None:
+    before = len(found.violations)
+    if type(root.default) is dict:
+        found.extend(f"{path}.default", embedded_violations(root.default))
+    if is_installed("re2"):
+        check_defaults(found, root, path, effort)
+    if len(found.violations) == before:
+        check_rules(found, root, path, effort)
+
+
+def _essence(version: Version) -> tuple[object, ...]:
+    """All of a version that its check depends on."""
+    selectable = (field.jsonPath for field in version.selectableFields)
+    return digest(version.schema.openAPIV3Schema), version.subresources.HasField("status"), *selectable
+
+
+def _selectable_fields(found: Findings, version: Version, root: Node, path: str) -> None:
+    seen = set[str]()
+    for item_path, selectable in each(path, version.selectableFields):
+        text, at = selectable.jsonPath, f"{item_path}.jsonPath"
+        if not present(found, at, text):
+            continue
+        try:
+            steps, node = follow(root, text, brackets=False)
+        except ValueError as problem:
+            found.invalid(at, text, f"is an invalid path: {problem}")
+            continue
+        if steps[0] == "metadata":
+            found.invalid(at, text, "must not point to fields in metadata")
+        if node.type not in ("string", "boolean", "integer"):
+            allowed = "Enum string fields and strings with formats are allowed."
+            found.invalid(at, text, f"must point to a field of type string, boolean or integer. {allowed}")
+        found.unique(at, text, seen)
+    found.at_most(path, len(seen), _SELECTABLE_MAX)
+
+
+def unknown_formats(versions: Iterable[Version]) -> list[str]:
+    """The formats of strings that nothing checks. It searches bytes, which is far quicker than a walk."""
+    names: set[bytes] = set()
+    for version in versions:
+        data = version.schema.SerializeToString()
+        names.update(data[at.end() : at.end() + at[1][0]] for at in _FORMAT_OF_STRING.finditer(data))
+    texts = (name.decode(errors="replace") for name in names)
+    return sorted(text for text in texts if format_check(text) is None)[:_FORMATS_NAMED_MAX]

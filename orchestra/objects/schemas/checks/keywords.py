@@ -1,0 +1,173 @@
+"""The rules of single keywords, which hold wherever in a schema they stand."""
+
+import json
+import math
+from collections.abc import Callable
+from typing import Any, Final
+
+from orchestra.objects.schemas.nodes import TYPES, Props
+from orchestra.objects.schemas.paths import property_path
+from orchestra.objects.syntax.tree import DEPTH_MAX
+from orchestra.objects.validation.findings import Findings
+from orchestra.objects.validation.rules import choice, each, present
+
+_REASONS: Final = ("FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired")
+_UNSUPPORTED: Final = frozenset(
+    ("id", "$schema", "$ref", "additionalItems", "patternProperties", "definitions", "dependencies")
+)
+
+
+def check_keyword(found: Findings, schema: Props, path: str, word: str, value: Any) -> None:
+    """Checks a keyword that a schema has."""
+    if word in _CHECKS:
+        _CHECKS[word](found, schema, path)
+    elif word in _UNSUPPORTED:
+        found.forbidden(f"{path}.{word}", f"{word} is not supported")
+    elif word in ("default", "example", "enum"):
+        for one in value if word == "enum" else (value,):
+            if not _is_json(one.raw):
+                detail = f"must be JSON with at most {DEPTH_MAX} levels"
+                found.invalid(f"{path}.{word}", one.raw[:64].decode(errors="replace"), detail)
+    elif isinstance(value, float) and not math.isfinite(value):
+        found.invalid(f"{path}.{word}", str(value), "must be a finite number")
+
+
+def _is_json(raw: bytes) -> bool:
+    try:
+        level = [json.loads(raw or b"null")]
+    except (ValueError, RecursionError):
+        return False
+    for _ in range(DEPTH_MAX + 1):
+        if any(type(one) is float and not math.isfinite(one) for one in level):
+            return False
+        holders = (one.values() if type(one) is dict else one for one in level if type(one) in (dict, list))
+        level = [item for holder in holders for item in holder]
+        if not level:
+            return True
+    return False
+
+
+def _type(found: Findings, schema: Props, path: str) -> None:
+    if schema.type not in TYPES:
+        found.not_supported(f"{path}.type", schema.type, TYPES)
+    if schema.type == "null":
+        found.forbidden(f"{path}.type", "type cannot be set to null, use nullable as an alternative")
+
+
+def _unique_items(found: Findings, schema: Props, path: str) -> None:
+    detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic"
+    found.forbidden(f"{path}.uniqueItems", detail)
+
+
+def _items(found: Findings, schema: Props, path: str) -> None:
+    if schema.items.jSONSchemas:
+        found.forbidden(f"{path}.items", "items must be a schema object and not an array")
+
+
+def _additional(found: Findings, schema: Props, path: str) -> None:
+    more = schema.additionalProperties
+    if schema.properties and (not more.allows or more.HasField("schema")):
+        found.forbidden(
+            f"{path}.additionalProperties", "additionalProperties and properties are mutual exclusive"
+        )
+
+
+def _preserving(found: Findings, schema: Props, path: str) -> None:
+    if not schema.xKubernetesPreserveUnknownFields:
+        found.invalid(f"{path}.x-kubernetes-preserve-unknown-fields", False, "must be true or undefined")
+
+
+def needs(found: Findings, path: str, value: str, wanted: str, when: str) -> bool:
+    """Checks a keyword that another one asks for. Returns whether it has the wanted value."""
+    if not value:
+        found.required(path, f"must be {wanted} if {when}")
+    elif value != wanted:
+        found.invalid(path, value, f"must be {wanted} if {when}")
+    return value == wanted
+
+
+def _map_type(found: Findings, schema: Props, path: str) -> None:
+    needs(found, f"{path}.type", schema.type, "object", "x-kubernetes-map-type is specified")
+    choice(found, f"{path}.x-kubernetes-map-type", schema.xKubernetesMapType, ("atomic", "granular"))
+
+
+def _map_keys(found: Findings, schema: Props, path: str) -> None:
+    when = "x-kubernetes-list-map-keys is non-empty"
+    needs(found, f"{path}.x-kubernetes-list-type", schema.xKubernetesListType, "map", when)
+
+
+def _list_type(found: Findings, schema: Props, path: str) -> None:
+    how, item = schema.xKubernetesListType, schema.items.schema
+    needs(found, f"{path}.type", schema.type, "array", "x-kubernetes-list-type is specified")
+    choice(found, f"{path}.x-kubernetes-list-type", how, ("atomic", "set", "map"))
+    if how in ("set", "map") and item.nullable:
+        found.forbidden(f"{path}.items.nullable", f"cannot be nullable when x-kubernetes-list-type is {how}")
+    if how == "set":
+        detail = "must be atomic as item of a list with x-kubernetes-list-type=set"
+        if item.type == "array" and item.xKubernetesListType not in ("", "atomic"):
+            found.invalid(f"{path}.items.x-kubernetes-list-type", item.xKubernetesListType, detail)
+        elif item.type == "object" and item.xKubernetesMapType != "atomic":
+            found.invalid(f"{path}.items.x-kubernetes-map-type", item.xKubernetesMapType or None, detail)
+    elif how == "map":
+        _keyed_list(found, schema, path)
+
+
+def _keyed_list(found: Findings, schema: Props, path: str) -> None:
+    keys, item = list(schema.xKubernetesListMapKeys), schema.items.schema
+    keys_path, when = f"{path}.x-kubernetes-list-map-keys", "parent array's x-kubernetes-list-type is map"
+    present(found, keys_path, keys, "must not be empty if x-kubernetes-list-type is map")
+    if not schema.items.HasField("schema"):
+        found.required(f"{path}.items", "must have a schema if x-kubernetes-list-type is map")
+        return
+    if item.type != "object":
+        found.invalid(f"{path}.items.type", item.type, f"must be object if {when}")
+        return
+    if len(set(keys)) < len(keys):
+        found.invalid(keys_path, keys, "must not contain duplicate entries")
+    if not all(key in item.properties for key in keys):
+        found.invalid(keys_path, keys, "entries must all be names of item properties")
+        return
+    required = set(item.required)
+    for key in keys:
+        field, at = item.properties[key], property_path(f"{path}.items", key)
+        is_key = "this property is in x-kubernetes-list-map-keys, so it"
+        if field.type in ("array", "object"):
+            found.invalid(f"{at}.type", field.type, f"must be a scalar type if {when}")
+        if key not in required and not field.HasField("default"):
+            found.required(f"{at}.default", f"{is_key} must have a default or be a required property")
+        if field.nullable:
+            found.forbidden(f"{at}.nullable", f"{is_key} cannot be nullable")
+
+
+def _validations(found: Findings, schema: Props, path: str) -> None:
+    for at, rule in each(f"{path}.x-kubernetes-validations", schema.xKubernetesValidations):
+        present(found, f"{at}.rule", rule.rule.strip(), "rule is not specified")
+        if rule.message.isspace():
+            found.invalid(f"{at}.message", rule.message, "must be non-empty if specified")
+        elif _has_lines(rule.message.strip()):
+            found.invalid(f"{at}.message", rule.message, "must not contain line breaks")
+        elif _has_lines(rule.rule.strip()) and not rule.message:
+            found.required(f"{at}.message", "message must be specified if rule contains line breaks")
+        if rule.messageExpression.isspace():
+            found.required(f"{at}.messageExpression", "messageExpression must be non-empty if specified")
+        if rule.HasField("reason"):
+            choice(found, f"{at}.reason", rule.reason, _REASONS)
+        if _has_lines(rule.fieldPath):
+            found.invalid(f"{at}.fieldPath", rule.fieldPath, "must not contain line breaks")
+
+
+def _has_lines(text: str) -> bool:
+    return "\n" in text or "\r" in text
+
+
+_CHECKS: Final[dict[str, Callable[[Findings, Props, str], None]]] = {
+    "type": _type,
+    "uniqueItems": _unique_items,
+    "items": _items,
+    "additionalProperties": _additional,
+    "x-kubernetes-preserve-unknown-fields": _preserving,
+    "x-kubernetes-map-type": _map_type,
+    "x-kubernetes-list-map-keys": _map_keys,
+    "x-kubernetes-list-type": _list_type,
+    "x-kubernetes-validations": _validations,
+}
