@@ -125,6 +125,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             web=web.answer,
             registry=registry,
         )
+        server.outbound.front_proxy = gate.keys.front_proxy_client
         services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
         server.add(services["Identity"], IdentityService(gate, objects, lambda: server.hub))
         server.add(services["Reviews"], ReviewsService(gate))

@@ -1,5 +1,6 @@
 """The rights that requests about objects need."""
 
+from orchestra.base.errors import BadRequest
 from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import NAMESPACE, Kind
 from orchestra.security.auth.model import Attributes
@@ -23,3 +24,11 @@ def about_selected(verb: str, kind: Kind, namespace: str, field_selector: str) -
     fields = parse_field_selector(field_selector)
     asked = about(verb, kind, namespace, fields.exact("metadata.name") or "")
     return asked._replace(node=fields.exact("spec.nodeName") or "")
+
+
+def selected_name(field_selector: str) -> str:
+    """Returns the one name that a selector chooses. It is "" for none, and for a malformed selector."""
+    try:
+        return parse_field_selector(field_selector).exact("metadata.name") or ""
+    except BadRequest:
+        return ""

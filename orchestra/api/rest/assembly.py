@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.api.grpc.server import ApiServer
+from orchestra.api.rest.aggregation.services import Aggregator
 from orchestra.api.rest.discovery import add_discovery
 from orchestra.api.rest.health import add_health
 from orchestra.api.rest.monitoring.assembly import add_monitoring
@@ -24,7 +25,7 @@ def rest_api(
 
     Without a gate it lets every caller in. `problem` returns why the master cannot serve now, or "".
     """
-    routes = Routes(objects, server.objects.open_watches)
+    routes = Routes(objects, server.objects.open_watches, Aggregator(objects, server.outbound))
     api = RestApi(routes, gate, problem)
 
     async def metrics() -> Metrics:

@@ -2,11 +2,14 @@
 
 import base64
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.rpc.web import Reply
+from orchestra.api.rest.aggregation.documents import first_fetch
+from orchestra.api.rest.aggregation.listing import listed_version, merged
 from orchestra.api.rest.calls import ANY_VERB, Call, Route
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import no_such_path
@@ -74,13 +77,25 @@ class _Discovery:
 
     async def root(self, call: Call) -> Reply:
         form, is_core = call.format(_AGGREGATED), call.target.path.rstrip("/") == "/api"
-        groups = await self._groups("" if is_core else None)
-        groups = {name: found for name, found in groups.items() if bool(name) != is_core}
+        own, aggregator = await self._groups("" if is_core else None), self._routes.aggregator
+        services = {} if is_core else await aggregator.services()
+        groups = {name: found for name, found in merged(own, services).items() if bool(name) != is_core}
         if form.as_kind:
+            fetched = {} if is_core else aggregator.documents(services)
+            await first_fetch(fetched.values())
+
+            def shown(name: str, version: str, routes: Sequence[Route] | None) -> dict[str, Any]:
+                if routes is None:
+                    documents = fetched.get(f"{version}.{name}")
+                    return listed_version(version, documents.resources if documents else None)
+                resources = _aggregated_resources(self._shown(routes))
+                return {"version": version, "resources": resources, "freshness": "Current"}
+
             items = [
-                _aggregated_group(
-                    name, {version: self._shown(routes) for version, routes in versions.items()}
-                )
+                {
+                    "metadata": {"name": name} if name else {},
+                    "versions": [shown(name, *each) for each in versions.items()],
+                }
                 for name, versions in groups.items()
             ]
             reply = call.document(
@@ -100,14 +115,23 @@ class _Discovery:
         listed = [_group(name, versions) for name, versions in groups.items()]
         return call.document({"kind": "APIGroupList", "apiVersion": "v1", "groups": listed})
 
-    async def below(self, call: Call) -> Reply:
+    async def below(self, call: Call) -> Reply | None:
         root, *parts = call.target.path.strip("/").split("/")
         group, version, *more = ("", *parts) if root == "api" else (*parts, "")
-        versions = (await self._groups(group)).get(group) if group or root == "api" else None
-        if versions is None or any(more) or (version and version not in versions):
+        if any(more) or not (group or root == "api"):
             raise no_such_path()
-        if not version:
-            return call.document({"kind": "APIGroup", "apiVersion": "v1", **_group(group, versions)})
+        aggregator, own = self._routes.aggregator, partial(self._resources, group, version)
+        if version:
+            service = await aggregator.find(group, version)
+            return await (own(call) if service is None else aggregator.pass_on(call, service, own))
+        versions = merged(await self._groups(group), await aggregator.services(), group).get(group)
+        if versions is None:
+            raise no_such_path()
+        return call.document({"kind": "APIGroup", "apiVersion": "v1", **_group(group, versions)})
+
+    async def _resources(self, group: str, version: str, call: Call) -> Reply:
+        if version not in (versions := (await self._groups(group)).get(group, {})):
+            raise no_such_path()
         return call.document(
             {
                 "kind": "APIResourceList",
@@ -130,13 +154,13 @@ class _Discovery:
 
     async def paths(self, call: Call) -> Reply:
         paths = self._routes.paths()
-        for name, versions in (await self._groups()).items():
+        for name, versions in merged(await self._groups(), await self._routes.aggregator.services()).items():
             start = f"/apis/{name}" if name else "/api"
             paths += (start, *(f"{start}/{version}" for version in versions))
         return call.document({"paths": sorted(set(paths))})
 
 
-def _group(name: str, versions: Mapping[str, Sequence[Route]]) -> dict[str, Any]:
+def _group(name: str, versions: Iterable[str]) -> dict[str, Any]:
     listed = [{"groupVersion": f"{name}/{version}", "version": version} for version in versions]
     return {"name": name, "versions": listed, "preferredVersion": listed[0]}
 
@@ -170,14 +194,6 @@ def _resource(route: Route) -> dict[str, Any]:
         "verbs": _verbs(route),
         **_aliases(route),
     }
-
-
-def _aggregated_group(name: str, versions: Mapping[str, Sequence[Route]]) -> dict[str, Any]:
-    listed = [
-        {"version": version, "resources": _aggregated_resources(routes), "freshness": "Current"}
-        for version, routes in versions.items()
-    ]
-    return {"metadata": {"name": name} if name else {}, "versions": listed}
 
 
 def _aggregated_resources(routes: Sequence[Route]) -> list[dict[str, Any]]:

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from orchestra.api.requests.objects import Watches
+from orchestra.api.rest.aggregation.services import Aggregator
 from orchestra.api.rest.calls import Handler, Route
 from orchestra.api.rest.reading import Reading
 from orchestra.api.rest.watching import Watching
@@ -29,7 +30,8 @@ class Routes:
     A kind's routes are made when they are first needed, because that loads the kind's modules.
     """
 
-    def __init__(self, objects: ObjectStore, watches: Watches) -> None:
+    def __init__(self, objects: ObjectStore, watches: Watches, aggregator: Aggregator) -> None:
+        self.aggregator = aggregator
         self.kinds, self.defined = objects.kinds, objects.defined
         self._reading, self._writing = Reading(objects), Writing(objects)
         self._watching = Watching(watches, objects.clock)

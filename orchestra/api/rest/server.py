@@ -96,6 +96,7 @@ class RestApi:
     def stop(self) -> None:
         """Ends all streams and refuses new ones, because they would hold up the master's stop."""
         self._is_stopping = True
+        self._routes.aggregator.stop()
         for task in self._streams:
             task.cancel(_ENDED)
 
@@ -134,7 +135,13 @@ class RestApi:
             "the master is stopping" if is_stream and self._is_stopping else ""
         ):
             return _elsewhere(call, problem)
-        if handler is _not_found and target.plural and "." in target.group:
+        aggregator, is_served = self._routes.aggregator, handler is not _not_found
+        if target.plural and (
+            service := await aggregator.find(target.group, target.version, is_served=is_served)
+        ):
+            call.route = aggregator.route(call, service, handler)
+            handler, is_stream = call.route.handlers[ANY_VERB], call.route.is_stream
+        elif not is_served and target.plural and "." in target.group:
             # Another master may have established the kind a moment ago.
             await self._routes.defined.catch_up()
             handler, is_stream = self._route(call)

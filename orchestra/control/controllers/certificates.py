@@ -9,6 +9,7 @@ from orchestra.base.errors import AlreadyExists, BadRequest, NotFound, NotSuppor
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
 from orchestra.control.controllers.writes import OwnWrites, delete_options, unless_gone
+from orchestra.objects import aggregation
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, CONFIG_MAP, NAMESPACE, ApiObject
 from orchestra.objects.pods.token_volume import ROOT_CA
@@ -31,6 +32,10 @@ class Authority(Protocol):
 
     def certificates(self) -> bytes:
         """Returns the certificates that clients trust, as PEM. An open cluster has none."""
+        ...
+
+    def front_proxy_certificates(self) -> bytes:
+        """Returns the certificates by which aggregated servers know the masters, as PEM."""
         ...
 
     async def sign(self, request: CertificateSigningRequest) -> bytes:
@@ -103,7 +108,7 @@ def _awaits_signature(request: CertificateSigningRequest) -> bool:
 class RootCaReconciler:
     """Keeps the ConfigMap kube-root-ca.crt in each namespace. Its keys are namespaces.
 
-    In kube-system it also keeps the one that tells extension servers the authority of clients.
+    In kube-system it also keeps the one that tells aggregated servers how to know their callers.
     """
 
     def __init__(self, context: ControllerContext, authority: Authority) -> None:
@@ -137,11 +142,24 @@ class RootCaReconciler:
             return DONE
         await self._keep(key, ROOT_CA, {"ca.crt": pem.decode()})
         if key == SYSTEM_NAMESPACE:
-            # An administrator may have added the settings of a proxy that authenticates.
             found = self._maps.get(key, EXTENSION_SETTINGS)
             before = {} if found is None else found.data
-            await self._keep(key, EXTENSION_SETTINGS, {**before, "client-ca-file": pem.decode()})
+            await self._keep(key, EXTENSION_SETTINGS, {**before, **self._extension_settings(pem)})
         return DONE
+
+    def _extension_settings(self, clients: bytes) -> dict[str, str]:
+        lists = {
+            "allowed-names": aggregation.FRONT_PROXY,
+            "extra-headers-prefix": aggregation.EXTRA_PREFIX,
+            "group-headers": aggregation.GROUP_HEADER,
+            "uid-headers": aggregation.UID_HEADER,
+            "username-headers": aggregation.USER_HEADER,
+        }
+        return {
+            "client-ca-file": clients.decode(),
+            "requestheader-client-ca-file": self._authority.front_proxy_certificates().decode(),
+            **{f"requestheader-{key}": f'["{value}"]' for key, value in lists.items()},
+        }
 
     async def _keep(self, namespace: str, name: str, data: dict[str, str]) -> None:
         found = self._maps.get(namespace, name)

@@ -1,17 +1,21 @@
 """The garbage collector: deletes the dependents of deleted owners, or orphans them."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
+from typing import Any
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import NotFound
 from orchestra.base.log import get_logger
+from orchestra.control.controllers.aggregation.apis import AggregatedApis
+from orchestra.control.controllers.aggregation.client import RemoteKind, RemoteObject
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
 from orchestra.control.controllers.plans import garbage
 from orchestra.control.controllers.plans.garbage import DependentObserved, OwnerState, awaits_dependents
 from orchestra.control.controllers.plans.ownership import remove_owner
-from orchestra.control.controllers.writes import all_of, delete_options, remove_finalizer, unless_gone
-from orchestra.objects.kinds import EVENT, ApiObject, Kind, kind_of
+from orchestra.control.controllers.writes import all_of, delete_options, drop_finalizer, unless_gone
+from orchestra.objects.generic.deletion import FINALIZER_ORPHAN
+from orchestra.objects.kinds import API_SERVICE, EVENT, ApiObject, Kind, kind_of
 from orchestra.pb import meta
 from orchestra.store.informer import BY_OWNER, Informer
 
@@ -20,11 +24,12 @@ log = get_logger("controllers.garbage")
 _UNSYNCED_SECONDS = 1.0
 
 # Kind, namespace, name.
-ObjectKey = tuple[Kind, str, str]
+ObjectKey = tuple[Kind | RemoteKind, str, str]
 
 
 def _key(obj: ApiObject) -> ObjectKey:
-    return kind_of(obj), obj.metadata.namespace, obj.metadata.name
+    kind = obj.kind if isinstance(obj, RemoteObject) else kind_of(obj)
+    return kind, obj.metadata.namespace, obj.metadata.name
 
 
 def _group_and_kind(reference: meta.OwnerReference) -> tuple[str, str]:
@@ -32,11 +37,14 @@ def _group_and_kind(reference: meta.OwnerReference) -> tuple[str, str]:
 
 
 class GarbageCollector:
-    """Follows the owner references of all objects but Events."""
+    """Follows the owner references of all objects but Events, also those of aggregated servers."""
 
-    def __init__(self, context: ControllerContext) -> None:
+    def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
         self.queue: WorkQueue[ObjectKey] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
+        self._apis = apis
+        apis.on_change, apis.on_kind = self._changed, self._remote_kind_listed
+        apis.on_unseen = self._queue_waiting_owners
         # Empty while the first caches are subscribed to: all_keys() finds what they have.
         self._caches: Mapping[Kind, Informer] = {}
         # The kinds of which an object has had an owner. Only their caches are searched for dependents.
@@ -55,8 +63,8 @@ class GarbageCollector:
         """Every object that has owners, or whose deletion waits for its dependents."""
         return [
             _key(obj)
-            for cache in self._caches.values()
-            for obj in cache.list()
+            for found in (*(cache.list() for cache in self._caches.values()), self._apis.objects())
+            for obj in found
             if obj.metadata.ownerReferences or awaits_dependents(obj.metadata)
         ]
 
@@ -84,13 +92,33 @@ class GarbageCollector:
         for key in keys:
             self.queue.add(key)
 
-    def _kind_named(self, reference: meta.OwnerReference) -> Kind | None:
+    def _remote_kind_listed(self, kind: RemoteKind) -> None:
+        """Queues the dependents of an aggregated kind, whose owners may have gone unseen."""
+        for found in (*(cache.list() for cache in self._owned_caches()), self._apis.objects()):
+            for obj in found:
+                if (kind.group, kind.kind) in map(_group_and_kind, obj.metadata.ownerReferences):
+                    self.queue.add(_key(obj))
+
+    def _cached(self, kind: Kind | RemoteKind, namespace: str, name: str) -> ApiObject | None:
+        if isinstance(kind, RemoteKind):
+            return self._apis.get(kind, namespace, name)
+        return self._caches[kind].get(namespace, name) if kind in self._caches else None
+
+    def _home(self, kind: Kind | RemoteKind) -> Any:
+        """Returns what gets, mutates and deletes the objects of a kind."""
+        return self._apis.client if isinstance(kind, RemoteKind) else self._objects
+
+    def _kind_named(self, reference: meta.OwnerReference) -> Kind | RemoteKind | None:
+        if self._apis.serves(reference.apiVersion):
+            return self._apis.kind_named(*_group_and_kind(reference))
         kinds = self._objects.kinds
         if (resource := kinds.named(reference.apiVersion, reference.kind)) is not None:
             return resource.stored
         # A reference outlives the version of a custom kind in which it was written.
         kind = kinds.in_group(*_group_and_kind(reference))
-        return None if kind is None or kind.is_built_in else kind
+        if kind is None:
+            return self._apis.kind_named(*_group_and_kind(reference))
+        return None if kind.is_built_in else kind
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None:
@@ -98,7 +126,7 @@ class GarbageCollector:
                 self._removed(old)
             return
         references = new.metadata.ownerReferences[:]
-        if references:
+        if references and not isinstance(new, RemoteObject):
             self._owned[kind_of(new)] = None
         if awaits_dependents(new.metadata) or any(
             self._cached_state(new, reference) is not OwnerState.PRESENT for reference in references
@@ -132,13 +160,14 @@ class GarbageCollector:
         return [self._caches[kind] for kind in self._owned if kind in self._caches]
 
     def _dependents(self, uid: str) -> list[ApiObject]:
-        return [obj for cache in self._owned_caches() for obj in cache.by_index(BY_OWNER, uid)]
+        own = [obj for cache in self._owned_caches() for obj in cache.by_index(BY_OWNER, uid)]
+        return own + self._apis.dependents(uid)
 
     def _cached_owner(self, obj: ApiObject, reference: meta.OwnerReference) -> ApiObject | None:
         kind = self._kind_named(reference)
-        if kind is None or kind not in self._caches:
+        if kind is None:
             return None
-        owner = self._caches[kind].get(obj.metadata.namespace if kind.namespaced else "", reference.name)
+        owner = self._cached(kind, obj.metadata.namespace if kind.namespaced else "", reference.name)
         return owner if owner is not None and owner.metadata.uid == reference.uid else None
 
     def _cached_state(self, obj: ApiObject, reference: meta.OwnerReference) -> OwnerState:
@@ -155,11 +184,15 @@ class GarbageCollector:
             # Another system's kind, or one that this master has not heard of yet.
             self._undecided.setdefault(_group_and_kind(reference), {})[_key(obj)] = None
             return OwnerState.PRESENT
-        if kind in self._caches and not self._caches[kind].synced.is_set():
+        if isinstance(kind, RemoteKind):
+            if kind.namespaced and not obj.metadata.namespace:
+                # No path leads to such an owner.
+                return OwnerState.PRESENT
+        elif kind in self._caches and not self._caches[kind].synced.is_set():
             # The cache of a new kind will say nothing of an owner that is deleted before its first list.
             self.queue.add_after(_key(obj), _UNSYNCED_SECONDS)
         try:
-            live = await self._objects.get(
+            live = await self._home(kind).get(
                 kind, obj.metadata.namespace if kind.namespaced else "", reference.name
             )
         except NotFound:
@@ -168,8 +201,7 @@ class GarbageCollector:
 
     async def reconcile(self, key: ObjectKey) -> Outcome:
         """Treats an object as an owner if its deletion waits for its dependents, else as a dependent."""
-        kind, namespace, name = key
-        obj = self._caches[kind].get(namespace, name) if kind in self._caches else None
+        obj = self._cached(*key)
         if obj is None:
             return DONE
         if awaits_dependents(obj.metadata):
@@ -192,33 +224,36 @@ class GarbageCollector:
             # The caches may not show the newest dependents yet. They would be deleted later instead of
             # orphaned. That goes for the kinds that this master has not heard of yet, too.
             await self._objects.defined.catch_up()
-            revision = int(obj.metadata.resourceVersion)
+            if isinstance(obj, RemoteObject):
+                revision = (await self._objects.list(API_SERVICE, limit=1)).revision
+            else:
+                revision = int(obj.metadata.resourceVersion)
             caches = tuple(self._caches.values())
             await all_of([partial(cache.wait_revision, revision) for cache in caches], len(caches))
             plan = self._plan_owner(obj)
-        await all_of([partial(self._remove_owner, dependent, obj.metadata.uid) for dependent in plan.orphan])
+        orphans = [each for each in plan.orphan if not isinstance(each, RemoteObject)]
+        if plan.finish == FINALIZER_ORPHAN:
+            orphans += await self._apis.dependents_now(obj.metadata)
+        await all_of([partial(self._remove_owner, dependent, obj.metadata.uid) for dependent in orphans])
         for dependent in plan.queue:
             self.queue.add(_key(dependent))
         if plan.finish:
-            await remove_finalizer(self._objects, obj, plan.finish)
+            await self._mutate(obj, partial(drop_finalizer, plan.finish))
 
     def _plan_owner(self, obj: ApiObject) -> garbage.OwnerPlan:
         return garbage.plan_owner(obj, self._dependents(obj.metadata.uid), self._dependents)
 
     async def _remove_owner(self, obj: ApiObject, owner_uid: str) -> None:
-        await unless_gone(
-            self._objects.mutate(
-                kind_of(obj),
-                obj.metadata.namespace,
-                obj.metadata.name,
-                lambda live: remove_owner(live.metadata, owner_uid),
-                uid=obj.metadata.uid,
-            )
-        )
+        await self._mutate(obj, lambda live: remove_owner(live.metadata, owner_uid))
+
+    async def _mutate(self, obj: ApiObject, change: Callable[[ApiObject], bool]) -> None:
+        kind, namespace, name = _key(obj)
+        await unless_gone(self._home(kind).mutate(kind, namespace, name, change, uid=obj.metadata.uid))
 
     async def _delete(self, obj: ApiObject, policy: str) -> None:
         """Deletes an object unless it has changed: it may have got another owner."""
         options = delete_options(obj, unchanged=True)
         options.propagationPolicy = policy
-        log.info("collecting", kind=kind_of(obj).kind, object=obj.metadata.name, policy=policy)
-        await self._objects.delete(kind_of(obj), obj.metadata.namespace, obj.metadata.name, options)
+        kind, namespace, name = _key(obj)
+        log.info("collecting", kind=kind.kind, object=name, policy=policy)
+        await self._home(kind).delete(kind, namespace, name, options)

@@ -6,6 +6,9 @@ from functools import partial
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
 from orchestra.control.controllers import volume_copies
+from orchestra.control.controllers.aggregation import availability
+from orchestra.control.controllers.aggregation.apis import AggregatedApis
+from orchestra.control.controllers.aggregation.local import LocalApisReconciler
 from orchestra.control.controllers.api_service import ApiEndpoints, ApiServiceReconciler
 from orchestra.control.controllers.attributes_classes import AttributesClassesReconciler
 from orchestra.control.controllers.budgets import BudgetsReconciler
@@ -72,7 +75,8 @@ class ControllerGroup:
         self.context = context = ControllerContext(objects, informers, liveness, recorder, clock, settings)
         workers = settings.workers
         self.nodes = NodesReconciler(context)
-        garbage = GarbageCollector(context)
+        self._apis = apis = AggregatedApis(context)
+        garbage = GarbageCollector(context, apis)
         self.controllers: tuple[Runnable, ...] = (
             # One worker: each reconcile of a node counts the lost nodes of the whole cluster.
             Controller("node-lifecycle", self.nodes, 1),
@@ -99,7 +103,10 @@ class ControllerGroup:
             Controller("disruption", BudgetsReconciler(context), 2),
             Controller("resourcequota", QuotasReconciler(context), 2),
             Controller("validatingadmissionpolicy-status", PolicyStatusReconciler(context), 1),
-            Controller("namespace", NamespacesReconciler(context), 2),
+            Controller("namespace", NamespacesReconciler(context, apis), 2),
+            Controller(
+                "apiservice", availability.AvailabilityReconciler(context, apis), availability.WORKERS
+            ),
         )
         if settings.default_objects:
             self.controllers += (
@@ -108,6 +115,7 @@ class ControllerGroup:
                 Controller("flow-control", FlowControlReconciler(context), 1),
                 Controller("clusterrole", RolesReconciler(context), 1),
                 Controller("serviceaccount", ServiceAccountsReconciler(context), 2),
+                Controller("local-apiservice", LocalApisReconciler(context), 1),
             )
         if authority is not None:
             self.controllers += (
@@ -126,6 +134,7 @@ class ControllerGroup:
 
     def start(self, supervisor: Supervisor) -> None:
         """Starts every controller under the supervisor, which restarts those that crash."""
+        supervisor.start("aggregated-apis", self._apis.run)
         for controller in self.controllers:
             queue_length = partial(len, controller.queue)
             supervisor.start(f"controller/{controller.name}", controller.run, queue_length=queue_length)

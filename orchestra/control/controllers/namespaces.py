@@ -3,23 +3,26 @@
 from collections.abc import Mapping, Sequence
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.control.controllers.aggregation.apis import AggregatedApis, Emptied
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, cooldown_for
 from orchestra.control.controllers.plans import namespaces
 from orchestra.control.controllers.plans.namespaces import NamespaceObserved
 from orchestra.control.controllers.writes import unless_gone
-from orchestra.objects.kinds import EVENT, NAMESPACE, ApiObject, Kind
+from orchestra.objects.aggregation import is_aggregated
+from orchestra.objects.kinds import EVENT, NAMESPACE, POD, ApiObject, Kind
 from orchestra.objects.strategies.namespace import FINALIZER
 from orchestra.pb import core
 
 # Objects with finalizers or a grace period stay for a while. The removal of an object queues its namespace.
-# Only the removal of Events goes unseen, as they have no cache.
+# Only the removal of Events and of the objects of aggregated servers goes unseen.
 RECHECK_NS = 5_000_000_000
 
 
 class NamespacesReconciler:
     """Deletes the content of namespaces that are being deleted."""
 
-    def __init__(self, context: ControllerContext) -> None:
+    def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
+        self._apis = apis
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
         self._namespaces = context.informers.of(NAMESPACE)
@@ -29,7 +32,9 @@ class NamespacesReconciler:
             lambda kind: kind.namespaced and kind is not EVENT, self._content_changed
         )
         # An added kind may go again, so that no work waits for its cache.
-        self.informers = (self._namespaces, *(cache for kind, cache in caches.items() if kind.is_built_in))
+        built_in = (cache for kind, cache in caches.items() if kind.is_built_in)
+        self.informers = (self._namespaces, apis.services, *built_in)
+        apis.services.subscribe(self._api_changed)
 
     def all_keys(self) -> list[str]:
         """Every namespace that is being deleted."""
@@ -45,6 +50,11 @@ class NamespacesReconciler:
             or old.spec != new.spec
         ):
             self.queue.add(new.metadata.name)
+
+    def _api_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if any(each is not None and is_aggregated(each) for each in (old, new)):
+            for name in self.all_keys():
+                self.queue.add(name)
 
     def _content_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is not None or old is None:
@@ -64,25 +74,35 @@ class NamespacesReconciler:
             page = await self._objects.list(kind, key, limit=1)
             counts[kind] = len(page.items)
         plan = namespaces.plan(NamespaceObserved(namespace, counts))
+        # A server that runs in the namespace is asked while it still does, and is not waited for.
+        await self._apis.empty(key, of_own_servers=True)
+        elsewhere = (
+            Emptied({}, [], []) if POD in plan.delete else await self._apis.empty(key, of_own_servers=False)
+        )
         deleted = 0
         for kind in plan.delete:
             deleted += await self._objects.delete_collection(kind, key)
-        if plan.finalize:
+        if plan.finalize and not any(elsewhere):
             await self._finalize(namespace)
-        if not plan.delete:
+        if not plan.delete and not any(elsewhere):
             return DONE
         left = {kind: (await self._objects.list(kind, key)).items for kind in plan.delete}
-        if not any(left.values()):
+        if not any(left.values()) and not any(elsewhere):
             return Outcome(0)
-        await self._report(namespace, left)
+        await self._report(namespace, left, elsewhere)
         # Each removed object queues the namespace.
         return Outcome(RECHECK_NS, cooldown_for(deleted))
 
-    async def _report(self, namespace: core.Namespace, left: Mapping[Kind, Sequence[ApiObject]]) -> None:
+    async def _report(
+        self, namespace: core.Namespace, left: Mapping[Kind, Sequence[ApiObject]], elsewhere: Emptied
+    ) -> None:
         """Says in the namespace's status what its deletion waits for."""
 
         def change(live: core.Namespace) -> None:
-            wanted = namespaces.conditions(live, left, self._objects.clock.wall_ns())
+            now_ns, failures = self._objects.clock.wall_ns(), (elsewhere.undiscovered, elsewhere.undeleted)
+            wanted = namespaces.conditions(
+                live, dict((*left.items(), *elsewhere.left.items())), now_ns, *failures
+            )
             live.status.CopyFrom(core.NamespaceStatus(phase=live.status.phase, conditions=wanted))
 
         name, uid = namespace.metadata.name, namespace.metadata.uid

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Iterable
+from functools import partial
 from typing import Generic, TypeVar
 
 from orchestra.base.errors import Conflict, Forbidden, NotFound, PreconditionFailed
@@ -131,15 +132,16 @@ async def unless_gone(write: Awaitable[T]) -> T | None:
 
 async def remove_finalizer(objects: ObjectStore, obj: ApiObject, finalizer: str) -> None:
     """Takes a finalizer off an object, unless the object is gone."""
-
-    def change(live: ApiObject) -> bool:
-        if finalizer not in live.metadata.finalizers:
-            return False
-        live.metadata.finalizers.remove(finalizer)
-        return True
-
-    its = obj.metadata
+    its, change = obj.metadata, partial(drop_finalizer, finalizer)
     await unless_gone(objects.mutate(kind_of(obj), its.namespace, its.name, change, uid=its.uid))
+
+
+def drop_finalizer(finalizer: str, live: ApiObject) -> bool:
+    """Removes a finalizer in place, and returns whether the object had it."""
+    if finalizer not in live.metadata.finalizers:
+        return False
+    live.metadata.finalizers.remove(finalizer)
+    return True
 
 
 async def note_disruption(objects: ObjectStore, pod: ApiObject, reason: str, message: str) -> None:

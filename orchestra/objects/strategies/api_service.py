@@ -1,9 +1,11 @@
 """APIService: names the server of one version of an API group."""
 
 from orchestra.objects import names
+from orchestra.objects.aggregation import AVAILABLE, LOCAL, availability
 from orchestra.objects.docs.extensions import API_SERVICE_DOCS
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.rules import choice, each
 from orchestra.objects.validation.webhooks import set_client_defaults, validate_service
@@ -13,20 +15,25 @@ Service = apiregistration.APIService
 
 
 class ApiServiceStrategy(Strategy[Service]):
-    """The rules of APIServices. None becomes Available: the masters hand no request on."""
+    """The rules of APIServices."""
 
     update_needs_version = True
     status_metadata = ()
     name_syntax = "path_segment"
     has_generation = False
-    unheeded = (
-        "Orchestra stores APIServices and forwards no request to them: this one adds nothing to the API"
-    )
     columns = ("NAME", "SERVICE", "AVAILABLE", "AGE")
     docs = API_SERVICE_DOCS
 
     def set_defaults(self, obj: Service) -> None:
         set_client_defaults(obj.spec)
+
+    def prepare_create(self, obj: Service, now_ns: int) -> None:
+        if not obj.spec.HasField("service"):
+            reason, message = LOCAL
+            since = time_from_ns(now_ns)
+            obj.status.conditions.add(
+                type=AVAILABLE, status="True", lastTransitionTime=since, reason=reason, message=message
+            )
 
     def validate(self, found: Findings, obj: Service) -> None:
         spec = obj.spec
@@ -64,11 +71,8 @@ class ApiServiceStrategy(Strategy[Service]):
     def row(self, obj: Service, now_ns: int) -> list[str]:
         service = obj.spec.service
         available = "Unknown"
-        for one in obj.status.conditions:
-            if one.type == "Available":
-                available = (
-                    f"{one.status} ({one.reason})" if one.status != "True" and one.reason else one.status
-                )
+        if (one := availability(obj)) is not None:
+            available = f"{one.status} ({one.reason})" if one.status != "True" and one.reason else one.status
         server = f"{service.namespace}/{service.name}" if obj.spec.HasField("service") else "Local"
         return [obj.metadata.name, server, available, age(obj.metadata, now_ns)]
 

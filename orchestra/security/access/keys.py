@@ -10,12 +10,14 @@ from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.waiting import in_thread
 from orchestra.base.addresses import CLUSTER_NAME, is_loopback
 from orchestra.base.errors import BadRequest, NotSupported, OrchestraError, Unavailable
+from orchestra.objects.aggregation import FRONT_PROXY
 from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access import trust as trusts
 from orchestra.security.access.key_file import save_keys
 from orchestra.security.auth.model import MASTER_PREFIX
 from orchestra.security.pki.certificates import Subject, issue, subject_of
+from orchestra.security.pki.front_proxy import front_proxy_authority, front_proxy_client
 from orchestra.security.pki.keys import key_id, new_key, public_key_of, unwrap
 
 # How long a call waits for keys that are on their way through the log.
@@ -169,6 +171,22 @@ class MasterKeys:
             authorities.pop()
         key = self.keyring.authority_keys[authorities[-1].id]
         return key, b"".join(each.cross_certificate for each in reversed(authorities))
+
+    def front_proxy_authorities(self) -> bytes:
+        """The authorities by which aggregated servers know the masters, as PEM."""
+        return b"".join(map(front_proxy_authority, self._trusted_keys()))
+
+    def front_proxy_client(self) -> Tls | None:
+        """The certificate that this master shows to aggregated servers; None in an open cluster.
+
+        It is of the oldest authority that counts, because those servers hear of a new one late.
+        """
+        keys = self._trusted_keys()
+        return Tls(b"", *front_proxy_client(FRONT_PROXY, keys[0])) if keys else None
+
+    def _trusted_keys(self) -> list[bytes]:
+        held = self.keyring.authority_keys
+        return [held[each.id] for each in trusts.trusted(self.trust) if each.id in held]
 
     def is_master(self, subject: Subject, authority: str) -> bool:
         """Whether a certificate is a master's. authority: the id of the one that it leads to.

@@ -105,6 +105,10 @@ class MasterAuthority:
         keys = self._records.keys
         return keys.certificate().authorities if keys.trust.keyring_version else b""
 
+    def front_proxy_certificates(self) -> bytes:
+        """Returns the CA certificates by which aggregated servers know the masters, as PEM."""
+        return self._records.keys.front_proxy_authorities()
+
     async def sign(self, request: CertificateSigningRequest) -> bytes:
         """Records the user, so that it can be revoked, and returns its certificate. Raises: ApiError."""
         try:

@@ -43,6 +43,13 @@ def authority_certificate(public_key: bytes, signer: bytes) -> bytes:
     return _signed(_builder(_authority_name(public_key), load_public(public_key), is_authority=True), signer)
 
 
+def reproducible_authority(key: bytes) -> bytes:
+    """An authority's own certificate, which has the same bytes whenever it is made."""
+    public_key = load_private(key).public_key()
+    builder = _builder(_authority_name(point_of(public_key)), public_key, is_authority=True, serial=1)
+    return _signed(builder, key, is_reproducible=True)
+
+
 def pinned_authority(pin: bytes) -> bytes:
     """What TLS needs to trust the authority of a join string. Raises: UsageError.
 
@@ -132,7 +139,12 @@ def alternative_name(host: str) -> x509.GeneralName | None:
 
 
 def _builder(
-    name: x509.Name, key: CertificatePublicKeyTypes, *, is_authority: bool, end: datetime = _END
+    name: x509.Name,
+    key: CertificatePublicKeyTypes,
+    *,
+    is_authority: bool,
+    end: datetime = _END,
+    serial: int = 0,
 ) -> x509.CertificateBuilder:
     usage = x509.KeyUsage(
         digital_signature=True,
@@ -149,7 +161,7 @@ def _builder(
         x509.CertificateBuilder()
         .subject_name(name)
         .public_key(key)
-        .serial_number(x509.random_serial_number())
+        .serial_number(serial or x509.random_serial_number())
         .not_valid_before(_BEGIN)
         .not_valid_after(end)
         .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
@@ -158,11 +170,11 @@ def _builder(
     )
 
 
-def _signed(builder: x509.CertificateBuilder, signer: bytes) -> bytes:
+def _signed(builder: x509.CertificateBuilder, signer: bytes, *, is_reproducible: bool = False) -> bytes:
     key = load_private(signer)
     return (
         builder.issuer_name(_authority_name(point_of(key.public_key())))
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()), critical=False)
-        .sign(key, hashes.SHA256())
+        .sign(key, hashes.SHA256(), ecdsa_deterministic=is_reproducible or None)
         .public_bytes(serialization.Encoding.PEM)
     )

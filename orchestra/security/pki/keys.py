@@ -23,11 +23,16 @@ def new_key() -> bytes:
 
 def derived_key(secret: str, salt: str) -> bytes:
     """The private key that everyone with this secret derives. It is slow on purpose, against guessing."""
-    # 31 bytes are below the order of the curve.
     seed = hashlib.scrypt(
         secret.encode(errors="surrogateescape"), salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=31
     )
-    return _pem(ec.derive_private_key(int.from_bytes(seed) + 1, _CURVE))
+    return key_of_seed(seed)
+
+
+def key_of_seed(seed: bytes) -> bytes:
+    """The private key that follows from at least 31 secret, random bytes."""
+    # 31 bytes are below the order of the curve.
+    return _pem(ec.derive_private_key(int.from_bytes(seed[:31]) + 1, _CURVE))
 
 
 def public_key_of(private_key: bytes) -> bytes:

@@ -6,7 +6,7 @@ pods and reaches them through their agents.
 
 import json
 import math
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol
@@ -15,11 +15,15 @@ from urllib.parse import quote, urlsplit
 from orchestra.aio.turns import ACCOUNT
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
+from orchestra.objects.aggregation import GROUP_HEADER, USER_HEADER
 from orchestra.objects.kinds import ApiObject
 
 Headers = Sequence[tuple[str, str]]
 
 ANSWER_BYTES_MAX: Final = 16 << 20
+DISCOVERY_BYTES_MAX: Final = 2 << 20
+# The masters ask aggregated servers in this name, as Kubernetes does.
+AS_AGGREGATOR: Final = ((USER_HEADER, "system:kube-aggregator"), (GROUP_HEADER, "system:masters"))
 _JSON: Final = (("content-type", "application/json"), ("accept", "application/json, */*"))
 _QUOTED_BYTES: Final = 2048
 _IN_PATHS: Final = "/%:@!$&'()*+,;="
@@ -109,6 +113,12 @@ class Transport(Protocol):
         """
         ...
 
+    def lines(
+        self, server: Server, target: str, headers: Headers, *, seconds: float
+    ) -> AsyncGenerator[bytes, None]:
+        """Yields the lines of a successful GET as they come, for at most `seconds`. Raises: RemoteError."""
+        ...
+
 
 class Remote:
     """A store's way to other servers. All guarded forms of the store share it."""
@@ -147,14 +157,29 @@ class Remote:
         # The other server may hang, or call the API itself.
         ACCOUNT.get().stand_aside()
         try:
-            if self.transport is None:
-                raise RemoteError(Why.NO_AGENT, "this master does not serve yet")
-            return await self.transport.send(
+            return await self._attached().send(
                 server, method, target, headers, body, seconds=seconds, limit=limit
             )
         except RemoteError as error:
             request = f'{method.title()} "https://{server.address}{target}"'
             raise RemoteError(error.why, f"{request}: {error}") from None
+
+    def lines(
+        self, server: Server, target: str, headers: Headers, *, seconds: float
+    ) -> AsyncGenerator[bytes, None]:
+        """See Transport.lines."""
+        return self._attached().lines(server, target, headers, seconds=seconds)
+
+    def _attached(self) -> Transport:
+        if self.transport is None:
+            raise RemoteError(Why.NO_AGENT, "this master does not serve yet")
+        return self.transport
+
+
+def aggregated_server(service: ApiObject) -> Server:
+    """Returns the server that an APIService names."""
+    server = service_server(service.spec.service, service.spec.caBundle)
+    return server._replace(skips_verification=service.spec.insecureSkipTLSVerify, is_aggregated=True)
 
 
 def service_server(reference: ApiObject, ca_bundle: bytes) -> Server:

@@ -1,4 +1,4 @@
-"""A master's calls to servers that it dials itself. test_aggregation.py has those in pods."""
+"""A master's calls to servers that it dials itself. kubernetes/test_aggregation.py has those in pods."""
 
 import asyncio
 import gzip

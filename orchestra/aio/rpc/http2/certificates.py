@@ -46,7 +46,7 @@ _verified: WeakKeyDictionary[ssl.SSLContext, dict[bytes, bytes]] = WeakKeyDictio
 def server_context(tls: Tls) -> ssl.SSLContext:
     """For a server's connections. Raises: UsageError for a certificate that cannot be used."""
     context = _context(ssl.PROTOCOL_TLS_SERVER, tls)
-    _load_certificate(context, tls)
+    load_certificate(context, tls)
     if tls.authorities:
         _load_authorities(context, tls.authorities)
         context.verify_mode = ssl.CERT_REQUIRED if tls.requires_client else ssl.CERT_OPTIONAL
@@ -73,7 +73,7 @@ def client_context(tls: Tls) -> ssl.SSLContext:
     # A user may be named like the cluster.
     context.hostname_checks_common_name = not tls.server_name
     if tls.certificate or tls.key:
-        _load_certificate(context, tls)
+        load_certificate(context, tls)
     return context
 
 
@@ -120,7 +120,8 @@ def _as_file(data: bytes) -> Iterator[str]:
         yield path
 
 
-def _load_certificate(context: ssl.SSLContext, tls: Tls) -> None:
+def load_certificate(context: ssl.SSLContext, tls: Tls) -> None:
+    """Makes a context show a certificate. Raises: UsageError."""
     # The standard library takes files only.
     with _as_file(tls.certificate + b"\n" + tls.key) as path:
         try:

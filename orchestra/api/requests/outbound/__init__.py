@@ -4,10 +4,12 @@
 `pools.py` keeps the connections. They load with the first call.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
 from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import load
+from orchestra.aio.rpc.contract import Tls
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.remote import Answer, Headers, Server
@@ -27,12 +29,14 @@ class Outbound:
     ) -> None:
         self._parts = objects, pod_streams, leader_changed
         self._pools: Pools | None = None
+        # Returns the certificate for aggregated servers. A master with keys sets it before it serves.
+        self.front_proxy: Callable[[], Tls | None] = lambda: None
 
     async def pools(self) -> "Pools":
         """Returns the master's connections."""
         if self._pools is None:
             module = await load("orchestra.api.requests.outbound.pools")
-            self._pools = self._pools or module.Pools(*self._parts)
+            self._pools = self._pools or module.Pools(*self._parts, self.front_proxy)
         return self._pools
 
     async def send(
@@ -48,6 +52,14 @@ class Outbound:
     ) -> Answer:
         """See Transport.send."""
         return await (await self.pools()).send(server, method, target, headers, body, seconds, limit)
+
+    async def lines(
+        self, server: Server, target: str, headers: Headers, *, seconds: float
+    ) -> AsyncGenerator[bytes, None]:
+        """See Transport.lines."""
+        async with aclosing((await self.pools()).lines(server, target, headers, seconds)) as lines:
+            async for line in lines:
+                yield line
 
     async def close(self) -> None:
         """Ends all connections."""

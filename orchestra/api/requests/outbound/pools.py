@@ -6,26 +6,27 @@ import os
 import socket
 import ssl
 import zlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import h11
 
 from orchestra.aio.pipes import Pipe
 from orchestra.aio.racing import first_to_work
+from orchestra.aio.rpc.contract import Tls
 from orchestra.api.requests.outbound.lines import Line, dial
 from orchestra.api.requests.outbound.links import Link, Sending
 from orchestra.api.requests.outbound.places import places_of, way_to
-from orchestra.api.requests.outbound.tls import Tls, tls_failure
+from orchestra.api.requests.outbound.tls import Securing, tls_failure
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.tunnel import tunnel_to
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import ApiError, BadRequest, NotFound, TooManyRequests, Unavailable
 from orchestra.objects.network.proxy_targets import Place
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.remote import Answer, Headers, RemoteError, Server, Why
+from orchestra.store.objects.remote import Answer, Headers, RemoteError, Server, Why, failure_of
 
 # For each server at each master. Further calls wait for their turn, and further streams are refused.
 CALLS_MAX: Final = 128
@@ -43,7 +44,17 @@ _FRESH_SECONDS: Final = 0.5
 _SHUNNED_SECONDS: Final = 5.0
 _PLACES_TRIED_MAX: Final = 8
 _RETRY_SECONDS: Final = 0.05
-_USER_AGENT: Final = ("user-agent", "kube-apiserver-admission")
+_LINE_BYTES_MAX: Final = 4 << 20
+
+
+class _Key(NamedTuple):
+    """Connections are shared by the calls that have all this in common."""
+
+    server: Server
+    # The certificate that the master shows.
+    own: Tls | None
+    # Users' requests to an aggregated server count apart, so that they cannot hold up its checks.
+    for_user: bool
 
 
 class _NotYet(RemoteError):
@@ -58,11 +69,13 @@ class Pools:
         objects: ObjectStore,
         pod_streams: PodStreams,
         leader_changed: Callable[[], Awaitable[None]] | None,
+        front_proxy: Callable[[], Tls | None],
     ) -> None:
         self._objects = objects
+        self._front_proxy = front_proxy
         self._pod_streams = pod_streams
         self._leader_changed = leader_changed
-        self._pools: dict[Server, _Pool] = {}
+        self._pools: dict[_Key, _Pool] = {}
         self._lines: set[Line] = set()
 
     async def send(
@@ -76,22 +89,51 @@ class Pools:
         limit: int,
     ) -> Answer:
         """See Transport.send."""
-        sending = Sending(method, target, (_USER_AGENT, *headers), body)
+        agent = "kube-aggregator" if server.is_aggregated else "kube-apiserver-admission"
+        sending = Sending(method, target, (("user-agent", agent), *headers), body)
         async with self.exchange(server, sending, seconds, is_stream=False) as link:
             try:
                 return Answer(link.status, await link.read_all(limit), link.headers)
             except BROKEN as error:
                 raise _failure(error, link.place) from None
 
+    async def lines(
+        self, server: Server, target: str, headers: Headers, seconds: float
+    ) -> AsyncGenerator[bytes, None]:
+        """See Transport.lines."""
+        until, held = asyncio.get_running_loop().time() + seconds, bytearray()
+        async with self.exchange(server, Sending("GET", target, headers), seconds, is_stream=True) as link:
+            try:
+                if link.status != 200:
+                    async with asyncio.timeout_at(until):
+                        answer = Answer(link.status, await link.read_all(_LINE_BYTES_MAX))
+                    raise RemoteError(Why.BAD_ANSWER, failure_of(answer))
+                while len(held) <= _LINE_BYTES_MAX:
+                    async with asyncio.timeout_at(until):
+                        if not (data := await link.read()):
+                            return
+                    *ends, rest = data.split(b"\n")
+                    for end in ends:
+                        if (line := bytes(held) + end).strip():
+                            yield line
+                        held.clear()
+                    held += rest
+            except TimeoutError:
+                return
+            except BROKEN as error:
+                raise _failure(error, link.place) from None
+        raise RemoteError(Why.BAD_ANSWER, f"a line of the response has more than {_LINE_BYTES_MAX} bytes")
+
     @asynccontextmanager
     async def exchange(
-        self, server: Server, sending: Sending, seconds: float, *, is_stream: bool
+        self, server: Server, sending: Sending, seconds: float, *, is_stream: bool, for_user: bool = False
     ) -> AsyncIterator[Link]:
         """Sends a request. The block gets the connection, on which the head of the response has arrived.
 
         `seconds` bounds the block too, unless it `is_stream`. Raises: RemoteError, TooManyRequests.
         """
-        pool = self._pools.get(server) or self._pools.setdefault(server, _Pool(server, self._forget))
+        key = _Key(server, self._front_proxy() if server.is_aggregated else None, for_user)
+        pool = self._pools.get(key) or self._pools.setdefault(key, _Pool(key, self._forget))
         if is_stream and pool.streams.locked():
             why = f"this master already passes on {STREAMS_MAX} watches and streams to {server.host}"
             raise TooManyRequests(why, retry_after_ms=1000)
@@ -124,8 +166,8 @@ class Pools:
         await asyncio.gather(*(line.task for line in lines), return_exceptions=True)
 
     def _forget(self, pool: "_Pool") -> None:
-        if not pool.users and not pool.idle and self._pools.get(pool.server) is pool:
-            del self._pools[pool.server]
+        if not pool.users and not pool.idle and self._pools.get(pool.key) is pool:
+            del self._pools[pool.key]
 
     async def _ask(self, pool: "_Pool", sending: Sending, delays: list[RemoteError]) -> Link:
         """Sends a request until a response begins. `delays` holds the reason while it waits for a way."""
@@ -216,9 +258,10 @@ class Pools:
 class _Pool:
     """The places and the idle connections of one server. `emptied` is called when it may be forgotten."""
 
-    def __init__(self, server: Server, emptied: Callable[["_Pool"], None]) -> None:
-        self.server = server
-        self.tls = Tls(server)
+    def __init__(self, key: _Key, emptied: Callable[["_Pool"], None]) -> None:
+        self.key = key
+        self.server = key.server
+        self.tls = Securing(key.server, key.own)
         self.calls = asyncio.Semaphore(CALLS_MAX)
         self.streams = asyncio.Semaphore(STREAMS_MAX)
         self.users = 0

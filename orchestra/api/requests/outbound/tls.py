@@ -8,15 +8,18 @@ from functools import lru_cache
 
 from cryptography import x509
 
+from orchestra.aio.rpc.contract import Tls
+from orchestra.aio.rpc.http2.certificates import load_certificate
 from orchestra.api.requests.tunnel import Connection, TlsTunnel
 from orchestra.security.pki.servers import Untrusted, read_bundle, verify_server
 from orchestra.store.objects.remote import RemoteError, Server, Why
 
 
-class Tls:
-    """Secures the connections to one server."""
+class Securing:
+    """Secures the connections to one server. `own` is the certificate that the master shows."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, own: Tls | None) -> None:
+        self._own = own
         self._server = server
         self._trusted: Sequence[x509.Certificate] = ()
 
@@ -29,7 +32,9 @@ class Tls:
             if not self._trusted:
                 why = "unable to load root certificates: unable to parse bytes as PEM block"
                 raise RemoteError(Why.CERTIFICATE, why)
-        context = await asyncio.to_thread(_context, not server.ca_bundle and not server.skips_verification)
+        context = await asyncio.to_thread(
+            _context, not server.ca_bundle and not server.skips_verification, self._own
+        )
         try:
             secured = TlsTunnel(line, context, server.host.removesuffix("."))
             await secured.handshake()
@@ -62,11 +67,13 @@ def _said_by_go(error: ssl.SSLCertVerificationError) -> str:
 
 
 @lru_cache(8)
-def _context(trusts_system: bool) -> ssl.SSLContext:
+def _context(trusts_system: bool, own: Tls | None) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # Go takes RSA keys of 1024 bits, and Python's default level does not.
     context.set_ciphers("@SECLEVEL=1:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES")
     context.set_alpn_protocols(["http/1.1"])
+    if own is not None:
+        load_certificate(context, own)
     if trusts_system:
         context.hostname_checks_common_name = False
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

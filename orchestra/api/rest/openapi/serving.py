@@ -4,18 +4,20 @@ import asyncio
 import hashlib
 import zlib
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, groupby
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from orchestra import __version__
 from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.rpc.web import Reply, json_reply
 from orchestra.api.rest import formats
+from orchestra.api.rest.aggregation.documents import Documents, first_fetch
 from orchestra.api.rest.calls import Call, Route
 from orchestra.api.rest.discovery import grouped
-from orchestra.api.rest.openapi.documents import V2Json, v3_json
+from orchestra.api.rest.openapi.documents import Members, V2Json, v3_json
+from orchestra.api.rest.openapi.foreign import Foreign
 from orchestra.api.rest.openapi.gnostic import V2Protobuf
 from orchestra.api.rest.openapi.operations import paths, root_of
 from orchestra.api.rest.routes import Routes
@@ -51,6 +53,8 @@ class _Section(NamedTuple):
 
     paths: _Packed
     definitions: _Packed
+    # The names of both, which an aggregated server cannot take.
+    names: Collection[str] = ()
 
 
 class OpenApi:
@@ -78,15 +82,30 @@ class OpenApi:
         media = _media(call, (V2_PROTOBUF, _V2_PROTOBUF_ASKED) if path == V2 else ())
         await self._routes.defined.catch_up()
         if path == V2:
-            make = partial(self._v2, media)
-            return await _send(
-                call, await self._kept(media, self._routes.kinds.version, make, self._making_v2), media
-            )
+            fetched = [each for each in await self._aggregated() if each.v2 is not None]
+            source = self._routes.kinds.version, *((each.root, each.v2_digest) for each in fetched)
+            make = partial(self._v2, media, [each.v2 for each in fetched if each.v2])
+            return await _send(call, await self._kept(media, source, make, self._making_v2), media)
         if path == V3:
             roots = await self._roots(None)
             urls = {root: f"{V3}/{root}?hash={await self._hash(root, each)}" for root, each in roots.items()}
+            for each in await self._aggregated():
+                if each.v3_query is not None:
+                    urls[each.root] = f"{V3}/{each.root}{each.v3_query}"
             return json_reply({"paths": {root: {"serverRelativeURL": url} for root, url in urls.items()}})
-        root = path.removeprefix(f"{V3}/")
+        root, aggregator = path.removeprefix(f"{V3}/"), self._routes.aggregator
+        match root.split("/"):
+            case ["apis", group, version] if service := await aggregator.find(group, version):
+                return await aggregator.pass_on(call, service, partial(self._own_v3, root))
+        return await self._own_v3(root, call)
+
+    async def _aggregated(self) -> Sequence[Documents]:
+        aggregator = self._routes.aggregator
+        fetched = list(aggregator.documents(await aggregator.services()).values())
+        await first_fetch(fetched, of_openapi=True)
+        return fetched
+
+    async def _own_v3(self, root: str, call: Call) -> Reply | None:
         routes = (await self._roots(root.rpartition("/")[0].partition("/")[2])).get(root)
         if routes is None:
             raise no_such_path()
@@ -109,7 +128,7 @@ class OpenApi:
     async def _v3(self, root: str, routes: Sequence[Route]) -> _Packed:
         return await self._kept(root, _fingerprint(routes), lambda: _packed(v3_json(routes)), self._making_v3)
 
-    async def _v2(self, media: str) -> _Packed:
+    async def _v2(self, media: str, foreign: Sequence[Foreign]) -> _Packed:
         writer = V2Json() if media == formats.JSON else V2Protobuf()
         by_form: dict[Resource | None, list[Sequence[Route]]] = {None: []}
         for routes in (await self._roots(None)).values():
@@ -117,7 +136,15 @@ class OpenApi:
             for form, its in groupby((each for each in routes if each.is_custom), lambda each: each.resource):
                 by_form.setdefault(form, []).append(list(its))
         sections = [await self._section(media, writer, form, routes) for form, routes in by_form.items()]
-        first, second = zip(*sections, strict=True)
+        taken = {name for each in sections for name in each.names} if foreign else set()
+        for each in foreign:
+            sections.append(
+                _Section(
+                    await _foreign_part(writer.of_paths, each.paths, taken),
+                    await _foreign_part(writer.of_definitions, each.definitions, taken),
+                )
+            )
+        first, second = [each.paths for each in sections], [each.definitions for each in sections]
         head, middle, end = writer.frame(*(sum(part.size for part in each) for each in (first, second)))
         return await _packed(
             chain((head,), *map(_inflated, first), (middle,), *map(_inflated, second), (end,))
@@ -129,11 +156,20 @@ class OpenApi:
         kind = None if form is None else form.stored
         kept = self._sections.setdefault(kind, {}) if kind is None or kind in self._routes.kinds else {}
         if (media, form) not in kept:
-            wanted, is_first = writer.definitions(), form is None
+            wanted, is_first, names = writer.definitions(), form is None, list[str]()
+
+            def noted(members: Members) -> Members:
+                for member in members:
+                    names.extend(member[:1] if member else ())
+                    yield member
+
             members = (path for routes in versions for path in paths(routes, wanted))
             kept[media, form] = _Section(
-                await _packed(writer.of_paths(members, is_first)),
-                await _packed(writer.of_definitions(wanted.all() if is_first else wanted.custom(), is_first)),
+                await _packed(writer.of_paths(noted(members), is_first)),
+                await _packed(
+                    writer.of_definitions(noted(wanted.all() if is_first else wanted.custom()), is_first)
+                ),
+                names,
             )
         return kept[media, form]
 
@@ -153,6 +189,15 @@ class OpenApi:
         ):
             documents.popitem(last=False)
         return documents[key][1]
+
+
+async def _foreign_part(
+    write: Callable[[Members, bool], Iterator[bytes]], members: Mapping[str, Any], taken: set[str]
+) -> _Packed:
+    """Returns the paths or the definitions of an aggregated server whose names are free, and takes those."""
+    new = [each for each in members.items() if each[0] not in taken]
+    taken.update(members)
+    return await _packed(write(new, False) if new else ())
 
 
 def _fingerprint(routes: Sequence[Route]) -> str:

@@ -75,27 +75,39 @@ async def exchange(
         raise Unavailable(f"error trying to reach service: {str(error)[:300]}") from None
 
 
-def _head(http: h11.Connection, call: Call, prefix: str, host: str, *, has_body: bool) -> bytes:
-    request, target = call.request, call.target
-    path = quote(target.rest or "/", _IN_URLS, "latin-1")
-    query = f"?{quote(target.query.raw, _IN_URLS, 'latin-1')}" if target.query.raw else ""
+def escaped(target: str) -> str:
+    """Returns a path or a query, as the client sent it, in the characters that HTTP/1.1 takes."""
+    return quote(target, _IN_URLS, "latin-1")
+
+
+def passed_headers(request: Request, uri: str) -> list[tuple[str, str]]:
+    """Returns the headers that a proxy passes on. `uri` is the path that the client has asked for."""
     headers = [
         (name, value)
-        for name, value in _end_to_end(request.headers)
+        for name, value in end_to_end(request.headers)
         if name not in _NOT_PASSED and not name.startswith("impersonate-")
     ]
     protocols = request.values("sec-websocket-protocol")
     client = request.peer().rpartition(":")[0].strip("[]")
-    is_chunked = has_body and not any(name == "content-length" for name, _ in headers)
     added = {
-        "host": "" if any(name == "host" for name, _ in headers) else host,
         # HTTP/2 may send each cookie as a header of its own.
         "cookie": "; ".join(value for name, value in request.headers if name == "cookie"),
         "sec-websocket-protocol": ", ".join(each for each in protocols if TOKEN_PROTOCOL not in each),
         "x-forwarded-for": ", ".join((*request.values("x-forwarded-for"), client)),
-        "x-forwarded-uri": prefix + path,
-        "transfer-encoding": "chunked" * is_chunked,
+        "x-forwarded-uri": uri,
         "upgrade": request.header("upgrade"),
+    }
+    return headers + [(name, value) for name, value in added.items() if value]
+
+
+def _head(http: h11.Connection, call: Call, prefix: str, host: str, *, has_body: bool) -> bytes:
+    request, target = call.request, call.target
+    path, query = escaped(target.rest or "/"), escaped(f"?{target.query.raw}" if target.query.raw else "")
+    headers = passed_headers(request, prefix + path)
+    is_chunked = has_body and not any(name == "content-length" for name, _ in headers)
+    added = {
+        "host": "" if any(name == "host" for name, _ in headers) else host,
+        "transfer-encoding": "chunked" * is_chunked,
         "connection": "Upgrade" if request.header("upgrade") else "close",
     }
     headers += [(name, value) for name, value in added.items() if value]
@@ -106,7 +118,7 @@ def _head(http: h11.Connection, call: Call, prefix: str, host: str, *, has_body:
         raise BadRequest(f"the request cannot be passed on: {str(error)[:300]}") from None
 
 
-def _end_to_end(headers: Headers) -> list[tuple[str, str]]:
+def end_to_end(headers: Headers) -> list[tuple[str, str]]:
     """Leaves out the headers that are about one connection."""
     dropped = set(_OF_ONE_HOP)
     for name, value in headers:
@@ -130,13 +142,11 @@ async def _send_body(request: Request, data: bytes, http: h11.Connection, port: 
 async def _answer(request: Request, http: h11.Connection, port: Connection, links: Links) -> None:
     while not isinstance(head := await next_event(http, port), h11.Response):
         if isinstance(head, h11.InformationalResponse) and head.status_code == 101:
-            await request.switch(headers_of(head))
-            await request.write(http.trailing_data[0])
-            await first_of(_copy(request, port), _copy(port, request))
+            await splice(request, headers_of(head), http.trailing_data[0], port)
             return
     headers = [
         (name, links.rewrite(value.encode()).decode() if name == "location" else value)
-        for name, value in _end_to_end(headers_of(head))
+        for name, value in end_to_end(headers_of(head))
     ]
     found, body = dict(headers), _body(http, port)
     encoding = found.get("content-encoding", "").lower()
@@ -170,6 +180,13 @@ async def _rewritten(body: AsyncIterator[bytes], links: Links, encoding: str) ->
             yield page.feed(piece)
             await asyncio.sleep(0)
     yield page.feed(b"")
+
+
+async def splice(request: Request, headers: Headers, early: bytes, port: Connection) -> None:
+    """Switches protocols as the port has, and carries bytes both ways. `early` has come with its headers."""
+    await request.switch(headers)
+    await request.write(early)
+    await first_of(_copy(request, port), _copy(port, request))
 
 
 async def _copy(source: Connection, sink: Connection) -> None:

@@ -6,6 +6,7 @@ Source: Kubernetes' pkg/controller/namespace/deletion, with ordered deletion.
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from orchestra.objects.kinds import POD, ApiObject, Kind
 from orchestra.objects.strategies.namespace import FINALIZER
@@ -27,6 +28,7 @@ _WELL = {
     "NamespaceFinalizersRemaining": ("ContentHasNoFinalizers", "All content-preserving finalizers finished"),
 }
 _FINALIZERS_NAMED_MAX = 100
+_FAILURES_NAMED_MAX = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +63,17 @@ def plan(observed: NamespaceObserved) -> NamespacePlan:
 
 
 def conditions(
-    namespace: core.Namespace, left: Mapping[Kind, Sequence[ApiObject]], now_ns: int
+    namespace: core.Namespace,
+    left: Mapping[Any, Sequence[ApiObject]],
+    now_ns: int,
+    undiscovered: Sequence[str] = (),
+    undeleted: Sequence[str] = (),
 ) -> list[core.NamespaceCondition]:
-    """Returns the conditions that say what a deleted namespace waits for. `left` has outlasted its delete."""
+    """Returns the conditions that say what a deleted namespace waits for.
+
+    `left` has outlasted its delete, by kind. `undiscovered` and `undeleted` say why aggregated servers have
+    not listed their kinds, or have not deleted their objects.
+    """
     counts = sorted(
         f"{kind.plural}.{kind.group} has {len(each)} resource instances"
         for kind, each in left.items()
@@ -72,6 +82,14 @@ def conditions(
     finalizers = Counter(name for each in left.values() for obj in each for name in obj.metadata.finalizers)
     held = [f"{name} in {count} resource instances" for name, count in sorted(finalizers.items())]
     waiting = {}
+    if undiscovered:
+        failing = f"{len(undiscovered)} failing: {'; '.join(undiscovered[:_FAILURES_NAMED_MAX])}"
+        message = f"Discovery failed for some groups, {failing}"
+        waiting["NamespaceDeletionDiscoveryFailure"] = "DiscoveryFailed", message
+    if undeleted:
+        failing = f"{len(undeleted)} remaining: {'; '.join(undeleted[:_FAILURES_NAMED_MAX])}"
+        message = f"Failed to delete all resource types, {failing}"
+        waiting["NamespaceDeletionContentFailure"] = "ContentDeletionFailed", message
     if counts:
         waiting["NamespaceContentRemaining"] = (
             "SomeResourcesRemain",

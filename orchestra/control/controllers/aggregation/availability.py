@@ -1,0 +1,107 @@
+"""Checks the servers of APIServices, and writes the condition Available when it changes."""
+
+from typing import Final
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import ApiError
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.aggregation.apis import KEEPS, AggregatedApis
+from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
+from orchestra.control.controllers.plans.availability import (
+    FAILED,
+    PASSED,
+    Verdict,
+    set_verdict,
+    verdict_without_asking,
+)
+from orchestra.control.controllers.writes import OwnWrites
+from orchestra.objects.aggregation import is_available
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE, ApiObject
+
+# A server that hangs holds a worker for the time of one check.
+WORKERS: Final = 8
+_CHECK_NS: Final = 10 * NS_PER_SECOND
+# After the first failure. It doubles with each further one.
+_AGAIN_NS: Final = NS_PER_SECOND // 2
+_BY_BACKEND: Final = "backend"
+_KEPT_CHARS_MAX: Final = 1024
+
+
+def _backend(api: ApiObject) -> list[str]:
+    return [f"{api.spec.service.namespace}/{api.spec.service.name}"] if api.spec.HasField("service") else []
+
+
+class AvailabilityReconciler:
+    """Its keys are the names of APIServices."""
+
+    def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
+        self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
+        self._writes: OwnWrites[str] = OwnWrites(context.objects)
+        self._clock = context.clock
+        self._apis = apis
+        # How many checks in a row have failed.
+        self._failures: dict[str, int] = {}
+        self.informers = tuple(map(context.informers.of, (API_SERVICE, SERVICE, ENDPOINT_SLICE)))
+        self._named, self._services, self._slices = self.informers
+        self._named.add_index(_BY_BACKEND, _backend)
+        self._slices.add_index(BY_SERVICE, service_of)
+        self._named.subscribe(self._api_changed)
+        self._services.subscribe(self._service_changed)
+        self._slices.subscribe(self._slice_changed)
+
+    def all_keys(self) -> list[str]:
+        """Every APIService."""
+        return [each.metadata.name for each in self._named.list()]
+
+    def _api_changed(self, old: ApiObject, new: ApiObject) -> None:
+        self.queue.add((old if new is None else new).metadata.name)
+
+    def _slice_changed(self, old: ApiObject, new: ApiObject) -> None:
+        self._queue_users(*service_of(old if new is None else new))
+
+    def _service_changed(self, old: ApiObject, new: ApiObject) -> None:
+        metadata = (old if new is None else new).metadata
+        self._queue_users(f"{metadata.namespace}/{metadata.name}")
+
+    def _queue_users(self, *backends: str) -> None:
+        for backend in backends:
+            for api in self._named.by_index(_BY_BACKEND, backend):
+                self.queue.add(api.metadata.name)
+
+    async def reconcile(self, key: str) -> Outcome:
+        """Checks one APIService."""
+        await self._writes.seen(key, self._named)
+        if (api := self._named.get("", key)) is None:
+            self._failures.pop(key, None)
+            return DONE
+        reference = api.spec.service
+        service = self._services.get(reference.namespace, reference.name)
+        slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.name}")
+        if (verdict := verdict_without_asking(api, service, slices)) is not None:
+            self._failures.pop(key, None)
+            await self._write(api, verdict)
+            return DONE
+        try:
+            kinds = await self._apis.discover(api)
+        except ApiError as error:
+            failures = self._failures[key] = self._failures.get(key, 0) + 1
+            # One failure may come from a pod that is just being replaced.
+            if failures > 1 or not is_available(api):
+                await self._write(api, Verdict(False, FAILED, f"failing or missing response: {error}"))
+            return Outcome(min(_AGAIN_NS << min(failures - 1, 8), _CHECK_NS))
+        self._failures.pop(key, None)
+        kept = ",".join(sorted(each.plural for each in kinds if each.namespaced))[:_KEPT_CHARS_MAX]
+        if api.metadata.annotations.get(KEEPS, "") != kept:
+            api = copy_of(api)
+            api.metadata.annotations[KEEPS] = kept
+            if not kept:
+                del api.metadata.annotations[KEEPS]
+            api = await self._writes.update(key, api)
+        await self._write(api, PASSED)
+        return Outcome(_CHECK_NS)
+
+    async def _write(self, api: ApiObject, verdict: Verdict) -> None:
+        if set_verdict(changed := copy_of(api), verdict, self._clock.wall_ns()):
+            await self._writes.update(api.metadata.name, changed, "status")
