@@ -83,7 +83,7 @@ class ReadableParameters(Plugin):
         if resource == "*":
             lacks = (
                 f'does not have "{verb}" permission for all groups, versions and resources, which it needs '
-                f"while the policy {spec.policyName} or its paramKind is missing"
+                f"while the policy {spec.policyName} or its paramKind cannot be found"
             )
         return Attributes(verb, group, resource, reference.namespace, reference.name), lacks
 

@@ -6,7 +6,13 @@ from typing import Any, Final, NamedTuple
 
 from orchestra.objects.policies.flow_defaults import CATCH_ALL, EXEMPT
 from orchestra.pb import flowcontrol
-from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX, Attributes, User
+from orchestra.security.auth.model import (
+    AUTHENTICATED,
+    SERVICE_ACCOUNT_PREFIX,
+    UNAUTHENTICATED,
+    Attributes,
+    User,
+)
 
 _ALL: Final = "*"
 _USERS_KEPT: Final = 4096
@@ -108,6 +114,8 @@ class Classes:
 
         @lru_cache(_USERS_KEPT)
         def rules_of(name: str, groups: tuple[str, ...]) -> Sequence[_Rule]:
+            # A join token is not in this group, which has rights. Machines that join at once are to queue.
+            groups = groups if UNAUTHENTICATED in groups else (*groups, AUTHENTICATED)
             return [each for each in rules if each.has_subject(name, groups)]
 
         self._rules_of = rules_of

@@ -98,7 +98,7 @@ async def outcomes(flows, user, count, seconds=0.1, asked=GET):
         (service_account_user("kube-systems", "x"), LEASE, "service-accounts"),
         (node_user("n"), Attributes("patch", "", "nodes", subresource="status"), "system-node-high"),
         (node_user("n"), Attributes("get", "", "nodes", subresource="proxy"), "system-nodes"),
-        (User("join"), GET, "catch-all"),
+        (User("join"), GET, "global-default"),
     ],
 )
 def test_the_first_matching_schema_classifies(user, asked, schema):
