@@ -118,6 +118,7 @@ MOVED = {
     "store.local": "store.kv.local",
     "store.objects.namespaces": "store.objects.admission.namespaces",
     "store.objects.policies": "store.objects.admission.policies",
+    "cli.printing.jsonpath": "objects.syntax.jsonpath",
     "store.memory": "store.kv.memory",
     "store.watch_hub": "store.kv.watch_hub",
 }

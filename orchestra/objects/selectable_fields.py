@@ -4,7 +4,7 @@ from typing import Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects.field_selectors import FieldSelector
-from orchestra.objects.kinds import Kind
+from orchestra.objects.kinds.resources import Resource
 
 _NAME: Final = "metadata.name"
 _NAMESPACE: Final = "metadata.namespace"
@@ -46,11 +46,14 @@ _REFUSALS: Final = {
 }
 
 
-def check_selectable(kind: Kind, selector: FieldSelector) -> None:
+def check_selectable(form: Resource, selector: FieldSelector) -> None:
     """Raises BadRequest, in Kubernetes' words, for the first field by which it does not select the kind."""
-    fields = _FIELDS.get(kind.resource)
+    kind = form.stored
+    fields = (
+        _FIELDS.get(kind.resource) if kind.is_built_in else (_NAMESPACE,) * kind.namespaced + form.selectable
+    )
     for path in sorted(one.path for one in selector.requirements):
-        if path == _NAME or path in (fields or (_NAMESPACE,)):
+        if path == _NAME or path in ((_NAMESPACE,) if fields is None else fields):
             continue
         if fields is None:
             raise BadRequest(f'"{path[:200]}" is not a known field selector: only "{_NAME}", "{_NAMESPACE}"')

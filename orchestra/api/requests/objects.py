@@ -1,5 +1,6 @@
 """Selectors, versions, page sizes and watch limits of requests, and what a delete may show of an object."""
 
+import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -17,13 +18,17 @@ from orchestra.store.objects.listing import EncodedPage
 LIST_ITEMS_DEFAULT: Final = 500
 LIST_ITEMS_MAX: Final = 5000
 WATCHES_MAX: Final = 8192
+# A watch ends when its kind's definition changes or goes. Until then it can send the last deletions.
+_DRAIN_SECONDS: Final = 1.0
 
 
 def selectors(kind: Kind, labels: str, fields: str) -> tuple[Selector | None, FieldSelector | None]:
-    """Parses the selectors of a request. Raises: BadRequest."""
+    """Parses the selectors of a request. The store checks the fields of a custom kind. Raises: BadRequest."""
     return (
         parse_label_selector(labels) if labels else None,
-        parse_field_selector(fields, cast(Any, kind.message)) if fields else None,
+        parse_field_selector(fields, cast(Any, kind.message if kind.is_built_in else None))
+        if fields
+        else None,
     )
 
 
@@ -102,13 +107,13 @@ class Watches:
             )
         watch = self._objects.watch(kind, namespace, **selection)
         kinds = self._objects.kinds
-        # A watch ends when the definition of its kind changes or goes.
         defined = kinds.definition(kind)
-        unfollow = (
-            None
-            if kind.is_built_in
-            else kinds.follow(lambda _: None if kinds.definition(kind) is defined else watch.close())
-        )
+
+        def end_if_changed(changed: Kind) -> None:
+            if changed is kind and kinds.definition(kind) is not defined:
+                asyncio.get_running_loop().call_later(_DRAIN_SECONDS, watch.close)
+
+        unfollow = None if kind.is_built_in else kinds.follow(end_if_changed)
         self.count += 1
         try:
             yield watch

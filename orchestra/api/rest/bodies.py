@@ -53,9 +53,9 @@ class Bodies:
         if len(body) > SMALL_BYTES:
             self._count(caller, -len(body))
 
-    async def decode(self, body: bytes, decode: Callable[[], T]) -> T:
+    async def decode(self, body: bytes, decode: Callable[[], T], *, is_long: bool = False) -> T:
         """Runs a body's decoder: for a large body in a thread, and one at a time."""
-        return decode() if len(body) <= SMALL_BYTES else await aside(decode, "decoding")
+        return await aside(decode, "decoding") if is_long or len(body) > SMALL_BYTES else decode()
 
     def _count(self, caller: str, change: int) -> None:
         self._total += change

@@ -70,7 +70,13 @@ class Route:
     def type(self) -> Type:
         """The type of the objects that requests and responses have."""
         assert self.message is not None
-        return Type(self.kind_version or self.api_version, self.kind, self.message())
+        custom_list = self.resource.list_kind if self.resource and self.has_custom_objects else ""
+        return Type(self.kind_version or self.api_version, self.kind, self.message(), custom_list)
+
+    @property
+    def has_custom_objects(self) -> bool:
+        """Whether requests and responses have custom objects. The Scale of one is none."""
+        return self.resource is not None and not self.resource.stored.is_built_in and not self.kind_version
 
 
 class Call:
@@ -134,7 +140,8 @@ class Call:
 
     def format(self, *conversions: str) -> Format:
         """Returns the form of response that the client prefers. Raises: NotAcceptable."""
-        form = formats.negotiate(self.request.header("accept"), conversions)
+        is_custom = hasattr(self, "route") and self.route.has_custom_objects
+        form = formats.negotiate(self.request.header("accept"), conversions, is_custom=is_custom)
         if "pretty" in self.query:
             return form._replace(pretty=self.query.flag("pretty"))
         if self.request.header("user-agent").startswith(formats.PRETTY_AGENTS):
@@ -155,7 +162,10 @@ class Call:
         """
         body, resource = await self.body(), self.route.resource
         limit = (Strategy if resource is None else strategy_of(resource.stored)).values_max
-        return await self._bodies.decode(body, partial(decode, self.media_type, body, values_max=limit))
+        step = partial(decode, self.media_type, body, values_max=limit)
+        return await self._bodies.decode(
+            body, step, is_long=resource is not None and resource.is_slow_to_load
+        )
 
     async def read_object(self, options: str = "CreateOptions") -> ApiObject:
         """Decodes the body as the route's kind, and treats unknown fields as `fieldValidation` says.
@@ -163,13 +173,13 @@ class Call:
         `options` is Kubernetes' name for the request's parameters. Raises: ApiError.
         """
         type_, validation = self.route.type, self.field_validation(options)
-        obj, remarks = await self.decoded(partial(decode_object, type_=type_))
+        form = self.resource if type_.custom_list else None
+        obj, remarks = await self.decoded(partial(decode_object, type_=type_, form=form))
         if remarks and validation == "Strict":
             raise unhandled(type_, f"strict decoding error: {', '.join(remarks)}")
         for remark in remarks if validation == "Warn" else ():
             self.warn(remark)
-        resource = self.route.resource
-        return resource.adopt(obj) if resource and resource.kind == type_.kind else obj
+        return obj
 
     def field_validation(self, options: str) -> str:
         """Returns Strict, Warn or Ignore. Raises: Invalid."""

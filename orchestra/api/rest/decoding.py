@@ -58,23 +58,40 @@ def _parsed(media: str, body: bytes, values_max: int) -> tuple[Any, list[TreePat
 
 
 def decode_object(
-    media: str, body: bytes, type_: Type, values_max: int = Strategy.values_max
+    media: str, body: bytes, type_: Type, values_max: int = Strategy.values_max, form: Any = None
 ) -> tuple[ApiObject, list[str]]:
-    """Decodes an object. Returns it, and a remark for each unknown or repeated field. Raises: BadRequest."""
+    """Decodes an object. Returns it, and a remark for each unknown or repeated field. Raises: BadRequest.
+
+    form: the version of a custom object, which prunes it.
+    """
     remarks: list[str] = []
-    if media == PROTOBUF:
+    if media == PROTOBUF and form is None:
         obj = _from_protobuf(body, type_, values_max)
     elif media in (JSON, YAML):
         tree, repeated = _parsed(media, body, values_max)
         obj, unknown = _from_tree(tree, type_)
         found = [*((path, "unknown") for path in unknown), *((path, "duplicate") for path in repeated)]
-        if unknown and repeated:
+        if form is not None:
+            found.sort(key=lambda each: each[1] == "unknown")
+            found += ((path, "unknown") for path in _pruned(form, obj, type_))
+        elif unknown and repeated:
             found.sort(key=lambda each: _place(tree, each[0]))
         remarks = [f'{word} field "{render_path(path)}"' for path, word in found]
     else:
-        raise unsupported(media, (JSON, YAML, PROTOBUF))
+        raise unsupported(media, (JSON, YAML, PROTOBUF) if form is None else (JSON, YAML))
     clear_zeros(obj)
     return obj, remarks
+
+
+def _pruned(form: Any, obj: ApiObject, type_: Type) -> list[TreePath]:
+    """Makes a custom object one of its version. Returns the paths of its unknown fields."""
+    sent, problems = obj.content, form.settle(form.adopt(obj))
+    if problems:
+        # The chain prunes it, by a newer schema if this master has lagged.
+        obj.content, obj.schemaHash = sent, 0
+    if wrong := [each for each in problems if each.reason != UNKNOWN]:
+        raise unhandled(type_, "; ".join(str(each.violation()) for each in wrong[:10]))
+    return sorted((each.path for each in problems), key=render_path)[:_REMARKS_MAX]
 
 
 def unsupported(media: str, accepted: tuple[str, ...]) -> UnsupportedMediaType:

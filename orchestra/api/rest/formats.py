@@ -41,6 +41,8 @@ class Type(NamedTuple):
     api_version: str
     kind: str
     message: type[Message]
+    # The kind of a list of custom objects. These have no protobuf form, and name their type in a list too.
+    custom_list: str = ""
 
 
 STATUS: Final = Type("v1", "Status", Status)
@@ -56,16 +58,17 @@ class Format(NamedTuple):
     pretty: bool = False
 
 
-def negotiate(accept: str, conversions: tuple[str, ...] = ()) -> Format:
+def negotiate(accept: str, conversions: tuple[str, ...] = (), *, is_custom: bool = False) -> Format:
     """Chooses the form that a header Accept prefers.
 
-    `conversions` are the kinds to which the path can convert its objects. Raises: NotAcceptable.
+    `conversions` are the kinds to which the path can convert its objects. Custom objects have no
+    protobuf form, but their metadata has. Raises: NotAcceptable.
     """
-    return _negotiate(accept[:_ACCEPT_CHARS_MAX], conversions)
+    return _negotiate(accept[:_ACCEPT_CHARS_MAX], conversions, is_custom)
 
 
 @lru_cache(256)
-def _negotiate(accept: str, conversions: tuple[str, ...]) -> Format:
+def _negotiate(accept: str, conversions: tuple[str, ...], is_custom: bool) -> Format:
     offers = []
     for offer in (accept.strip() or JSON).split(","):
         media, *more = (part.strip() for part in offer.split(";"))
@@ -76,12 +79,15 @@ def _negotiate(accept: str, conversions: tuple[str, ...]) -> Format:
             continue
         kind, group, version = options.get("as", ""), options.get("g", ""), options.get("v", "")
         if not kind:
+            if is_custom and media == PROTOBUF:
+                continue
             return Format(_MEDIA[media], pretty=options.get("pretty") == "1")
         # Kubernetes' Table has no protobuf form, and the documents of discovery are sent as text.
         is_encodable = media != PROTOBUF or kind in (METADATA, METADATA_LIST)
         if kind in conversions and version in _VERSIONS.get(group, ()) and is_encodable:
             return Format(_MEDIA[media], kind, f"{group}/{version}")
-    raise NotAcceptable(f"only the following media types are accepted: {JSON}, {YAML}, {PROTOBUF}")
+    accepted = (JSON, YAML) if is_custom else (JSON, YAML, PROTOBUF)
+    raise NotAcceptable(f"only the following media types are accepted: {', '.join(accepted)}")
 
 
 def _quality(options: dict[str, str]) -> float:
@@ -117,7 +123,7 @@ def typed_json(type_: Type, encoded: bytes) -> bytes:
 
 
 def _item_json(type_: Type, encoded: bytes) -> bytes:
-    if type_.kind == METADATA:
+    if type_.message is meta.ObjectMeta:
         return b'{"metadata":%b}' % json_of(meta.ObjectMeta, _first_field(encoded)[1])
     return json_of(type_.message, encoded)
 
@@ -147,7 +153,7 @@ def many(
 
     `items` is called twice for protobuf, which states its size first. Some pieces are empty.
     """
-    kind = f"{type_.kind}List"
+    kind = type_.custom_list or f"{type_.kind}List"
     if form.media == PROTOBUF:
         head = _field(b"\n", metadata.SerializeToString())
         size = len(head)
@@ -159,7 +165,7 @@ def many(
             yield _field(b"\x12", item)
         yield _UNKNOWN_END
         return
-    encode = typed_json if type_.kind == METADATA else _item_json
+    encode = typed_json if type_.kind == METADATA or type_.custom_list else _item_json
     listed = json.loads(json_of(meta.ListMeta, metadata.SerializeToString()))
     rest = {"kind": kind, "apiVersion": type_.api_version, "metadata": listed}
     yield from with_items(form, rest, "items", (encode(type_, item) for item in items()))

@@ -28,7 +28,7 @@ def selection(call: Call) -> dict[str, Any]:
         text = f"metadata.name={call.target.name}{',' * bool(text)}{text}"
     if text:
         text = resource.stored_selector(text)
-        check_selectable(resource.stored, parse_field_selector(text))
+        check_selectable(resource, parse_field_selector(text))
     labels, fields = selectors(resource.stored, call.query.text("labelSelector"), text)
     return {"labels": labels, "fields": fields}
 
@@ -50,7 +50,7 @@ class Reading:
         showing, target, kind = Showing(call, self._objects.clock), call.target, call.resource.stored
         if (revision := revision_of(call.query.text("resourceVersion"))) > self._objects.store.revision:
             await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
-        encoded = await self._objects.get_encoded(kind, target.namespace, target.name)
+        encoded = await self._objects.get_encoded(kind, target.namespace, target.name, showing.version)
         if len(encoded) > _LARGE_BYTES:
             await self._turns.wait()
         return showing.one(encoded)
@@ -71,6 +71,7 @@ class Reading:
             revision=revision,
             exact=exact,
             expiring=True,
+            form=showing.version,
             **selection(call),
         )
         metadata = meta.ListMeta(resourceVersion=str(page.revision), remainingItemCount=page.remaining)

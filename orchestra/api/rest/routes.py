@@ -2,14 +2,17 @@
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
+from orchestra.aio.rpc.web import Reply
 from orchestra.api.requests.objects import Watches
 from orchestra.api.rest.aggregation.services import Aggregator
-from orchestra.api.rest.calls import Handler, Route
+from orchestra.api.rest.calls import Call, Handler, Route
 from orchestra.api.rest.reading import Reading
 from orchestra.api.rest.watching import Watching
 from orchestra.api.rest.writing import Writing
+from orchestra.base.errors import BadRequest, Invalid
 from orchestra.objects.kinds import NAMESPACE, POD, Kind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
@@ -93,6 +96,19 @@ class Routes:
             found = forms[resource] = {route.name.partition("/")[2]: route for route in self._make(resource)}
         return found
 
+    async def _by_newest(self, write: Handler, call: Call) -> Reply | None:
+        """Runs a write of a custom object, and again if it was refused by a schema that is outdated."""
+        try:
+            return await write(call)
+        except (BadRequest, Invalid):
+            await self.defined.catch_up()
+            target = call.target
+            route = self.find(target.group, target.version, target.plural, target.subresource)
+            if route is None or route.resource is call.resource or route.namespaced != call.route.namespaced:
+                raise
+        call.route = route
+        return await write(call)
+
     def _make(self, resource: Resource) -> Iterator[Route]:
         reading, writing, kind = self._reading, self._writing, resource.stored
         version, namespaced = resource.api_version, resource.namespaced
@@ -112,6 +128,8 @@ class Routes:
             "update": writing.update,
             "watch": self._watching.watch,
         }
+        if not kind.is_built_in:
+            verbs |= {verb: partial(self._by_newest, verbs[verb]) for verb in ("create", "patch", "update")}
         served = [verb for verb in resource.verbs if (kind, verb) != (NAMESPACE, "deletecollection")]
         yield whole(resource.plural, {verb: verbs[verb] for verb in served})
         for part in (*["status"] * resource.has_status, *strategy_of(kind).subresources):

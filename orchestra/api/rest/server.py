@@ -147,7 +147,7 @@ class RestApi:
             handler, is_stream = self._route(call)
 
         async def run(call: Call, _: object = None) -> Reply | None:
-            if warning := _DEPRECATED.get((target.group, target.plural)):
+            if warning := _DEPRECATED.get((target.group, target.plural)) or _warning_of(call):
                 call.warn(warning)
             if is_stream:
                 return await self._stream(call, handler)
@@ -214,6 +214,11 @@ class RestApi:
             ] += 1
         else:
             self._handled["other", "", "", "", "", code] += 1
+
+
+def _warning_of(call: Call) -> str:
+    """Returns the warning of a custom kind's deprecated version."""
+    return call.resource.warning if hasattr(call, "route") and call.route.resource else ""
 
 
 def _check_stranger(gate: Gate, request: Request) -> None:

@@ -2,7 +2,8 @@
 
 import json
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, cast
 
 from google.protobuf.message import Message
 
@@ -15,6 +16,7 @@ from orchestra.base.errors import BadRequest
 from orchestra.objects.codec import to_json
 from orchestra.objects.generic.table import cells, column_definitions
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import meta
 from orchestra.store.objects.encoding import public
 
@@ -62,7 +64,16 @@ class Showing:
         if self.included == "Metadata":
             self.type = formats.metadata_type(form.as_version)
         else:
-            self.type = Type(resource.api_version, resource.kind, resource.message)
+            custom_list = "" if resource.stored.is_built_in else resource.list_kind
+            self.type = Type(resource.api_version, resource.kind, resource.message, custom_list)
+
+    @property
+    def version(self) -> Resource | None:
+        """The version in which the store is to read custom objects. Their metadata needs no conversion."""
+        is_metadata = self.form.as_kind in (METADATA, METADATA_LIST)
+        terms = self._call.query.text("fieldSelector").split(",")
+        selects_content = any(term and not term.startswith("metadata.") for term in terms)
+        return self._resource if selects_content or not is_metadata else None
 
     def converted(self, encoded: bytes) -> bytes:
         """Returns an encoded object as `type`."""
@@ -107,13 +118,22 @@ class Showing:
             "kind": TABLE,
             "apiVersion": self.form.as_version,
             "metadata": metadata,
-            "columnDefinitions": column_definitions(self._resource.stored) if has_columns else None,
+            "columnDefinitions": self._columns() if has_columns else None,
         }
+
+    def _columns(self) -> list[dict[str, Any]]:
+        resource: Any = self._resource
+        return (
+            column_definitions(resource.stored)
+            if resource.stored.is_built_in
+            else list(resource.columns.definitions)
+        )
 
     def _rows(self, items: Iterable[bytes]) -> Iterator[bytes]:
         kind, now_ns = self._resource.stored, self._clock.wall_ns()
+        cells_of = partial(cells, kind) if kind.is_built_in else cast("Any", self._resource).columns.cells
         for encoded in items:
-            row = json.dumps(cells(kind, kind.message.FromString(encoded), now_ns), separators=(",", ":"))
+            row = json.dumps(cells_of(kind.message.FromString(encoded), now_ns), separators=(",", ":"))
             included = (
                 b"null" if self.included == "None" else formats.typed_json(self.type, self.converted(encoded))
             )

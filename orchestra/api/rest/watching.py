@@ -51,6 +51,7 @@ class Watching:
             call.target.namespace,
             revision=revision_of(query.text("resourceVersion")),
             initial=initial,
+            form=showing.version,
             **selection(call),
         ) as watch:
             if "websocket" in call.request.header("upgrade").lower():
@@ -71,7 +72,9 @@ class _Events:
         self._kind = call.resource.stored
         self._form = showing.form._replace(pretty=False)
         # A string, whose hash is computed once.
-        self._key = sys.intern(repr((*self._form, call.resource.api_version, showing.included)))
+        self._key = sys.intern(
+            repr((*self._form, call.resource.api_version, call.resource.serial, showing.included))
+        )
         self._has_bookmarks = call.query.flag("allowWatchBookmarks")
         self._marks_initial_end = marks_initial_end and self._has_bookmarks
         self._has_sent_columns = False

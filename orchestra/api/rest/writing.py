@@ -27,6 +27,7 @@ PATCH_TYPES: Final = {
     "application/merge-patch+json": "merge",
     "application/strategic-merge-patch+json": "strategic",
 }
+_CUSTOM_PATCHES: Final = (*(media for media, word in PATCH_TYPES.items() if word != "strategic"), APPLY)
 # A delete of these answers with the object, and one of the others with a Status. Typed clients rely on it.
 RETURNED_BY_DELETE: Final = frozenset(
     "CSIDriver CSINode CustomResourceDefinition DeviceClass DeviceTaintRule Namespace PersistentVolume "  # noqa: SIM905
@@ -72,8 +73,9 @@ class Writing:
 
     async def _patched(self, call: Call) -> tuple[ApiObject, bool]:
         target, query, media = call.target, call.query, call.media_type
-        if media != APPLY and media not in PATCH_TYPES:
-            raise unsupported(media, (*PATCH_TYPES, APPLY))
+        accepted = (*PATCH_TYPES, APPLY) if call.resource.stored.is_built_in else _CUSTOM_PATCHES
+        if media not in accepted:
+            raise unsupported(media, accepted)
         how, dry_run = write_options(call, "PatchOptions"), is_dry_run(query.all("dryRun"), "PatchOptions")
         named = call.resource.stored, target.namespace, target.name
         if media != APPLY:
@@ -113,7 +115,7 @@ class Writing:
         obj, is_gone = await self._objects.delete(
             resource.stored, target.namespace, target.name, options, how=how
         )
-        if is_gone and resource.kind not in RETURNED_BY_DELETE:
+        if is_gone and not (resource.stored.is_built_in and resource.kind in RETURNED_BY_DELETE):
             status = success()
             details = status.details
             details.name, details.kind, details.uid = target.name, resource.plural, obj.metadata.uid
@@ -121,6 +123,7 @@ class Writing:
                 details.group = resource.group
             return call.reply(status, 200, STATUS, showing.form)
         is_accepted = not is_gone and options.HasField("orphanDependents") and not options.orphanDependents
+        [obj] = await self._objects.converted([obj], resource) if showing.version else [obj]
         return showing.written(await shown_after_delete(resource.stored, obj), 202 if is_accepted else 200)
 
     async def delete_collection(self, call: Call) -> Reply | None:
@@ -132,13 +135,14 @@ class Writing:
         await self._objects.delete_collection(
             kind, call.target.namespace, options=options, how=how, deleted=deleted.append, **selection(call)
         )
-        items = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in deleted]
+        shown = await self._objects.converted(deleted, call.resource) if showing.version else deleted
+        items = [public(await shown_after_delete(kind, obj)).SerializeToString() for obj in shown]
         return await showing.many(meta.ListMeta(resourceVersion=str(revision)), items)
 
     async def get_scale(self, call: Call) -> Reply:
         """Answers with an object's Scale."""
         form, target = call.format(TABLE), call.target
-        scale = await self._objects.scale(call.resource.stored, target.namespace, target.name)
+        scale = await self._objects.scale(call.resource.stored, target.namespace, target.name, call.resource)
         if not form.as_kind:
             return call.reply(scale, form=form)
         cells = [
@@ -161,7 +165,7 @@ class Writing:
     async def patch_scale(self, call: Call) -> Reply:
         """Patches an object's Scale."""
         form = call.format()
-        return call.reply(scale_of((await self._patched(call))[0]), form=form)
+        return call.reply(scale_of((await self._patched(call))[0], call.resource), form=form)
 
     async def evict(self, call: Call) -> Reply:
         """Deletes a pod within its disruption budgets."""

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.printing.jsonpath import find, relaxed_path, show
 from orchestra.cli.printing.tables import plain_table
+from orchestra.objects.syntax.jsonpath import find, relaxed_path, show
 
 
 class CustomColumns:

@@ -51,8 +51,8 @@ class Output(NamedTuple):
             return "".join(object_name(obj) + "\n" for obj in objects)
         # Imported here because tables do not need it.
         from orchestra.cli.printing.columns import CustomColumns
-        from orchestra.cli.printing.jsonpath import Template
         from orchestra.cli.printing.structured import json_text, listed, manifest
+        from orchestra.objects.syntax.jsonpath import Template
         from orchestra.objects.syntax.yaml_writer import yaml_text
 
         manifests = [manifest(obj, managed_fields=self.managed_fields) for obj in objects]
@@ -124,7 +124,7 @@ def _spec_in_file(text: str) -> str:
 def _check(form: str, argument: str) -> None:
     """Raises UsageError for a wrong template."""
     from orchestra.cli.printing.columns import CustomColumns
-    from orchestra.cli.printing.jsonpath import Template
+    from orchestra.objects.syntax.jsonpath import Template
 
     if form == "custom-columns":
         CustomColumns(argument)

@@ -7,8 +7,6 @@ from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILENAME, RECURSIVE, SELECTOR, Flag
-from orchestra.cli.printing.jsonpath import find as find_path
-from orchestra.cli.printing.jsonpath import relaxed_path, show
 from orchestra.cli.printing.structured import manifest
 from orchestra.cli.printing.words import object_name, typed_name
 from orchestra.cli.resources.arguments import select
@@ -22,6 +20,8 @@ from orchestra.objects.kinds import (
     Kind,
     kind_of,
 )
+from orchestra.objects.syntax.jsonpath import find as find_path
+from orchestra.objects.syntax.jsonpath import relaxed_path, show
 
 # With more objects, a timeout is reported without the reasons of each.
 _EXPLAINED_MAX = 10

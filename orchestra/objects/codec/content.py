@@ -37,9 +37,9 @@ def encoded_content(document: dict[str, Any]) -> bytes:
     if not content:
         return b""
     try:
-        text = _dumps(content)
+        text = _text(content)
         if _ODD_NUMBER.search(text):
-            text = _dumps(_with_go_numbers(content))
+            text = _dumps(_with_go_numbers(json.loads(text)))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise BadRequest(f"the object cannot be written as JSON: {error!s:.200}") from None
     try:
@@ -47,6 +47,14 @@ def encoded_content(document: dict[str, Any]) -> bytes:
     except UnicodeEncodeError:
         # Go replaces half of a surrogate pair too.
         return _SURROGATE.sub("\ufffd", text).encode()
+
+
+def _text(content: dict[str, Any]) -> str:
+    try:
+        return _dumps(content)
+    except TypeError:
+        # YAML has keys that are no strings, and these cannot be sorted among strings.
+        return _dumps(json.loads(json.dumps(content)))
 
 
 def _with_go_numbers(value: Any) -> Any:

@@ -2,16 +2,35 @@
 
 from functools import cached_property
 from hashlib import blake2b
-from typing import Any
+from itertools import count
+from typing import Any, Final
 
+from orchestra.base.errors import BadRequest
+from orchestra.base.varint import read_varint
+from orchestra.objects.codec import FieldProblem
+from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.copying import copy_of
+from orchestra.objects.custom.columns import Columns
+from orchestra.objects.custom.layouts import layout_of_schema
+from orchestra.objects.custom.scale import ScalePaths
 from orchestra.objects.kinds import AddedKind, ApiObject
 from orchestra.objects.kinds.resources import Resource
-from orchestra.pb import apiextensions
+from orchestra.objects.ownership.layouts import Layout
+from orchestra.objects.ownership.scopes import CustomForm
+from orchestra.objects.schemas import Schema
+from orchestra.objects.syntax.json_values import load_json
+from orchestra.pb import apiextensions, custom
+
+# Compiling a larger schema is a long step.
+_LARGE_SCHEMA_BYTES: Final = 32 << 10
+_serials: Final = count()
 
 
-class Version(Resource):
-    """The form of a custom kind in one version. Its objects have its apiVersion."""
+class Version(Resource, CustomForm):
+    """The form of a custom kind in one version. Its objects have its apiVersion.
+
+    An object is settled if it is pruned and has its defaults. Its `schemaHash` then says so.
+    """
 
     # The Definition that has this version.
     definition: Any
@@ -32,7 +51,11 @@ class Version(Resource):
         self.singular = names.singular or self.singular
         self.list_kind = names.listKind or self.list_kind
         self.warning = warning
+        self.serial = next(_serials)
         self.scalable = spec.subresources.HasField("scale")
+        self.scale = ScalePaths(spec.subresources.scale) if self.scalable else None
+        self.replicas_path = self.scale.wanted if self.scale else ()
+        self.selectable = tuple(each.jsonPath.removeprefix(".") for each in spec.selectableFields)
         # The version as the definition has it, without its schema.
         self.spec = apiextensions.CustomResourceDefinitionVersion(
             subresources=copy_of(spec.subresources),
@@ -51,12 +74,86 @@ class Version(Resource):
         return apiextensions.JSONSchemaProps.FromString(self._schema)
 
     @cached_property
+    def schema(self) -> Schema:
+        """The schema, which the first call compiles."""
+        made = Schema(self.props())
+        _ = made.root
+        return made
+
+    @property
+    def is_slow_to_load(self) -> bool:
+        return len(self._schema) > _LARGE_SCHEMA_BYTES and "schema" not in vars(self)
+
+    @cached_property
     def schema_hash(self) -> int:
         """Equal for equal schemas. An object with this `schemaHash` needs no pruning and no defaults."""
         return int.from_bytes(blake2b(self._schema, digest_size=8).digest(), signed=True)
+
+    @cached_property
+    def layout(self) -> Layout:
+        return layout_of_schema(self.schema.root)
+
+    @cached_property
+    def columns(self) -> Columns:
+        """The version's Table."""
+        return Columns(self.spec.additionalPrinterColumns)
 
     def adopt(self, obj: ApiObject) -> ApiObject:
         """Makes a CustomObject one of this kind and version, in place and unconverted, and returns it."""
         obj.apiVersion, obj.kind = self.api_version, self.kind
         obj.plural, obj.namespaced = self.plural, self.namespaced
         return obj
+
+    def to_stored(self, obj: ApiObject) -> ApiObject:
+        return self.adopt(obj)
+
+    def replicas(self, obj: ApiObject) -> int:
+        return (self.scale and self.scale.replicas(content_of(obj))) or 0
+
+    def settle(self, obj: ApiObject) -> list[FieldProblem]:
+        """Prunes and defaults a written object in place. Returns what `Schema.prune` has found.
+
+        Raises: BadRequest if its content is no JSON object, or is beyond the limits.
+        """
+        content, _ = load_json(obj.content or b"{}", "the object's content")
+        if not isinstance(content, dict):
+            raise BadRequest("the object's content is no JSON object")
+        problems = self.schema.prune(content)
+        self.schema.default(content)
+        obj.content, obj.schemaHash = encoded_content(content), self.schema_hash
+        return problems
+
+    def read(self, obj: ApiObject) -> ApiObject:
+        """A stored object of this version, settled. It is copied only if the schema is not the same."""
+        if obj.schemaHash == self.schema_hash and obj.kind == self.kind:
+            return obj
+        settled, content = self.adopt(copy_of(obj)), content_of(obj)
+        self.schema.read(content)
+        settled.content, settled.schemaHash = encoded_content(content), self.schema_hash
+        return settled
+
+    def take(self, obj: ApiObject) -> ApiObject:
+        """Finishes a conversion to this version in place. As in Kubernetes, it prunes and sets no default."""
+        if obj.schemaHash != self.schema_hash:
+            content = content_of(obj)
+            self.schema.prune(content)
+            obj.content = encoded_content(content)
+            obj.schemaHash = 0 if self.schema.has_defaults else self.schema_hash
+        return self.adopt(obj)
+
+    def serves(self, encoded: bytes) -> bool:
+        """Whether an encoded object is a settled one of this version. It decodes nothing."""
+        head, tail = self._marks
+        if not encoded.endswith(tail):
+            return False
+        size, start = read_varint(encoded, 1)
+        return encoded.startswith(head, start + size)
+
+    @cached_property
+    def _marks(self) -> tuple[bytes, bytes]:
+        """The encoded fields before and after the content of such an object."""
+        head = custom.CustomObject(apiVersion=self.api_version, kind=self.kind)
+        tail = custom.CustomObject(
+            plural=self.plural, namespaced=self.namespaced, schemaHash=self.schema_hash
+        )
+        return head.SerializeToString(), tail.SerializeToString()

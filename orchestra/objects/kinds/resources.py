@@ -50,6 +50,10 @@ class Resource:
 
     # What every request for this form is told: that it is deprecated.
     warning = ""
+    # Tells the form from all that its kind has had before, for caches. A built-in form never changes.
+    serial = 0
+    # The fields beside the name and the namespace by which a custom kind's objects are selected.
+    selectable: tuple[str, ...] = ()
 
     def __init__(
         self,
@@ -97,6 +101,11 @@ class Resource:
     def has_status(self) -> bool:
         """Whether the form has the subresource status."""
         return self.stored.has_status
+
+    @property
+    def is_slow_to_load(self) -> bool:
+        """Whether the next object that is decoded or written has a large schema compiled."""
+        return False
 
     def adopt(self, obj: ApiObject) -> ApiObject:
         """Returns a newly decoded `message`, which knows its kind afterwards. Only a custom one does not."""

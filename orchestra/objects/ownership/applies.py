@@ -10,8 +10,8 @@ from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.copying import copy_of
 from orchestra.objects.ownership import last_applied, sets
 from orchestra.objects.ownership.entries import APPLY, Entries, Entry, Owner, released
-from orchestra.objects.ownership.layouts import Layout, layout_of
-from orchestra.objects.ownership.scopes import Form, Scope, ownable
+from orchestra.objects.ownership.layouts import Layout
+from orchestra.objects.ownership.scopes import CustomForm, Form, Scope, layout_in, ownable
 from orchestra.objects.ownership.sets import FieldSet
 from orchestra.objects.ownership.updates import updated
 from orchestra.objects.ownership.values import (
@@ -43,7 +43,7 @@ def configuration(form: Form, body: Any) -> dict[str, Any]:
     if metadata.get("managedFields") is not None:
         raise BadRequest("metadata.managedFields must be nil")
     config = {name: value for name, value in body.items() if name not in ("apiVersion", "kind")}
-    wrong = list(islice(mistakes(layout_of(form.message), config), _NAMED_MAX))
+    wrong = list(islice(mistakes(layout_in(form), config), _NAMED_MAX))
     if wrong:
         which = f"{metadata.get('namespace') or ''}/{metadata.get('name') or ''}; {_type(*stated)}"
         why = wrong[0] if len(wrong) == 1 else "\n  ".join(["errors:", *wrong])
@@ -67,7 +67,7 @@ def applied(
 
     force: takes fields from their owners. Raises: Conflict, BadRequest for a value that does not decode.
     """
-    form, layout = scope.form, layout_of(scope.form.message)
+    form, layout = scope.form, layout_in(scope.form)
     if live is not None and not entries:
         entries = updated(scope._replace(manager=BEFORE_FIRST_APPLY), {}, None, live)
     before = _json(form, live)
@@ -85,7 +85,7 @@ def applied(
     def compare(other: Form) -> Changes:
         if other is form:
             return changes(layout, before, value)
-        return changes(layout_of(other.message), _json(other, live), _json(other, new))
+        return changes(layout_in(other), _json(other, live), _json(other, new))
 
     found, conflicts = released(others, scope.in_each_version(compare))
     if scope.manager == last_applied.KUBECTL and conflicts:
@@ -126,11 +126,12 @@ def _pruned(scope: Scope, value: Any, last: Entry, owners: list[Entry]) -> Any:
     form = scope.form if last.api_version == scope.form.api_version else scope.form_of(last.api_version)
     if form is None:
         return value
-    layout = layout_of(form.message)
+    layout = layout_in(form)
     whole = _converted(value, scope.form, form)
     # With its last field goes a whole object, defaults included. Not so in a status, which has fields of
     # Orchestra's own writers that no entry names.
-    given_up = last.fields if scope.subresource == "status" else with_parents(layout, last.fields)
+    is_built_in_status = scope.subresource == "status" and not isinstance(form, CustomForm)
+    given_up = last.fields if is_built_in_status else with_parents(layout, last.fields)
     rest = without(layout, whole, given_up)
     for version in sorted({entry.api_version for entry in owners}, key=lambda one: one != form.api_version):
         other = form if version == form.api_version else scope.form_of(version)
@@ -138,7 +139,7 @@ def _pruned(scope: Scope, value: Any, last: Entry, owners: list[Entry]) -> Any:
             owned: FieldSet = {}
             for entry in owners:
                 owned = sets.union(owned, entry.fields) if entry.api_version == version else owned
-            theirs = layout_of(other.message)
+            theirs = layout_in(other)
             all_there = _converted(whole, form, other)
             gone = _missing(theirs, all_there, _converted(rest, form, other))
             rest = without(theirs, all_there, sets.difference(gone, with_parents(theirs, owned)))

@@ -5,8 +5,7 @@ from typing import Any, Final
 
 from orchestra.objects.ownership import sets
 from orchestra.objects.ownership.entries import UPDATE, Entries, Entry, Owner
-from orchestra.objects.ownership.layouts import layout_of
-from orchestra.objects.ownership.scopes import Form, ownable
+from orchestra.objects.ownership.scopes import Form, layout_in, ownable
 from orchestra.objects.ownership.sets import FieldSet
 from orchestra.objects.ownership.values import changes, fields_of, mistakes
 
@@ -37,12 +36,12 @@ def _last(form: Form, live: dict[str, Any]) -> dict[str, Any] | None:
     if not isinstance(last, dict) or last.pop("apiVersion", None) != form.api_version:
         return None
     last.pop("kind", None)
-    return None if any(mistakes(layout_of(form.message), last)) else last
+    return None if any(mistakes(layout_in(form), last)) else last
 
 
 def unchanged_fields(form: Form, live: dict[str, Any]) -> FieldSet:
     """The fields that still are as a client applied them. kubectl may take these without force."""
-    last, layout = _last(form, live), layout_of(form.message)
+    last, layout = _last(form, live), layout_in(form)
     if last is None:
         return {}
     return sets.difference(fields_of(layout, last), sets.union(*changes(layout, last, live)))
@@ -70,7 +69,7 @@ def taken_over(
     last = _last(form, live)
     if last is None:
         return value, entries
-    stated = ownable(fields_of(layout_of(form.message), _without_annotation(last)))
+    stated = ownable(fields_of(layout_in(form), _without_annotation(last)))
     found = dict(entries)
     for other, entry in entries.items():
         if other[1:] == (UPDATE, form.api_version, "") and sets.intersection(_ANNOTATION, entry.fields):

@@ -1,6 +1,7 @@
 """Says how the JSON values of a kind fall into fields that managers can own.
 
-The rest of the package knows a kind only by its Layout. `layout_of` makes one from a message's schema.
+The rest of the package knows a kind only by its Layout. `layout_of` makes one from a message's schema,
+and a custom kind brings its own.
 """
 
 from dataclasses import dataclass, field
@@ -33,9 +34,15 @@ class Layout:
         """The layout of an object's member."""
         return self.fields.get(name) or self.items or ANYTHING
 
+    def is_whole(self, value: Any) -> bool:
+        """Whether one manager owns all of a value. That is also so with one of another type than declared."""
+        return self.atomic or not (
+            value is None or isinstance(value, list if self.expected == "list" else dict)
+        )
+
     def step(self, item: Any) -> str:
         """The step of a path that leads from a list to this item."""
-        if not self.keys:
+        if not self.keys or not isinstance(item, dict):
             return f"v:{compact(item)}"
         key = {
             name: item.get(name, default)
@@ -47,17 +54,21 @@ class Layout:
 
 ANYTHING: Final = Layout((dict, list, str, int, float, bool), "any value")
 ANYTHING.items = ANYTHING
+# What a custom kind's schema leaves open: each member of an object has its own owner, and a list has one.
+DEDUCED: Final = Layout(ANYTHING.types, ANYTHING.expected, False)
+DEDUCED.items = DEDUCED
 
-_STRING: Final = Layout((str,), "string")
-_NUMBER: Final = Layout((int, float), "numeric (int or float)")
-_SCALAR: Final = Layout((str, int, float, bool), "any scalar")
+STRING: Final = Layout((str,), "string")
+NUMBER: Final = Layout((int, float), "numeric (int or float)")
+BOOLEAN: Final = Layout((bool,), "boolean")
+SCALAR: Final = Layout((str, int, float, bool), "any scalar")
 _LEAVES: Final = {
-    Shape.INT32: _NUMBER,
-    Shape.INT64: _NUMBER,
-    Shape.BOOL: Layout((bool,), "boolean"),
-    Shape.QUANTITY: _SCALAR,
-    Shape.INT_OR_STRING: _SCALAR,
-    Shape.STRINGS: Layout((list,), "list", items=_STRING),
+    Shape.INT32: NUMBER,
+    Shape.INT64: NUMBER,
+    Shape.BOOL: BOOLEAN,
+    Shape.QUANTITY: SCALAR,
+    Shape.INT_OR_STRING: SCALAR,
+    Shape.STRINGS: Layout((list,), "list", items=STRING),
     Shape.RAW: ANYTHING,
     Shape.JSON_SCHEMA: ANYTHING,
 }
@@ -78,14 +89,14 @@ def _fields_of(schema: Schema) -> dict[str, Layout]:
         found = _fields[schema] = {}
         if schema.name == "PersistentVolumeClaim":
             # A StatefulSet's claim templates are whole objects, which may state their type.
-            found.update(apiVersion=_STRING, kind=_STRING)
+            found.update(apiVersion=STRING, kind=STRING)
         found.update({one.name: _layout(one) for one in schema})
     return found
 
 
 def _layout(one: Field) -> Layout:
     if one.schema is None:
-        single = _LEAVES.get(one.shape, _STRING)
+        single = _LEAVES.get(one.shape, STRING)
     else:
         single = Layout((dict,), "map", one.atomic, _fields_of(one.schema))
     if one.mapping:

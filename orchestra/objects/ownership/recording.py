@@ -1,13 +1,14 @@
 """Keeps the managed fields of objects that are about to be stored: the package's face to the write path."""
 
 from typing import Any, Final
+from weakref import ref
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.ownership import applies, packing, scales
 from orchestra.objects.ownership.entries import Entries, from_messages
 from orchestra.objects.ownership.memo import Memo
-from orchestra.objects.ownership.scopes import UNOWNED, Form, Scope
+from orchestra.objects.ownership.scopes import UNOWNED, Scope
 from orchestra.objects.ownership.updates import updated
 from orchestra.pb import meta
 
@@ -29,23 +30,27 @@ def pack_after(scope: Scope, new: Any, old: Any | None) -> bytes:
     live = b"" if old is None else packing.pack_of(old.metadata)
     # Subresources and controllers cannot write entries.
     given = None if scope.subresource or not scope.manager else _given(new.metadata, live)
-    entries = packing.unpacked(live) if given is None else given
+    entries = scope.current(packing.unpacked(live) if given is None else given)
     if old is not None and not entries:
         return b""
     if not scope.manager:
         if scope.subresource == "status" and not any(owner.subresource == "status" for owner in entries):
             # Most writes of a cluster are these, and they take nothing from anybody.
             return live
-        by_agent = scope.subresource == "status" and scope.form.kind in ("Pod", "Node")
+        by_agent = (
+            scope.subresource == "status"
+            and scope.form.api_version == "v1"
+            and scope.form.kind in ("Pod", "Node")
+        )
         scope = scope._replace(manager=AGENT if by_agent else CONTROLLERS)
     try:
         if old is None and not entries:
             return _fitting(new, _created(scope, new))
         if old is None or scope.subresource != "scale":
             return _fitting(new, packing.packed(updated(scope, entries, old, new)))
-        of_scale = scales.to_scale(entries)
+        of_scale = scales.to_scale(scope, entries)
         if of_scale:
-            was, now = scales.scale_with(old.spec.replicas), scales.scale_with(new.spec.replicas)
+            was, now = scales.owned_scale(scope, old), scales.owned_scale(scope, new)
             of_scale = updated(scales.scope_of_scale(scope), of_scale, was, now)
         return packing.packed(scales.from_scale(scope, entries, of_scale))
     except packing.TooLarge:
@@ -83,13 +88,16 @@ def _created(scope: Scope, new: Any) -> bytes:
     nameless = copy_of(new)
     for name in UNOWNED:
         nameless.metadata.ClearField(name)
-    pack = _first_packs[scope.manager, scope.form, type(new), nameless.SerializeToString(deterministic=True)]
+    # The memory must not keep the schema of a definition that is gone.
+    pack = _first_packs[
+        scope.manager, ref(scope.form), type(new), nameless.SerializeToString(deterministic=True)
+    ]
     return packing.at_time(pack, scope.seconds)
 
 
-def _first_pack(key: tuple[str, Form, Any, bytes]) -> tuple[bytes, int]:
+def _first_pack(key: tuple[str, Any, Any, bytes]) -> tuple[bytes, int]:
     manager, form, message, data = key
-    scope = Scope(manager, form, "", 0, lambda _: None)
+    scope = Scope(manager, form(), "", 0, lambda _: None)
     pack = packing.packed(updated(scope, {}, None, message.FromString(data)))
     return pack, len(data) + len(pack)
 
@@ -108,7 +116,7 @@ def _fitting(obj: Any, pack: bytes) -> bytes:
 
 def applied(scope: Scope, live: Any | None, config: dict[str, Any], *, force: bool) -> tuple[Any, bytes]:
     """The object after an apply, and its pack. Raises: Conflict, BadRequest."""
-    entries = {} if live is None else packing.unpacked(packing.pack_of(live.metadata))
+    entries = {} if live is None else scope.current(packing.unpacked(packing.pack_of(live.metadata)))
     new, entries = applies.applied(scope, entries, live, config, force=force)
     return new, _pack_of_apply(new, entries)
 
@@ -119,7 +127,7 @@ def applied_to_scale(
     """The Scale of `live` after an apply, and the pack that `live` gets. Raises: Conflict, BadRequest."""
     entries = packing.unpacked(packing.pack_of(live.metadata))
     scale, of_scale = applies.applied(
-        scales.scope_of_scale(scope), scales.to_scale(entries), scale, config, force=force
+        scales.scope_of_scale(scope), scales.to_scale(scope, entries), scale, config, force=force
     )
     return scale, _pack_of_apply(live, scales.from_scale(scope, entries, of_scale))
 

@@ -4,7 +4,8 @@ from typing import Any, Final
 
 from orchestra.objects.ownership import sets
 from orchestra.objects.ownership.entries import Entries, Entry, Owner
-from orchestra.objects.ownership.scopes import Scope
+from orchestra.objects.ownership.scopes import CustomForm, Scope
+from orchestra.objects.ownership.sets import FieldSet
 from orchestra.pb import autoscaling
 
 _REPLICAS: Final = sets.named("spec.replicas")
@@ -32,34 +33,50 @@ def scope_of_scale(scope: Scope) -> Scope:
     return scope._replace(form=SCALE, form_of=lambda _: None)
 
 
-def scale_with(replicas: int) -> autoscaling.Scale:
-    """As much of a Scale as can be owned. Its JSON leaves out zero replicas, so that nobody owns those."""
+def owned_scale(scope: Scope, obj: Any) -> autoscaling.Scale:
+    """As much of an object's Scale as can be owned. Its JSON leaves out zero, so that nobody owns that."""
+    replicas = scope.form.replicas(obj) if isinstance(scope.form, CustomForm) else obj.spec.replicas
     return autoscaling.Scale(spec=autoscaling.ScaleSpec(replicas=replicas or None))
+
+
+def _replicas(scope: Scope, api_version: str) -> FieldSet:
+    """The field that a Scale stands for in one version of the object."""
+    if not isinstance(scope.form, CustomForm):
+        return _REPLICAS
+    form = scope.form_of(api_version)
+    return (
+        sets.named(".".join(form.replicas_path))
+        if isinstance(form, CustomForm) and form.replicas_path
+        else {}
+    )
 
 
 def _in(version: str, owner: Owner) -> Owner:
     return owner._replace(api_version=owner.api_version and version)
 
 
-def to_scale(entries: Entries) -> Entries:
+def to_scale(scope: Scope, entries: Entries) -> Entries:
     """The entries of an object's Scale."""
     return {
         _in(SCALE.api_version, owner): Entry(SCALE.api_version, _REPLICAS, entry.seconds)
         for owner, entry in entries.items()
-        if sets.intersection(_REPLICAS, entry.fields)
+        if sets.intersection(_replicas(scope, entry.api_version), entry.fields)
     }
 
 
 def from_scale(scope: Scope, entries: Entries, of_scale: Entries) -> Entries:
     """An object's entries, in which the replicas belong to those who own them in its Scale."""
     version = scope.form.api_version
-    owners = [_in(version, owner) for owner in to_scale(of_scale)]
+    owners = to_scale(scope_of_scale(scope), of_scale)
+    had = to_scale(scope, entries)
     found = {
-        owner: entry if owner in owners else entry.owning(sets.difference(entry.fields, _REPLICAS))
+        owner: entry
+        if _in(SCALE.api_version, owner) in owners
+        else entry.owning(sets.difference(entry.fields, _replicas(scope, entry.api_version)))
         for owner, entry in entries.items()
     }
-    for owner in owners:
+    for owner in (_in(version, owner) for owner in owners if owner not in had):
         # As in Kubernetes, such an entry has no time.
         entry = found.get(owner, Entry(version, {}))
-        found[owner] = entry.owning(sets.union(entry.fields, _REPLICAS))
+        found[owner] = entry.owning(sets.union(entry.fields, _replicas(scope, entry.api_version)))
     return {owner: entry for owner, entry in found.items() if entry.fields}

@@ -4,8 +4,10 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Protocol
 
 from orchestra.objects.ownership import sets
+from orchestra.objects.ownership.entries import Entries
+from orchestra.objects.ownership.layouts import Layout, layout_of
 from orchestra.objects.ownership.sets import FieldSet, named
-from orchestra.objects.ownership.values import Changes
+from orchestra.objects.ownership.values import Changes, as_declared
 
 
 class Form(Protocol):
@@ -23,6 +25,32 @@ class Form(Protocol):
 
     def to_stored(self, obj: Any) -> Any:
         """An object of this form as it is stored."""
+
+
+class CustomForm:
+    """What the Form of a custom kind says itself, since all such kinds share one message."""
+
+    # The steps to the replicas that a Scale sets. There are none without that subresource.
+    replicas_path: tuple[str, ...]
+
+    @property
+    def layout(self) -> Layout:
+        """The layout of the objects' JSON."""
+        raise NotImplementedError
+
+    @property
+    def has_status(self) -> bool:
+        """Whether the status is a subresource. Otherwise it is a field like any other."""
+        raise NotImplementedError
+
+    def replicas(self, obj: Any) -> int:
+        """The value at `replicas_path`, 0 if there is none."""
+        raise NotImplementedError
+
+
+def layout_in(form: Form) -> Layout:
+    """The layout of a form's JSON."""
+    return form.layout if isinstance(form, CustomForm) else layout_of(form.message)
 
 
 # The fields of metadata that identify an object, or that the server keeps.
@@ -85,7 +113,20 @@ class Scope(NamedTuple):
         if self.subresource in _ONLY:
             return sets.inside(fields, _ONLY[self.subresource])
         usual = _SPEC if self.subresource == "status" else _STATUS
+        if isinstance(self.form, CustomForm):
+            return sets.outside(fields, usual) if self.form.has_status else fields
         return sets.outside(fields, _IGNORED.get((self.subresource, self.form.kind), usual))
+
+    def current(self, entries: Entries) -> Entries:
+        """The entries under today's schemas, which for a custom kind may have changed since."""
+        if not isinstance(self.form, CustomForm):
+            return entries
+        return {
+            owner: entry.owning(as_declared(layout_in(form), entry.fields))
+            if (form := self.form_of(entry.api_version))
+            else entry
+            for owner, entry in entries.items()
+        }
 
     def in_each_version(self, compare: Callable[[Form], Changes]) -> Callable[[str], Changes | None]:
         """Makes the function that says what the write changes in a version, comparing once for each."""

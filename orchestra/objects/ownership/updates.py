@@ -3,11 +3,11 @@
 from typing import Any
 
 from orchestra.objects.codec import Field, Schema, schema_of
+from orchestra.objects.codec.content import content_of
 from orchestra.objects.codec.encode import served_converter, served_zero
 from orchestra.objects.ownership import sets
 from orchestra.objects.ownership.entries import UPDATE, Entries, Entry, Owner, capped, released
-from orchestra.objects.ownership.layouts import layout_of
-from orchestra.objects.ownership.scopes import Form, Scope, ownable
+from orchestra.objects.ownership.scopes import Form, Scope, layout_in, ownable
 from orchestra.objects.ownership.values import Changes, changes
 
 
@@ -16,9 +16,7 @@ def updated(scope: Scope, entries: Entries, old: Any | None, new: Any) -> Entrie
 
     def compare(form: Form) -> Changes:
         before = form.message() if old is None else form.from_stored(old)
-        return changes(
-            layout_of(form.message), *_differing(schema_of(form.message), before, form.from_stored(new))
-        )
+        return changes(layout_in(form), *_differing(schema_of(form.message), before, form.from_stored(new)))
 
     changes_in = scope.in_each_version(compare)
     found, _ = released(entries, changes_in)
@@ -35,6 +33,10 @@ def updated(scope: Scope, entries: Entries, old: Any | None, new: Any) -> Entrie
 
 def _differing(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any], dict[str, Any]]:
     """The JSON of two messages, as far as they differ. Converting the rest would be most of the cost."""
+    if schema.is_custom:
+        metadata = _differing(schema_of(type(new.metadata)), old.metadata, new.metadata)
+        contents = ({}, {}) if old.content == new.content else (content_of(old), content_of(new))
+        return {**contents[0], "metadata": metadata[0]}, {**contents[1], "metadata": metadata[1]}
     left: dict[str, Any] = {}
     right: dict[str, Any] = {}
     before, after = dict(old.ListFields()), dict(new.ListFields())

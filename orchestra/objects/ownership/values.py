@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from orchestra.objects.ownership.layouts import Layout
-from orchestra.objects.ownership.sets import FieldSet, compact, is_member, shown, with_self
+from orchestra.objects.ownership.sets import SELF, FieldSet, compact, is_member, shown, with_self
 
 # Stands for a member that an object does not have, which differs from one that is null.
 _ABSENT: Final = object()
@@ -37,7 +37,7 @@ def mistakes(layout: Layout, value: Any, path: str = "") -> Iterator[str]:
             else:
                 yield f"{path}.{name}: field not declared in schema"
     elif isinstance(value, list):
-        yield from _list_mistakes(layout, value, path)
+        yield from _list_mistakes(layout, value, path) if layout.expected == "list" else ()
 
 
 def _list_mistakes(layout: Layout, items: list[Any], path: str) -> Iterator[str]:
@@ -89,12 +89,15 @@ def fields_of(layout: Layout, value: Any) -> FieldSet:
     if isinstance(value, list):
         inner = layout.member("")
         for step, same in _by_step(layout, value).items():
-            found[step] = {} if inner.atomic or len(same) > 1 else with_self(fields_of(inner, same[0]))
+            found[step] = (
+                {} if inner.is_whole(same[0]) or len(same) > 1 else with_self(fields_of(inner, same[0]))
+            )
         return found
     for name, member in (value or {}).items():
         inner = layout.member(name)
-        below = {} if inner.atomic else fields_of(inner, member)
-        if inner.atomic or member is None or member == {} or name not in layout.fields:
+        is_whole = inner.is_whole(member)
+        below = {} if is_whole else fields_of(inner, member)
+        if is_whole or member is None or member == {} or name not in layout.fields:
             found[f"f:{name}"] = with_self(below)
         elif below:
             found[f"f:{name}"] = below
@@ -109,6 +112,18 @@ def with_parents(layout: Layout, fields: FieldSet) -> FieldSet:
         below = with_parents(layout.member(name), branch) if branch else branch
         found[step] = with_self(below) if name in layout.fields else below
     return found
+
+
+def as_declared(layout: Layout, fields: FieldSet) -> FieldSet:
+    """The set under a schema that has changed: who owned a part of what is atomic now owns all of it."""
+    changed: FieldSet = {}
+    for step, branch in fields.items():
+        if branch and step != SELF:
+            inner = layout.member(step[2:] if step[0] == "f" else "")
+            below = {} if inner.atomic else as_declared(inner, branch)
+            if below is not branch:
+                changed[step] = below
+    return fields | changed if changed else fields
 
 
 def changes(layout: Layout, old: Any, new: Any) -> Changes:
@@ -145,6 +160,10 @@ def _compare(layout: Layout, was: Any, now: Any, step: str, found: Changes) -> N
         found.removed[step] = _all(layout, was)
     elif layout.atomic or not (was or now):
         found.written[step] = {}
+    elif layout.is_whole(was) or layout.is_whole(now):
+        found.written[step] = _all(layout, now)
+        if below := {key: branch for key, branch in _all(layout, was).items() if key != SELF}:
+            found.removed[step] = below
     else:
         written, removed = changes(layout, was, now)
         if written:
@@ -155,7 +174,7 @@ def _compare(layout: Layout, was: Any, now: Any, step: str, found: Changes) -> N
 
 def _all(layout: Layout, value: Any) -> FieldSet:
     """The branch of a value that comes or goes, with everything in it."""
-    if layout.atomic or not value:
+    if layout.is_whole(value) or not value:
         return {}
     if isinstance(value, dict):
         return with_self({f"f:{name}": _all(layout.member(name), one) for name, one in value.items()})
@@ -167,7 +186,7 @@ def _all(layout: Layout, value: Any) -> FieldSet:
 
 def merged(layout: Layout, live: Any, applied: Any) -> Any:
     """The live value with all that the applied one says. A null empties only what is atomic."""
-    if layout.atomic or not live:
+    if not live or layout.is_whole(live) or layout.is_whole(applied):
         return applied
     if isinstance(live, list):
         return _merged_list(layout, live, applied or [])
@@ -208,7 +227,7 @@ def _merged_list(layout: Layout, live: list[Any], applied: list[Any]) -> list[An
 
 def without(layout: Layout, value: Any, fields: FieldSet) -> Any:
     """An object or a list without some of its fields. What becomes empty becomes None."""
-    if layout.atomic or not value:
+    if layout.is_whole(value) or not value:
         return None
 
     def rest(inner: Layout, member: Any, step: str) -> Any:

@@ -36,7 +36,7 @@ def validate_metadata(found: Findings, metadata: meta.ObjectMeta, kind: Kind, na
     validate_labels(found, metadata.labels, f"{path}.labels")
     validate_annotations(found, metadata.annotations, f"{path}.annotations")
     validate_owner_references(found, metadata, f"{path}.ownerReferences")
-    validate_finalizers(found, list(metadata.finalizers), f"{path}.finalizers")
+    validate_finalizers(found, list(metadata.finalizers), f"{path}.finalizers", needs_domain=kind.is_built_in)
 
 
 def _as_prefix(text: str) -> str:
@@ -97,12 +97,14 @@ def validate_owner_references(found: Findings, metadata: meta.ObjectMeta, path: 
         )
 
 
-def validate_finalizers(found: Findings, finalizers: list[str], path: str) -> None:
+def validate_finalizers(
+    found: Findings, finalizers: list[str], path: str, *, needs_domain: bool = True
+) -> None:
     """Checks the names of finalizers."""
     for index, finalizer in enumerate(finalizers):
         if not found.check(f"{path}[{index}]", finalizer, names.qualified_name):
             continue
-        if "/" not in finalizer and finalizer not in STANDARD_FINALIZERS:
+        if needs_domain and "/" not in finalizer and finalizer not in STANDARD_FINALIZERS:
             found.invalid(
                 f"{path}[{index}]",
                 finalizer,

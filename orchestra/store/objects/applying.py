@@ -2,15 +2,18 @@
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound
 from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.applies import configuration
 from orchestra.objects.ownership.scales import SCALE
 from orchestra.objects.ownership.scopes import Scope
+from orchestra.objects.patches.values import PATCH_BYTES_MAX, json_size
 from orchestra.store.objects import scaling
 from orchestra.store.objects.committing import modified
 from orchestra.store.objects.operations import Create, Update
@@ -43,22 +46,32 @@ class ApplyingWriter(Writer):
         """
         if not how.manager:
             raise BadRequest("a server-side apply needs the name of a field manager")
+        api_version = str(body.get("apiVersion")) if isinstance(body, dict) else ""
+        if how.view is None:
+            how = self._in_version(kind, replace(how, view=self._managers.form(kind, api_version)))
         if subresource == "scale":
-            scaling.check_scalable(kind, name)
-        else:
+            scaling.check_scalable(how.view or kind, name)
+        elif kind.is_built_in:
             lifecycle.check_has(kind, subresource, name)
-        if how.view is None and isinstance(body, dict):
-            how = replace(how, view=self._managers.form(kind, str(body.get("apiVersion"))))
         scope = self._managers.scope(kind, subresource, how)
-        config = configuration(SCALE if subresource == "scale" else scope.form, body)
+        read = partial(configuration, SCALE if subresource == "scale" else scope.form, body)
+        size = 0 if kind.is_built_in else json_size(body, PATCH_BYTES_MAX)
+        config = read() if kind.is_built_in else await self._custom.writer.pure(how, size, read)
 
-        async def change(old: ApiObject) -> Update:
-            new, managers = _applied(scope, old, config, force)
+        def changed(scope: Scope, how: WriteOptions, old: ApiObject) -> tuple[ApiObject, bytes]:
+            new, managers = _applied(scope, old, config, force, how.view)
             _check_place(kind, new, namespace, name)
+            return new, managers
+
+        async def change(old: ApiObject) -> Update | None:
+            if not kind.is_built_in:
+                return await self._custom.writer.update(kind, old, changed, subresource, dry_run, how, size)
+            new, managers = changed(scope, how, old)
             return Update(kind, new, old, subresource, dry_run, how, managers=managers)
 
-        def create() -> Create:
-            new, managers = _applied(scope, None, config, force)
+        async def create() -> Create:
+            first = partial(_applied, scope, None, config, force, how.view)
+            new, managers = first() if kind.is_built_in else await self._custom.writer.pure(how, size, first)
             if new.metadata.uid:
                 raise Conflict(
                     f'Operation cannot be fulfilled on {kind.resource} "{name}": uid mismatch: the provided '
@@ -67,7 +80,8 @@ class ApplyingWriter(Writer):
                     name=name,
                 )
             _check_place(kind, new, namespace, name)
-            return Create(kind, new, dry_run=dry_run, how=how, managers=managers, uid=self.new_uid())
+            made = Create(kind, new, dry_run=dry_run, how=how, managers=managers, uid=self.new_uid())
+            return made if kind.is_built_in else await self._custom.writer.create(made)
 
         for _ in range(WRITE_TRIES_AT_ONCE):
             try:
@@ -81,12 +95,12 @@ class ApplyingWriter(Writer):
 
 
 def _applied(
-    scope: Scope, old: ApiObject | None, config: dict[str, Any], force: bool
+    scope: Scope, old: ApiObject | None, config: dict[str, Any], force: bool, view: Resource | None
 ) -> tuple[ApiObject, bytes]:
     if scope.subresource != "scale":
         return recording.applied(scope, old, config, force=force)
-    scale, managers = recording.applied_to_scale(scope, old, scaling.scale_of(old), config, force=force)
-    new = scaling.scaled(old, scale, None)
+    scale, managers = recording.applied_to_scale(scope, old, scaling.scale_of(old, view), config, force=force)
+    new = scaling.scaled(old, scale, None, view)
     new.metadata.name, new.metadata.namespace = scale.metadata.name, scale.metadata.namespace
     return new, managers
 

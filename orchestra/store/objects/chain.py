@@ -115,7 +115,8 @@ class Chain:
             await plugin.mutate(request)
         if review is not None:
             await review.mutate(partial(_mutate_again, plugins.mutating, request))
-        if not request.prepare(self._clock.wall_ns()):
+        now, is_custom = self._clock.wall_ns(), not request.kind.is_built_in
+        if not (await request.aside(partial(request.prepare, now)) if is_custom else request.prepare(now)):
             if request.how.manager:
                 # As in Kubernetes, a caller's write is reviewed even if it changes nothing.
                 if review is not None:
@@ -135,7 +136,7 @@ class Chain:
             await review.validate()
         if is_large:
             await self.turns.wait()
-        return await self._committer.commit(request, kv)
+        return await request.commit(self._committer, kv)
 
 
 async def _mutate_again(plugins: Sequence[Plugin], request: Write) -> None:
@@ -161,7 +162,12 @@ def _validate(request: Write) -> None:
     if found and (refusing := [each for each in found if how.strict or not each.lenient]):
         kind = request.kind.kind
         if how.strict:
-            refusing = list(dict.fromkeys(as_in_kubernetes(kind, each) for each in refusing))
+            # The violations of a custom kind's schema are Kubernetes' already.
+            ours = "" if request.kind.is_built_in else "metadata"
+            worded = (
+                as_in_kubernetes(kind, each) if each.path.startswith(ours) else each for each in refusing
+            )
+            refusing = list(dict.fromkeys(worded))
         raise invalid(kind, request.name, refusing)
     # The command line finds the strategies' warnings itself, with their lines.
     for each in request.warnings() if how.strict else found:

@@ -37,6 +37,7 @@ class ObjectEvent:
         "forms",
         "revision",
         "type",
+        "versions",
     )
 
     def __init__(
@@ -52,6 +53,8 @@ class ObjectEvent:
         self.type: ChangeType = type_
         self.revision = revision
         self.forms: dict[Hashable, bytes] = {}
+        # The event in other versions of a custom kind, by their `serial`.
+        self.versions: dict[int, ObjectEvent] | None = None
         self._kind = kind
         self._decoder = decoder
         self._key = key
@@ -81,6 +84,15 @@ class ObjectEvent:
         if self._encoded is None:
             self._encoded = with_revision(self._kind, self._key, self._value, self.revision)
         return self._encoded
+
+    def with_object(self, type_: ChangeType, value: bytes) -> "ObjectEvent":
+        """The event of the same change with another stored object, and without a previous one."""
+        return ObjectEvent(type_, self._kind, Decoder(), self._key, value, self.revision, None)
+
+    @property
+    def value(self) -> bytes:
+        """`obj` as it is stored."""
+        return self._value
 
     def __repr__(self) -> str:
         return f"ObjectEvent({self.type} {self._key.decode()} at {self.revision})"

@@ -25,6 +25,7 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, EventType, KeyValue, Range, Result, Target
 from orchestra.store.objects.admission.contract import CREATE, DELETE, Request
+from orchestra.store.objects.admission.reviewing import Outdated
 from orchestra.store.objects.encoding import Decoder, UnreadableObject
 from orchestra.store.objects.errors import mapped
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -83,6 +84,13 @@ class DefinedKinds:
             await self.catch_up()
         if request.kind not in self._kinds:
             raise NotFound("the server could not find the requested resource", kind=request.kind.resource)
+        view, definition = request.how.view, self._kinds.definition(request.kind)
+        if (
+            view is not None
+            and definition is not None
+            and definition.versions.get(view.api_version) is not view
+        ):
+            raise Outdated
         if (known := self._known.get(key := key_of(request.kind))) is not None:
             request.premises[key] = (Compare(key, Target.MOD, Result.EQUAL, known.revision),)
             if known.is_deleted and request.operation is CREATE:

@@ -1,6 +1,6 @@
 """Which objects of a kind a list or a watch returns."""
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from orchestra.base.varint import varint
@@ -19,6 +19,8 @@ class Filter:
     namespace: str = ""
     labels: Selector | None = None
     fields: FieldSelector | None = None
+    # Chooses among the keys that the selectors match. Only lists heed it.
+    refine: Callable[[Sequence[KeyValue]], Awaitable[Sequence[KeyValue]]] | None = None
     # Whether the key range alone selects the objects: no selector needs them decoded.
     everything: bool = field(init=False, compare=False)
     # Strings, as they are encoded, that every matching object contains.
@@ -27,7 +29,7 @@ class Filter:
     def __post_init__(self) -> None:
         labels, fields = self.labels, self.fields
         everything = (labels is None or labels.everything) and (fields is None or fields.everything)
-        object.__setattr__(self, "everything", everything)
+        object.__setattr__(self, "everything", everything and self.refine is None)
         texts = () if everything else (text.encode(errors="replace") for text in self._texts() if text)
         object.__setattr__(self, "_strings", tuple(varint(len(text)) + text for text in texts))
 

@@ -189,7 +189,12 @@ class Lister:
     async def _select(
         self, wanted: Filter, kvs: Sequence[KeyValue], taken: list[KeyValue], limit: int
     ) -> None:
-        """Adds the matching keys to `taken`, until it has `limit`."""
+        """Adds the matching keys to `taken`, until it has at least `limit`."""
+        if wanted.refine is not None:
+            matching: list[KeyValue] = []
+            await self._select(replace(wanted, refine=None), kvs, matching, 0)
+            taken += await wanted.refine(matching)
+            return
         for position, kv in enumerate(kvs, 1):
             if wanted.selects(kv, self._decoder):
                 taken.append(kv)

@@ -23,8 +23,6 @@ class Managers:
 
         An apply brings its managers along. Deletes, bindings and allocations leave them as they are.
         """
-        if not request.kind.is_built_in:
-            return
         if request.managers is None and isinstance(request, Create | Update):
             scope = self.scope(request.kind, request.subresource, request.how)
             request.managers = recording.pack_after(scope, request.obj, request.old)
@@ -41,7 +39,9 @@ class Managers:
         )
 
     def form(self, kind: Kind, api_version: str) -> Resource | None:
-        """The form in which a kind is served in one version; None if it is not."""
+        """The form of a kind in one version; None if it has none. That of a custom kind may not be served."""
+        if (defined := self._kinds.definition(kind)) is not None:
+            return defined.versions.get(api_version)
         group, _, version = api_version.rpartition("/")
         found = self._kinds.find(group, version, kind.plural)
         return found if found is not None and found.stored is kind else None

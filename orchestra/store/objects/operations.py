@@ -1,9 +1,11 @@
-"""The sorts of write, and what each does at the chain's own steps. Pure.
+"""The sorts of write, and what each does at the chain's own steps.
 
 Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/registry).
 """
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from typing import TypeVar
 
 from orchestra.base.errors import Violation, invalid
 from orchestra.objects.generic import lifecycle, strict
@@ -17,7 +19,11 @@ from orchestra.objects.generic.validation import (
 )
 from orchestra.objects.ownership import recording
 from orchestra.objects.validation.causes import as_in_kubernetes
+from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
+from orchestra.store.objects.committing import Committer, WriteConflict, Written
+
+T = TypeVar("T")
 
 
 class Write(Request):
@@ -39,6 +45,14 @@ class Write(Request):
     def warnings(self) -> list[Violation]:
         """What is valid, and does not work as the writer may expect."""
         return []
+
+    async def aside(self, step: Callable[[], T]) -> T:
+        """Runs a step of a custom object's write, beside the loop if it may be long."""
+        return step()
+
+    def commit(self, committer: Committer, kv: KeyValue | None) -> Awaitable[Written | WriteConflict]:
+        """Stores the admitted object in the place of `kv`."""
+        return committer.commit(self, kv)
 
     def _default_whole(self) -> None:
         for each in () if self.subresource else validate_written(self.obj, self.old):

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 from orchestra.base.errors import BadRequest, Violation, invalid
 from orchestra.objects.codec import (
@@ -11,6 +11,7 @@ from orchestra.objects.codec import (
     decode,
     from_json,
     render_path,
+    schema_of,
     served_json,
     to_json,
     to_manifest,
@@ -20,6 +21,7 @@ from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.ownership.recording import with_visible_reset
 from orchestra.objects.patches import json_patch, load_patch, merge_patch, strategic_merge, three_way
@@ -79,6 +81,8 @@ def patched(
     rest = copy_of(shown) if untouched else shown
     for part in untouched:
         rest.ClearField(part)
+    if patch_type == "strategic" and not kind.is_built_in:
+        raise BadRequest(f"{kind.resource} take no strategic merge patch: use a merge patch or a JSON patch")
     new = _patched(rest, ((form or kind).api_version, kind.kind), patch_type, patch, how, repeated)
     for part in untouched:
         getattr(new, part).CopyFrom(getattr(shown, part))
@@ -102,8 +106,9 @@ def patched_scale(
 
     Raises: NotFound for a kind that cannot be scaled; BadRequest, Invalid.
     """
-    check_scalable(kind, old.metadata.name)
-    return scaled(old, _patched(scale_of(old), _SCALE, patch_type, patch, how, repeated), None)
+    check_scalable(how.view or kind, old.metadata.name)
+    scale = _patched(scale_of(old, how.view), _SCALE, patch_type, patch, how, repeated)
+    return scaled(old, scale, None, how.view)
 
 
 def _patched(
@@ -140,8 +145,11 @@ def _patched(
     elif how.strict and patch_type == "merge":
         raise BadRequest("error decoding patch: a merge patch is a JSON object")
     decoded = decode(type(old), body, strict=how.unknown_fields != "Ignore")
-    if decoded.problems or repeated:
-        _judge(decoded.problems, repeated, type_[1], old.metadata.name, how)
+    problems = [*decoded.problems]
+    if schema_of(type(old)).is_custom:
+        problems += cast("Any", how.view).settle(decoded.message)
+    if problems or repeated:
+        _judge(problems, repeated, type_[1], old.metadata.name, how)
     if how.strict:
         clear_zeros(decoded.message)
     return decoded.message
@@ -184,14 +192,15 @@ def _content(manifest: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in manifest.items() if key not in ("apiVersion", "kind")}
 
 
-def applied_manifest(obj: ApiObject) -> dict[str, Any]:
+def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, Any]:
     """The manifest passed to apply, with itself as its last-applied annotation."""
     if isinstance(obj, core.Secret) and obj.stringData:
         # Recorded as data, so that a key left out of a later apply is removed.
         obj = copy_of(obj)
         fold_string_data(obj)
     manifest = to_manifest(obj, fill_required=False)
-    manifest.pop("status", None)
+    if form is None or form.stored.is_built_in or form.has_status:
+        manifest.pop("status", None)
     metadata = manifest.setdefault("metadata", {})
     for server_only in ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"):
         metadata.pop(server_only, None)
@@ -234,7 +243,9 @@ def first_applied(obj: ApiObject, manifest: Mapping[str, Any]) -> ApiObject:
     return new
 
 
-def merged(kind: Kind, current: ApiObject, manifest: Mapping[str, Any]) -> ApiObject | None:
+def merged(
+    kind: Kind, current: ApiObject, manifest: Mapping[str, Any], form: Resource | None = None
+) -> ApiObject | None:
     """`current` with the changes between the last applied manifest and this one; None if there are none.
 
     Raises: BadRequest, Invalid.
@@ -252,6 +263,8 @@ def merged(kind: Kind, current: ApiObject, manifest: Mapping[str, Any]) -> ApiOb
     if not patch:
         return None
     new = _object(kind, current.metadata.name, strategic_merge(kind.message, present, patch))
+    if form is not None:
+        form.adopt(new)
     _forget_copied_requests(new, current, manifest)
     return new
 

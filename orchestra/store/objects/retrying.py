@@ -50,10 +50,10 @@ class Retrier:
             raise not_found(kind.resource, name)
         return kv
 
-    async def create(self, attempt: Callable[[], Create]) -> ApiObject:
+    async def create(self, attempt: Callable[[], Awaitable[Create]]) -> ApiObject:
         """Creates an object. Raises: AlreadyExists, Conflict, and what the chain raises."""
         for _ in range(CREATE_TRIES):
-            request = attempt()
+            request = await attempt()
             is_generated = not request.obj.metadata.name
             written = await self._chain.write(request)
             if isinstance(written, Written):

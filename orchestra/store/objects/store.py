@@ -22,13 +22,13 @@ from orchestra.store.objects.admission.policy_plugins import PolicyReviewer
 from orchestra.store.objects.admission.reviewing import Reviewer, Reviewing
 from orchestra.store.objects.applying import ApplyingWriter
 from orchestra.store.objects.authors import AUTHOR, Author
-from orchestra.store.objects.conversion import Converter
 from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.encoding import Decoder
 from orchestra.store.objects.encoding import encoded as encoded_bytes
 from orchestra.store.objects.feeds import Feeds
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import Encoded, EncodedPage, Filter, Page, newest_revision
+from orchestra.store.objects.options import WriteOptions
 from orchestra.store.objects.remote import Remote
 from orchestra.store.objects.watch import ObjectWatch
 
@@ -88,7 +88,6 @@ class ObjectStore(ApplyingWriter):
             self.defined,
         )
         self._feeds = Feeds(store, self.decoder)
-        self._converter = Converter()
 
     def guarded(self, guards: Sequence[Compare]) -> "ObjectStore":
         """The same store, cache and chain for Orchestra's own writes, with these guards on each.
@@ -133,15 +132,18 @@ class ObjectStore(ApplyingWriter):
         It may call the definition's conversion webhook. An object that needs no change is not copied.
         Raises: InternalError if a conversion fails.
         """
-        return objects if form.stored.is_built_in else await self._converter.converted(objects, form)
+        return objects if form.stored.is_built_in else await self._custom.converter.served(objects, form)
 
     async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
         """Reads one object. Raises: NotFound."""
         return self.decoder.decode(kind, await self._retrier.read(kind, namespace, name))
 
-    async def get_encoded(self, kind: Kind, namespace: str, name: str) -> bytes:
-        """The encoded object. Raises: NotFound."""
-        return encoded_bytes(kind, await self._retrier.read(kind, namespace, name))
+    async def get_encoded(self, kind: Kind, namespace: str, name: str, form: Resource | None = None) -> bytes:
+        """The encoded object. form: see list_encoded(). Raises: NotFound."""
+        kv = await self._retrier.read(kind, namespace, name)
+        if form is None or kind.is_built_in:
+            return encoded_bytes(kind, kv)
+        return (await self._custom.reader.encoded(form, [kv]))[0]
 
     async def list(
         self,
@@ -174,17 +176,21 @@ class ObjectStore(ApplyingWriter):
         revision: int = 0,
         exact: bool = False,
         expiring: bool = False,
+        form: Resource | None = None,
     ) -> EncodedPage:
         """list(), with encoded items, as they are sent. Decodes objects only to match selectors.
 
         revision: the list is not older than this one, or with `exact` of this one.
         expiring: continue tokens also expire by their age, as Kubernetes' do.
+        form: the version in which custom objects are selected and returned. Without it they are as stored.
         Raises: also DeadlineExceeded for a revision that the store does not reach soon.
         """
-        wanted = Filter(kind, namespace, labels, fields)
+        wanted = self._filter(kind, namespace, labels, fields, form)
         now = self.clock.wall_ns() // NS_PER_SECOND if expiring else 0
         found = await self._lister.page(wanted, limit, continue_, revision=revision, exact=exact, now=now)
-        return EncodedPage(Encoded(kind, found.kvs), found.revision, found.continue_, found.remaining)
+        is_stored = form is None or kind.is_built_in
+        items = Encoded(kind, found.kvs) if is_stored else await self._custom.reader.encoded(form, found.kvs)
+        return EncodedPage(items, found.revision, found.continue_, found.remaining)
 
     def watch(
         self,
@@ -196,17 +202,29 @@ class ObjectStore(ApplyingWriter):
         revision: int | None = None,
         initial: bool | None = None,
         shared: bool = True,
+        form: Resource | None = None,
     ) -> ObjectWatch:
         """Changes after `revision`; with None or 0, first an ADDED event for each existing object.
 
         initial: True sends the existing objects first, not older than `revision`; False never does.
         shared: False for a watcher that encodes nothing. It reads the store itself, which is a little sooner.
+        form: see list_encoded().
         Iterating raises: Expired when the next revision is compacted; Unavailable.
         """
-        wanted, feeds = Filter(kind, namespace, labels, fields), self._feeds if shared else None
-        return ObjectWatch(self._guarded_store, self.decoder, wanted, revision or 0, initial, feeds)
+        store, since = self._guarded_store, (revision or 0, initial, self._feeds if shared else None)
+        if form is None or kind.is_built_in:
+            return ObjectWatch(store, self.decoder, Filter(kind, namespace, labels, fields), *since)
+        from orchestra.store.objects.custom.reading import ServedWatch
 
-    async def scale(self, kind: Kind, namespace: str, name: str) -> autoscaling.Scale:
-        """The object's scale. Raises: NotFound."""
-        scaling.check_scalable(kind, name)
-        return scaling.scale_of(await self.get(kind, namespace, name))
+        return ServedWatch(
+            self._custom.converter, form, store, self.decoder, namespace, labels, fields, *since
+        )
+
+    async def scale(
+        self, kind: Kind, namespace: str, name: str, form: Resource | None = None
+    ) -> autoscaling.Scale:
+        """The object's scale, that of a custom one by the paths of the version `form`. Raises: NotFound."""
+        form = self._in_version(kind, WriteOptions(view=form)).view
+        scaling.check_scalable(form or kind, name)
+        obj = await self.get(kind, namespace, name)
+        return scaling.shown_scale(obj if form is None else (await self.converted([obj], form))[0], form)

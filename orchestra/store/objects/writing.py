@@ -3,8 +3,8 @@
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
-from typing import Literal
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Literal
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, InternalError, NotFound
@@ -12,6 +12,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.kinds import EVENT, POD, SERVICE, ApiObject, Kind, kind_of
 from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import FieldSelector, Selector
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import autoscaling, core, meta
@@ -33,16 +34,26 @@ from orchestra.store.objects.managers import Managers
 from orchestra.store.objects.node_ports import NodePorts
 from orchestra.store.objects.operations import Allocate, Bind, Create, Delete, Update
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
+from orchestra.store.objects.remote import Remote
 from orchestra.store.objects.retrying import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Retrier
 
+if TYPE_CHECKING:
+    from orchestra.store.objects.custom.objects import CustomObjects
+
 Outcome = Literal["created", "configured", "unchanged"]
-# Makes the wanted object, a private one, from the stored one; None: nothing to write.
-Make = Callable[[ApiObject], ApiObject | None]
+# Makes a private, wanted object from the stored one and the attempt's options; None: nothing to write.
+Make = Callable[[ApiObject, WriteOptions], ApiObject | None]
 
 
 class Writer:
-    """The writing half of ObjectStore. `plugins` follow the built-in ones in the chain."""
+    """The writing half of ObjectStore. `plugins` follow the built-in ones in the chain.
 
+    A custom object is written in the version `how.view`, or else in its own. All verbs but the deletes return
+    it in that version.
+    """
+
+    kinds: Registry
+    remote: Remote
     encrypts: Callable[[Kind], bool]
 
     def __init__(
@@ -81,6 +92,18 @@ class Writer:
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
         self._evictor = Evictor(store, decoder, clock)
 
+    @cached_property
+    def _custom(self) -> "CustomObjects":
+        from orchestra.store.objects.custom.objects import CustomObjects
+
+        return CustomObjects(self.kinds, self.decoder, self._managers, self.remote, self.new_uid)
+
+    def _in_version(self, kind: Kind, how: WriteOptions, obj: ApiObject = None) -> WriteOptions:
+        """For a custom kind, the options with a view. Raises: NotFound if it is not defined."""
+        if kind.is_built_in:
+            return how
+        return self._custom.writer.in_version(kind, how, "" if obj is None else obj.apiVersion)
+
     def new_uid(self) -> str:
         """A fresh uid."""
         # Version 4 of RFC 9562. Every pod and every event needs one, and the module uuid is slow.
@@ -102,9 +125,12 @@ class Writer:
             # Kubernetes answers so too, with the code 500.
             raise InternalError("resourceVersion should not be set on objects to be created")
 
-        def request() -> Create:
+        how = self._in_version(kind, how, obj)
+
+        async def request() -> Create:
             uid, suffix = self.new_uid(), self._suffix()
-            return Create(kind, copy_of(obj), dry_run=dry_run, how=how, uid=uid, name_suffix=suffix)
+            made = Create(kind, copy_of(obj), dry_run=dry_run, how=how, uid=uid, name_suffix=suffix)
+            return made if kind.is_built_in else await self._custom.writer.create(made)
 
         return await self._retrier.create(request)
 
@@ -122,8 +148,9 @@ class Writer:
         """
         kind = kind_of(obj)
         namespace, name = namespaced_name(kind, obj)
+        how = self._in_version(kind, how, obj)
 
-        def make(old: ApiObject) -> ApiObject:
+        def make(old: ApiObject, how: WriteOptions) -> ApiObject:
             wanted = copy_of(obj)
             if how.strict:
                 if wanted.metadata.resourceVersion == "0":
@@ -176,7 +203,7 @@ class Writer:
         NotFound.
         """
 
-        def make(old: ApiObject) -> ApiObject | None:
+        def make(old: ApiObject, _: WriteOptions) -> ApiObject | None:
             lifecycle.check_same_object(kind, old.metadata, uid)
             new = copy_of(old)
             return None if change(new) is False else new
@@ -194,9 +221,14 @@ class Writer:
         *,
         pipelined: bool = False,
         how: WriteOptions = DEFAULT_OPTIONS,
+        size: int = 0,
     ) -> ApiObject:
         async def request(old: ApiObject) -> Update | None:
-            new = make(old)
+            if not kind.is_built_in:
+                return await self._custom.writer.update(
+                    kind, old, lambda _, now, shown: (make(shown, now), None), subresource, dry_run, how, size
+                )
+            new = make(old, how)
             return None if new is None else Update(kind, new, old, subresource, dry_run, how)
 
         return (await self._retrier.run(kind, namespace, name, request, pipelined=pipelined)).obj
@@ -219,13 +251,17 @@ class Writer:
         Raises: BadRequest, Invalid (also for unknown fields), NotFound, Conflict when the patch contains a
         resourceVersion that is not the newest.
         """
-        body, repeated = patching.read_patch(patch, patch_type)
+        how, read = self._in_version(kind, how), partial(patching.read_patch, patch, patch_type)
+        body, repeated = read() if kind.is_built_in else await self._custom.writer.pure(how, len(patch), read)
         patched = patching.patched_scale if subresource == "scale" else patching.patched
-        make = partial(patched, kind, patch_type=patch_type, patch=body, how=how, repeated=repeated)
+
+        def make(old: ApiObject, how: WriteOptions) -> ApiObject:
+            return patched(kind, old, patch_type, body, how, repeated)
+
         # A JSON patch can copy the resourceVersion, and a pipelined write compares the stored bytes.
-        pipelined = patch_type != "json" and not self.encrypts(kind) and not dry_run
+        pipelined = patch_type != "json" and kind.is_built_in and not self.encrypts(kind) and not dry_run
         return await self._rewrite(
-            kind, namespace, name, make, subresource, dry_run, pipelined=pipelined, how=how
+            kind, namespace, name, make, subresource, dry_run, pipelined=pipelined, how=how, size=len(patch)
         )
 
     async def apply(
@@ -239,12 +275,13 @@ class Writer:
         namespace, name = namespaced_name(kind, obj)
         if not name:
             raise BadRequest("apply needs metadata.name: a generateName works with create only")
-        manifest, old = patching.applied_manifest(obj), None
+        how = self._in_version(kind, how, obj)
+        manifest, old = patching.applied_manifest(obj, how.view), None
 
-        def make(found: ApiObject) -> ApiObject | None:
+        def make(found: ApiObject, how: WriteOptions) -> ApiObject | None:
             nonlocal old
             old = found
-            new = patching.merged(kind, found, manifest)
+            new = patching.merged(kind, found, manifest, how.view)
             if new is not None and obj.metadata.resourceVersion:
                 new.metadata.resourceVersion = obj.metadata.resourceVersion
             return new
@@ -276,13 +313,15 @@ class Writer:
         Raises: PreconditionFailed if it has other than `current_replicas`; Conflict; Invalid; NotFound.
         """
         namespace, name = namespaced_name(kind, scale)
-        scaling.check_scalable(kind, name)
+        how = self._in_version(kind, how)
+        scaling.check_scalable(how.view or kind, name)
 
-        def make(old: ApiObject) -> ApiObject:
+        def make(old: ApiObject, how: WriteOptions) -> ApiObject:
             lifecycle.check_same_object(kind, old.metadata, scale.metadata.uid)
-            return scaling.scaled(old, scale, current_replicas)
+            return scaling.scaled(old, scale, current_replicas, how.view)
 
-        return scaling.scale_of(await self._rewrite(kind, namespace, name, make, "scale", dry_run, how=how))
+        written = await self._rewrite(kind, namespace, name, make, "scale", dry_run, how=how)
+        return scaling.scale_of(written, how.view)
 
     async def delete(
         self,
@@ -342,8 +381,21 @@ class Writer:
         deleted: is called for each, in the order of a list, with the object as it was listed.
         """
         delete = partial(self.delete, kind, options=options, how=how)
-        wanted = Filter(kind, namespace, labels, fields)
+        wanted = self._filter(kind, namespace, labels, fields, how.view)
         return await deleting.delete_matching(self._lister, wanted, delete, deleted)
+
+    def _filter(
+        self,
+        kind: Kind,
+        namespace: str,
+        labels: Selector | None,
+        fields: FieldSelector | None,
+        form: Resource | None,
+    ) -> Filter:
+        """The filter of a list. A version of a custom kind brings its selectable fields."""
+        if form is None or kind.is_built_in:
+            return Filter(kind, namespace, labels, fields)
+        return self._custom.reader.filter(form, namespace, labels, fields)
 
     async def bind(
         self,

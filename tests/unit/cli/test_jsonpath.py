@@ -2,7 +2,7 @@ import pytest
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.printing.columns import CustomColumns, sort_by
-from orchestra.cli.printing.jsonpath import Template
+from orchestra.objects.syntax.jsonpath import Template
 
 DATA = {
     "kind": "List",

@@ -89,7 +89,10 @@ class Review:
     def _show(self, managers: bytes | None) -> None:
         request, attributes = self._request, self._attributes
         if attributes.part is _SCALE:
-            attributes.obj, attributes.old = scaling.scale_of(request.obj), scaling.scale_of(request.old)
+            attributes.obj, attributes.old = (
+                scaling.scale_of(request.obj, request.how.view),
+                scaling.scale_of(request.old, request.how.view),
+            )
         elif request.operation is not DELETE:
             attributes.obj = copy_of(request.obj)
             if managers is not None:
@@ -98,7 +101,7 @@ class Review:
     def _take(self) -> None:
         request, obj = self._request, self._attributes.obj
         if self._attributes.part is _SCALE:
-            request.obj = scaling.scaled(request.obj, obj, None)
+            request.obj = scaling.scaled(request.obj, obj, None, request.how.view)
         elif obj is not None:
             request.obj = copy_of(obj)
 

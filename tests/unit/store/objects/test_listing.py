@@ -6,6 +6,7 @@ import pytest
 
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Expired
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, JOB, NODE, POD
+from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectable_fields import check_selectable
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.pb import batch, core
@@ -93,7 +94,7 @@ async def test_a_selected_list_decodes_only_what_may_match(objects: ObjectStore,
 )
 def test_kubernetes_has_selectors_that_are_no_paths(kind, text, obj) -> None:
     selector = parse_field_selector(text, kind.message)
-    check_selectable(kind, selector)
+    check_selectable(Resource(kind), selector)
     assert selector.matches(obj)
     assert not selector.matches(kind.new())
 
@@ -108,4 +109,4 @@ def test_kubernetes_has_selectors_that_are_no_paths(kind, text, obj) -> None:
 )
 def test_kubernetes_refuses_other_fields(kind, text, message) -> None:
     with pytest.raises(BadRequest, match=message):
-        check_selectable(kind, parse_field_selector(text))
+        check_selectable(Resource(kind), parse_field_selector(text))

@@ -4,9 +4,11 @@ Source: the template language of `kubectl get -o jsonpath=`; a field that is mis
 """
 
 import json
+import math
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import Any
 
 from orchestra.base.errors import UsageError
@@ -26,12 +28,15 @@ class _Step:
     value: Any = None
 
 
+Path = list[_Step]
+
+
 @dataclass(slots=True)
 class _Node:
     """A piece of a template: text, paths (several print one after another), or a range with a body."""
 
     text: str = ""
-    paths: list[list[_Step]] = field(default_factory=list)
+    paths: list[Path] = field(default_factory=list)
     body: "list[_Node] | None" = None
 
 
@@ -114,7 +119,7 @@ def _parts(action: str) -> list[str]:
     return [*parts, piece] if piece else parts
 
 
-def path(text: str, template: str = "") -> list[_Step]:
+def path(text: str, template: str = "") -> Path:
     """Parses a path.
 
     Raises: UsageError.
@@ -123,7 +128,7 @@ def path(text: str, template: str = "") -> list[_Step]:
     if text[:1] in "'\"" and text[-1:] == text[:1] and len(text) > 1:
         return [_Step("literal", _unquote(text))]
     rest = text.removeprefix("$").removeprefix("@")
-    steps: list[_Step] = []
+    steps: Path = []
     while rest:
         if rest.startswith(".."):
             steps.append(_Step("deep"))
@@ -196,7 +201,7 @@ def _bracket(text: str, template: str) -> _Step:
     raise _parse_error(template, f"invalid array index {text}")
 
 
-def _side(text: str, template: str) -> list[_Step]:
+def _side(text: str, template: str) -> Path:
     if text.startswith(("@", "$", ".", "'", '"')):
         return path(text, template)
     try:
@@ -205,63 +210,80 @@ def _side(text: str, template: str) -> list[_Step]:
         raise _parse_error(template, f"unrecognized identifier {text}") from None
 
 
+def _members(value: Any) -> Collection[Any]:
+    return value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+
+
 def _deep(value: Any) -> Iterator[Any]:
     stack = [value]
     while stack:
         found = stack.pop()
         yield found
-        inner = list(found.values()) if isinstance(found, dict) else found if isinstance(found, list) else []
-        stack.extend(reversed(inner))
+        stack.extend(reversed(list(_members(found))))
 
 
-def _take(step: _Step, value: Any) -> Iterator[Any]:
-    if step.kind == "literal":
-        yield step.value
-    elif step.kind == "field":
-        if isinstance(value, dict) and step.value in value:
-            yield value[step.value]
-    elif step.kind == "all":
-        yield from value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
-    elif step.kind == "deep":
-        yield from _deep(value)
-    elif step.kind == "union":
-        for part in step.value:
-            yield from _take(part, value)
-    elif step.kind == "filter":
-        items = value if isinstance(value, list) else list(value.values()) if isinstance(value, dict) else []
-        yield from (item for item in items if _holds(step.value, item))
-    elif isinstance(value, list):
-        if step.kind == "slice":
-            yield from value[step.value]
-        elif -len(value) <= step.value < len(value):
-            yield value[step.value]
+class Search:
+    """Follows paths. After `steps` values in all it finds nothing more, since `..*..*..*` has no end."""
+
+    def __init__(self, steps: float = math.inf) -> None:
+        self._left = steps
+
+    def find(self, steps: Path, value: Any) -> list[Any]:
+        """All values at a path."""
+        found = [value]
+        for step in steps:
+            inner = (one for outer in found for one in self._take(step, outer))
+            found = list(takewhile(self._may_visit, inner))
+        return found
+
+    def _may_visit(self, _: Any) -> bool:
+        self._left -= 1
+        return self._left >= 0
+
+    def _take(self, step: _Step, value: Any) -> Iterator[Any]:
+        if step.kind == "literal":
+            yield step.value
+        elif step.kind == "field":
+            if isinstance(value, dict) and step.value in value:
+                yield value[step.value]
+        elif step.kind == "all":
+            yield from _members(value)
+        elif step.kind == "deep":
+            yield from _deep(value)
+        elif step.kind == "union":
+            for part in takewhile(self._may_visit, step.value):
+                yield from self._take(part, value)
+        elif step.kind == "filter":
+            items = takewhile(self._may_visit, _members(value))
+            yield from (item for item in items if self._holds(step.value, item))
+        elif isinstance(value, list):
+            if step.kind == "slice":
+                yield from value[step.value]
+            elif -len(value) <= step.value < len(value):
+                yield value[step.value]
+
+    def _holds(self, wanted: tuple[Path, str | None, Path | None], item: Any) -> bool:
+        left, operator, right = wanted
+        found = self.find(left, item)
+        if operator is None or right is None:
+            return bool(found)
+        other = self.find(right, item)
+        if not found or not other:
+            return False
+        a, b = found[0], other[0]
+        if operator == "==":
+            return bool(a == b)
+        if operator == "!=":
+            return bool(a != b)
+        try:
+            return bool({"<": a < b, "<=": a <= b, ">": a > b, ">=": a >= b}[operator])
+        except TypeError:
+            return False
 
 
-def _holds(wanted: tuple[list[_Step], str | None, list[_Step] | None], item: Any) -> bool:
-    left, operator, right = wanted
-    found = find(left, item)
-    if operator is None or right is None:
-        return bool(found)
-    other = find(right, item)
-    if not found or not other:
-        return False
-    a, b = found[0], other[0]
-    if operator == "==":
-        return bool(a == b)
-    if operator == "!=":
-        return bool(a != b)
-    try:
-        return bool({"<": a < b, "<=": a <= b, ">": a > b, ">=": a >= b}[operator])
-    except TypeError:
-        return False
-
-
-def find(steps: list[_Step], value: Any) -> list[Any]:
+def find(steps: Path, value: Any) -> list[Any]:
     """All values at a path."""
-    found = [value]
-    for step in steps:
-        found = [inner for outer in found for inner in _take(step, outer)]
-    return found
+    return Search().find(steps, value)
 
 
 def show(value: Any) -> str:
@@ -303,7 +325,7 @@ def _filled(nodes: list[_Node], data: Any) -> Iterator[str]:
             yield node.text
 
 
-def relaxed_path(text: str) -> list[_Step]:
+def relaxed_path(text: str) -> Path:
     """A path as --sort-by and custom-columns take it: `metadata.name`, `.metadata.name`, `{.a.b}`."""
     inner = text.strip()
     if inner.startswith("{") and inner.endswith("}"):

@@ -1,0 +1,130 @@
+"""Converts custom objects between the versions of their definition, by its webhook if it has one."""
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from orchestra.aio.turns import aside
+from orchestra.base.errors import InternalError
+from orchestra.objects.copying import copy_of
+from orchestra.objects.custom import Version
+from orchestra.objects.custom.reviews import Review, WrongAnswer
+from orchestra.objects.kinds import ApiObject
+from orchestra.store.objects.remote import Remote, RemoteError, Why
+
+T = TypeVar("T")
+
+# The time for one call of a webhook. Kubernetes has no limit but that of the whole request.
+WEBHOOK_SECONDS: Final = 30.0
+# One call has at most this many objects, and no further one after this many bytes.
+BATCH_OBJECTS: Final = 500
+BATCH_BYTES: Final = 512 << 10
+# Work on more bytes of JSON than this would hold up the loop.
+LONG_BYTES: Final = 32 << 10
+
+
+async def run(is_long: bool, step: Callable[[], T]) -> T:
+    """Runs a pure step, in a thread if it is long."""
+    return await aside(step, "custom objects") if is_long else step()
+
+
+class Converter:
+    """Converts for one ObjectStore."""
+
+    def __init__(self, remote: Remote, new_uid: Callable[[], str]) -> None:
+        self._remote = remote
+        self._new_uid = new_uid
+
+    async def served(self, objects: Sequence[ApiObject], form: Any) -> list[ApiObject]:
+        """Stored objects in a version. Each first gets the defaults of its own. Raises: InternalError."""
+        found: list[ApiObject] = []
+        for batch in batches(objects, lambda obj: obj.ByteSize()):
+            if found:
+                await asyncio.sleep(0)
+            owns = [_own_version(obj, form) for obj in batch]
+            pairs = list(zip(owns, batch, strict=True))
+            stale = [(own, obj) for own, obj in pairs if obj.schemaHash != own.schema_hash]
+            read = await run(_is_long(stale), partial(_read, pairs))
+            found += await self.converted(read, form)
+        return found
+
+    async def converted(self, objects: Sequence[ApiObject], form: Version) -> Sequence[ApiObject]:
+        """At most one batch of objects in a version, pruned. Raises: InternalError."""
+        others = [obj for obj in objects if obj.apiVersion != form.api_version]
+        if not others:
+            return objects
+        copies = await self.by_webhook(others, form) if form.definition.webhook else [*map(copy_of, others)]
+        stale = [(form, obj) for obj in copies if obj.schemaHash != form.schema_hash]
+        taken = iter(await run(_is_long(stale), lambda: [*map(form.take, copies)]))
+        return [obj if obj.apiVersion == form.api_version else next(taken) for obj in objects]
+
+    async def by_webhook(self, objects: Sequence[ApiObject], form: Version) -> list[ApiObject]:
+        """What the definition's webhook makes of objects of other versions. Raises: InternalError."""
+        webhook = form.definition.webhook
+        review = Review(webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version)
+        try:
+            body = review.request()
+            answer = await self._remote.post(webhook.clientConfig, body, seconds=WEBHOOK_SECONDS)
+            return await run(len(answer) > LONG_BYTES, partial(review.converted, answer))
+        except RemoteError as error:
+            why = f"failed: {error}. {_advice(form, error.why)}"
+        except WrongAnswer as error:
+            why = str(error)
+        raise InternalError(f"conversion webhook for {objects[0].apiVersion}, Kind={form.kind} {why}")
+
+
+def batches(items: Sequence[T], size_of: Callable[[T], int]) -> Iterator[Sequence[T]]:
+    """Cuts a list into what one call of a webhook, or one step between two turns of the loop, may take."""
+    first = size = 0
+    for end, item in enumerate(items, 1):
+        size += size_of(item)
+        if size >= BATCH_BYTES or end - first == BATCH_OBJECTS or end == len(items):
+            yield items[first:end]
+            first, size = end, 0
+
+
+def _is_long(pairs: Sequence[tuple[Version, ApiObject]]) -> bool:
+    """Whether it takes long to prune these objects, each by its version."""
+    size = sum(obj.ByteSize() for _, obj in pairs)
+    return size > LONG_BYTES or any(form.is_slow_to_load for form, _ in pairs)
+
+
+def _read(pairs: Sequence[tuple[Version, ApiObject]]) -> list[ApiObject]:
+    return [
+        own.read(obj if obj.apiVersion == own.api_version else own.adopt(copy_of(obj))) for own, obj in pairs
+    ]
+
+
+def _own_version(obj: ApiObject, form: Version) -> Version:
+    """The version in which an object is stored. Raises: InternalError if the definition has lost it."""
+    definition = form.definition
+    own: Version | None = definition.versions.get(obj.apiVersion)
+    # An object that stands for a deleted one has only its name, and no version.
+    if own is None and definition.webhook and obj.apiVersion != form.stored.api_version:
+        raise InternalError(
+            f"request to convert CR from an invalid group/version: {obj.apiVersion}. {form.resource} "
+            f'"{obj.metadata.name}" is stored in that version: add it again with `kubectl edit crd '
+            f"{definition.name}`"
+        )
+    return own or form
+
+
+def _advice(form: Version, why: Why) -> str:
+    definition = form.definition
+    config, name = definition.webhook.clientConfig, definition.name
+    subject = f"The CustomResourceDefinition {name} converts its objects through"
+    if config.HasField("service"):
+        namespace, service = config.service.namespace, config.service.name
+        subject += f" the Service {namespace}/{service}"
+        check = f"`kubectl -n {namespace} get endpointslices -l kubernetes.io/service-name={service}`"
+        remedy = "create that Service" if why is Why.NO_SERVICE else f"check its pods with {check}"
+    else:
+        subject, remedy = f"{subject} that URL", "check that its server runs"
+    if why is Why.CERTIFICATE:
+        remedy = "check spec.conversion.webhook.clientConfig.caBundle"
+    patch = '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
+    return (
+        f"{subject}: {remedy}. If the webhook is gone for good, `kubectl patch crd {name} --type merge -p "
+        f"'{patch}'` serves the objects unconverted"
+    )

@@ -1,0 +1,176 @@
+"""Creates and updates of custom objects. They pass the chain in the version of their request."""
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from orchestra.base.errors import BadRequest, Violation
+from orchestra.objects.codec.problems import UNKNOWN
+from orchestra.objects.copying import copy_of
+from orchestra.objects.custom import Version, rules
+from orchestra.objects.generic import lifecycle, strict
+from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.ownership import recording
+from orchestra.store.mvcc.model import KeyValue
+from orchestra.store.objects.committing import Committer, WriteConflict, Written
+from orchestra.store.objects.custom.conversion import LONG_BYTES, Converter, run
+from orchestra.store.objects.operations import Create, Update, Write
+
+T = TypeVar("T")
+
+
+class _Custom(Write):
+    """What both have in common."""
+
+    form: Version
+    converter: Converter
+    # The object as the store has it, in whatever version. A create has None.
+    stored: ApiObject = None
+    # The content when it was last pruned and defaulted.
+    _settled: bytes | None = None
+
+    def bound(self, form: Version, converter: Converter, stored: ApiObject = None) -> Any:
+        """Completes a new request, and returns it."""
+        self.form, self.converter, self.stored = form, converter, stored
+        if self.how.strict and self.obj.schemaHash == form.schema_hash:
+            # The door has settled it, to report its unknown fields.
+            self._settled = self.obj.content
+        return self
+
+    @property
+    def is_verbatim(self) -> bool:
+        """Whether the content stays as it is stored, unchecked and unconverted."""
+        return False
+
+    @property
+    def is_large(self) -> bool:
+        """Whether a step that walks the objects is long."""
+        return bool(max(self.obj.ByteSize(), self.old.ByteSize() if self.old else 0) > LONG_BYTES)
+
+    async def aside(self, step: Callable[[], T]) -> T:
+        return await run(self.is_large or (self.form.is_slow_to_load and not self.is_verbatim), step)
+
+    def set_defaults(self) -> None:
+        obj = self.obj
+        if self.is_verbatim:
+            return
+        self.form.adopt(obj)
+        if self.how.strict and (warning := strict.drop_repeated_owners(obj.metadata)):
+            self.how.warn(warning)
+        if obj.content == self._settled:
+            return
+        for each in self.form.settle(obj):
+            if each.reason != UNKNOWN:
+                raise BadRequest(f'{self.form.singular} "{self.name}": {each.violation()}')
+            if not self.how.strict:
+                self.how.warn(str(each.violation()))
+        self._settled = obj.content
+
+    def _content_violations(self) -> list[Violation]:
+        if self.is_verbatim:
+            return []
+        warnings: list[str] = []
+        is_status = self.subresource == "status"
+        found = rules.violations(self.form, self.obj, self.old, status_only=is_status, warnings=warnings)
+        for each in warnings:
+            self.how.warn(each)
+        return found
+
+    def warnings(self) -> list[Violation]:
+        return rules.finalizer_warnings(self.obj, self.old)
+
+    async def commit(self, committer: Committer, kv: KeyValue | None) -> Written | WriteConflict:
+        """Commits the object in the storage version, and returns it as a read would."""
+        if self.is_verbatim:
+            return await committer.commit(self, kv)
+        form, shown = self.form, self.obj
+        if not self.removes:
+            await self._convert()
+            if self.stored is not None and _is_same(self.obj, self.stored):
+                return Written(self.old)
+        written = await committer.commit(self, kv)
+        if isinstance(written, WriteConflict) or (self.obj is shown and shown.schemaHash):
+            return written
+        return Written((await self.converter.served([written.obj], form))[0], written.removed)
+
+    async def _convert(self) -> None:
+        storage, obj = self.form.definition.storage, self.obj
+        obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
+        [obj] = await self.converter.converted([obj], storage)
+        # Defaults that a write has not set, such as those of a status, are set at each read and not stored.
+        if not obj.schemaHash:
+            is_long = len(obj.content) > LONG_BYTES or storage.is_slow_to_load
+            if (await run(is_long, lambda: storage.read(obj))).content == obj.content:
+                obj.schemaHash = storage.schema_hash
+        self.obj = obj
+
+
+def _is_same(new: ApiObject, stored: ApiObject) -> bool:
+    """Whether two objects differ at most in their `schemaHash`."""
+    return bool(
+        new.content == stored.content
+        and new.apiVersion == stored.apiVersion
+        and new.metadata == stored.metadata
+    )
+
+
+class CustomCreate(_Custom, Create):
+    """Stores a new custom object."""
+
+    def set_defaults(self) -> None:
+        if self.kind.namespaced and not self.obj.metadata.namespace:
+            self.obj.metadata.namespace = lifecycle.NAMESPACE_DEFAULT
+        super().set_defaults()
+
+    def prepare(self, now_ns: int) -> bool:
+        # A webhook may have changed the object.
+        self.set_defaults()
+        if self.form.has_status:
+            self.obj.content = rules.with_status_of(self.obj.content, b"")
+        return Create.prepare(self, now_ns)
+
+    def violations(self) -> list[Violation]:
+        return validate_create(self.obj) + self._content_violations()
+
+
+class CustomUpdate(_Custom, Update):
+    """Replaces a custom object, its status or its scale."""
+
+    # Whether `old` is the stored object itself, because a controller is about to change its metadata.
+    is_unconverted = False
+
+    @property
+    def is_verbatim(self) -> bool:
+        return self.is_unconverted and self.obj.content == self.stored.content
+
+    def prepare(self, now_ns: int) -> bool:
+        self.set_defaults()
+        wanted, old = self.obj, self.old
+        if self.how.strict:
+            strict.check_update(wanted, old, self._part)
+        if self.subresource == "status":
+            given = wanted.metadata
+            lifecycle.check_same_object(self.kind, old.metadata, given.uid, given.resourceVersion)
+            self.obj = copy_of(old)
+            self.obj.content = rules.with_status_of(old.content, wanted.content)
+        else:
+            if self.form.has_status:
+                wanted.content = rules.with_status_of(wanted.content, old.content)
+            wanted.schemaHash = old.schemaHash
+            self.obj = lifecycle.prepare_update(wanted, old, subresource="", now_ns=now_ns)
+        recording.settle(self.obj, old, self.managers or b"")
+        self.removes = lifecycle.finalizers_done(self.obj)
+        return not _is_same(self.obj, old) or (not self.is_verbatim and self._is_outdated)
+
+    @property
+    def _is_outdated(self) -> bool:
+        """Whether even the same object is stored otherwise now. Storage migration relies on such writes."""
+        storage, stored = self.form.definition.storage, self.stored
+        return bool(
+            stored.apiVersion != storage.api_version
+            or (self.form is storage and stored.content != self.old.content)
+        )
+
+    def violations(self) -> list[Violation]:
+        validate = validate_status_update if self.subresource == "status" else validate_update
+        return validate(self.obj, self.old) + self._content_violations()

@@ -1,0 +1,146 @@
+"""Lists and watches of custom objects in one version, selected by the fields of that version."""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from orchestra.objects.copying import copy_of
+from orchestra.objects.custom import Version, selection
+from orchestra.objects.field_selectors import FieldRequirement, FieldSelector
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.selectors import Selector
+from orchestra.store.mvcc.model import KeyValue
+from orchestra.store.objects.changes import ObjectBatch, ObjectEvent
+from orchestra.store.objects.custom.conversion import Converter, batches
+from orchestra.store.objects.encoding import Decoder, stored
+from orchestra.store.objects.feeds import Feeds
+from orchestra.store.objects.filters import Filter
+from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.listing import Encoded
+from orchestra.store.objects.watch import ObjectWatch
+
+
+class CustomReader:
+    """Reads for one ObjectStore. Objects that are stored as they are served are never parsed."""
+
+    def __init__(self, converter: Converter, decoder: Decoder) -> None:
+        self._converter = converter
+        self._decoder = decoder
+
+    def filter(
+        self, form: Any, namespace: str, labels: Selector | None, fields: FieldSelector | None
+    ) -> Filter:
+        """The filter of a list, whose field selector may name selectable fields. Raises: BadRequest."""
+        of_metadata, of_content = selection.split(form, fields)
+        refine = partial(self._meeting, form, of_content) if of_content else None
+        return Filter(form.stored, namespace, labels, of_metadata, refine)
+
+    async def _meeting(
+        self, form: Version, requirements: Sequence[FieldRequirement], kvs: Sequence[KeyValue]
+    ) -> list[KeyValue]:
+        found: list[KeyValue] = []
+        for batch in _batches(kvs):
+            pairs = zip(batch, await self._served(form, batch), strict=True)
+            found += [kv for kv, obj in pairs if selection.meets(obj, requirements)]
+        return found
+
+    async def encoded(self, form: Any, kvs: Sequence[KeyValue]) -> Sequence[bytes]:
+        """The encoded objects of some keys in a version. Raises: InternalError."""
+        if all(form.serves(kv.value) for kv in kvs):
+            return Encoded(form.stored, kvs)
+        served: list[KeyValue] = []
+        for batch in _batches(kvs):
+            pairs = zip(batch, await self._served(form, batch), strict=True)
+            served += [kv if form.serves(kv.value) else _holding(kv, obj) for kv, obj in pairs]
+        return Encoded(form.stored, served)
+
+    async def _served(self, form: Version, kvs: Sequence[KeyValue]) -> list[ApiObject]:
+        if len(kvs) > 1:
+            await asyncio.sleep(0)
+        return await self._converter.served([self._decoder.decode(form.stored, kv) for kv in kvs], form)
+
+
+def _holding(kv: KeyValue, obj: ApiObject) -> KeyValue:
+    return replace(kv, value=stored(copy_of(obj)))
+
+
+def _batches(kvs: Sequence[KeyValue]) -> Iterator[Sequence[KeyValue]]:
+    return batches(kvs, lambda kv: len(kv.value))
+
+
+class ServedWatch(ObjectWatch):
+    """A watch whose events are in one version. Iterating also raises InternalError if a conversion fails.
+
+    A converted event is kept with the store's, so that later watchers of that version share it.
+    """
+
+    def __init__(
+        self,
+        converter: Converter,
+        form: Any,
+        store: GuardedStore,
+        decoder: Decoder,
+        namespace: str,
+        labels: Selector | None,
+        fields: FieldSelector | None,
+        revision: int,
+        initial: bool | None,
+        feeds: Feeds | None,
+    ) -> None:
+        of_metadata, self._requirements = selection.split(form, fields)
+        super().__init__(
+            store, decoder, Filter(form.stored, namespace, labels, of_metadata), revision, initial, feeds
+        )
+        self._converter, self._form = converter, form
+        # A batch that is read and not yet converted, and the revision before it.
+        self._held: ObjectBatch | None = None
+        self._before = 0
+
+    @property
+    def revision(self) -> int:
+        return super().revision if self._held is None else self._before
+
+    async def __anext__(self) -> ObjectBatch:
+        if self._held is None:
+            self._before = self.revision
+            self._held = await super().__anext__()
+        batch = self._held
+        events = await self._served(batch.events)
+        if self._requirements:
+            events = await self._selected(batch.events, events)
+        self._held = None
+        return replace(batch, events=events)
+
+    async def _served(self, events: Sequence[ObjectEvent]) -> list[ObjectEvent]:
+        form, serial = self._form, self._form.serial
+        known = [each if form.serves(each.value) else (each.versions or {}).get(serial) for each in events]
+        missing = [each.obj for each, found in zip(events, known, strict=True) if found is None]
+        converted = iter(await self._converter.served(missing, form))
+
+        def shared(event: ObjectEvent) -> ObjectEvent:
+            made = event.with_object(event.type, stored(copy_of(next(converted))))
+            event.versions = {**(event.versions or {}), serial: made}
+            return made
+
+        return [found or shared(event) for event, found in zip(events, known, strict=True)]
+
+    async def _selected(self, events: Sequence[ObjectEvent], served: list[ObjectEvent]) -> list[ObjectEvent]:
+        """The events through the selector: ADDED when an object begins to match, DELETED when it stops."""
+        earlier = [each.previous if each.type == "MODIFIED" else None for each in events]
+        converted = iter(
+            await self._converter.served([obj for obj in earlier if obj is not None], self._form)
+        )
+        found = []
+        for event, previous in zip(served, earlier, strict=True):
+            # Without its earlier state, a modified object may have matched.
+            before = event.obj if previous is None else next(converted)
+            matches = selection.meets(event.obj, self._requirements)
+            if event.type != "MODIFIED":
+                found += [event] * matches
+            elif previous is None or selection.meets(before, self._requirements):
+                found.append(event if matches else event.with_object("DELETED", stored(copy_of(before))))
+            elif matches:
+                found.append(event.with_object("ADDED", event.value))
+        return found
