@@ -1,12 +1,14 @@
 """Gives the memory that a burst of work has freed back to the system. glibc's allocator would keep it."""
 
 import asyncio
+import gc
 from typing import Final
-from weakref import WeakSet
+from weakref import WeakKeyDictionary
 
 _WAIT_SECONDS: Final = 3.0
 
-_waiting: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
+# The loops with a release to come, and whether that one collects garbage first.
+_waiting: WeakKeyDictionary[asyncio.AbstractEventLoop, bool] = WeakKeyDictionary()
 
 
 def release_memory() -> None:
@@ -18,14 +20,18 @@ def release_memory() -> None:
         libc.malloc_trim(0)
 
 
-def release_memory_soon() -> None:
-    """Releases memory in a few seconds, once for all calls until then."""
+def release_memory_soon(*, collect: bool = False) -> None:
+    """Releases memory in a few seconds, once for all calls until then.
+
+    collect: frees old reference cycles first. That pauses the process, so a master rarely does it.
+    """
     loop = asyncio.get_running_loop()
 
     def release() -> None:
-        _waiting.discard(loop)
+        if _waiting.pop(loop):
+            gc.collect()
         release_memory()
 
     if loop not in _waiting:
-        _waiting.add(loop)
         loop.call_later(_WAIT_SECONDS, release)
+    _waiting[loop] = collect or _waiting.get(loop, False)

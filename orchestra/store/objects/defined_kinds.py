@@ -38,6 +38,9 @@ log = get_logger("definitions")
 
 _PREFIX: Final = CUSTOM_RESOURCE_DEFINITION.prefix.encode()
 _END: Final = prefix_end(_PREFIX)
+# Replaced definitions and their compiled schemas are reference cycles. Garbage is collected whenever new ones
+# of this many stored bytes have been made.
+_COLLECT_BYTES: Final = 4 << 20
 
 
 class Known(NamedTuple):
@@ -67,6 +70,7 @@ class DefinedKinds:
         # All changes up to this revision are known.
         self._revision = 0
         self._changing = asyncio.Lock()
+        self._made_bytes = 0
 
     def is_deleted(self, kind: Kind) -> bool:
         """Whether the definition of a kind is being deleted."""
@@ -167,9 +171,11 @@ class DefinedKinds:
         if old is not None and (new is None or new.kind is not old.kind or new.uid != old.uid):
             self._forget(kv.key)
         self._known[kv.key] = known
-        release_memory_soon()
         if new is not None and new is not old:
             self._serve(kv.key, new)
+            self._made_bytes += len(kv.value)
+        rounds, self._made_bytes = divmod(self._made_bytes, _COLLECT_BYTES)
+        release_memory_soon(collect=bool(rounds))
 
     def _serve(self, key: bytes, definition: "Definition") -> None:
         try:
