@@ -41,7 +41,8 @@ METRICS: Final = "v1beta1.metrics.k8s.io"
 FRONT_PROXY: Final = "front-proxy-client"
 USER_HEADER, UID_HEADER, GROUP_HEADER = "X-Remote-User", "X-Remote-Uid", "X-Remote-Group"
 EXTRA_PREFIX: Final = "X-Remote-Extra-"
-RESOURCES_MAX: Final = 10_000
+# An adapter for custom metrics lists a resource for each metric.
+RESOURCES_MAX: Final = 30_000
 
 _WITHOUT_SERVICE: Final = {"v1.apiregistration.k8s.io": (18000, 15), METRICS: (100, 100)}
 _PLURAL: Final = re.compile(r"[a-z0-9][-a-z0-9.]*")

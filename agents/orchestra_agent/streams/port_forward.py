@@ -88,6 +88,8 @@ def _socket_for(address: str) -> socket.socket:
 
 async def _dial(link: socket.socket, target: tuple[str, int]) -> socket.socket:
     link.setblocking(False)
+    # The end of a request would otherwise wait 40 ms for the acknowledgement of its start.
+    link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     try:
         async with asyncio.timeout(_CONNECT_SECONDS):
             await asyncio.get_running_loop().sock_connect(link, target)

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.rest.aggregation.documents import first_fetch
-from orchestra.api.rest.aggregation.listing import listed_version, merged
+from orchestra.api.rest.aggregation.listing import merged
 from orchestra.api.rest.calls import ANY_VERB, Call, Route
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import no_such_path
@@ -87,7 +87,7 @@ class _Discovery:
             def shown(name: str, version: str, routes: Sequence[Route] | None) -> dict[str, Any]:
                 if routes is None:
                     documents = fetched.get(f"{version}.{name}")
-                    return listed_version(version, documents.resources if documents else None)
+                    return (documents and documents.discovered) or {"version": version, "freshness": "Stale"}
                 resources = _aggregated_resources(self._shown(routes))
                 return {"version": version, "resources": resources, "freshness": "Current"}
 

@@ -4,12 +4,13 @@ This is the contract only. A master attaches the transport of `api/requests/outb
 pods and reaches them through their agents.
 """
 
+import asyncio
 import json
 import math
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import suppress
 from enum import Enum, auto
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, TypeVar
 from urllib.parse import quote, urlsplit
 
 from orchestra.aio.turns import ACCOUNT
@@ -18,13 +19,15 @@ from orchestra.base.errors import OrchestraError
 from orchestra.objects.aggregation import GROUP_HEADER, USER_HEADER
 from orchestra.objects.kinds import ApiObject
 
+T = TypeVar("T")
 Headers = Sequence[tuple[str, str]]
 
 ANSWER_BYTES_MAX: Final = 16 << 20
-DISCOVERY_BYTES_MAX: Final = 2 << 20
+DISCOVERY_BYTES_MAX: Final = 8 << 20
 # The masters ask aggregated servers in this name, as Kubernetes does.
 AS_AGGREGATOR: Final = ((USER_HEADER, "system:kube-aggregator"), (GROUP_HEADER, "system:masters"))
 _JSON: Final = (("content-type", "application/json"), ("accept", "application/json, */*"))
+_SMALL_BYTES: Final = 128 << 10
 _QUOTED_BYTES: Final = 2048
 _IN_PATHS: Final = "/%:@!$&'()*+,;="
 # What Kubernetes' client says of a response that has no Status.
@@ -198,6 +201,12 @@ def webhook_server(config: ApiObject) -> tuple[Server, str]:
         return Server(host, url.port or 443, None, config.caBundle), quote(url.path or "/", _IN_PATHS)
     except ValueError as error:
         raise RemoteError(Why.REFUSED, f"unparsable URL: {error}") from None
+
+
+async def parsed(answer: Answer, parse: Callable[[bytes], T]) -> T:
+    """Runs a parser on a response's body, and in a thread if that is large."""
+    body = answer.body
+    return parse(body) if len(body) <= _SMALL_BYTES else await asyncio.to_thread(parse, body)
 
 
 def failure_of(answer: Answer) -> str:

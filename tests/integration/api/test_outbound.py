@@ -10,7 +10,7 @@ import pytest
 
 from orchestra.api.requests.outbound.pools import IDLE_MAX
 from orchestra.pb import admissionregistration, core, discovery, meta
-from orchestra.store.objects.remote import RemoteError, Why
+from orchestra.store.objects.remote import RemoteError, Server, Why
 from tests.integration.api_master import serving
 from tests.serving_certificates import AUTHORITY, made
 from tests.waiting import DEADLINE_SECONDS
@@ -37,7 +37,7 @@ class Hook:
         try:
             while True:
                 self.heads.append(head := await reader.readuntil(b"\r\n\r\n"))
-                await reader.readexactly(int(head.partition(b"Content-Length: ")[2].split()[0]))
+                await reader.readexactly(int((head.partition(b"Content-Length: ")[2] or b"0").split()[0]))
                 if (answer := self.answers.pop(0) if self.answers[1:] else self.answers[0]) is None:
                     break
                 writer.write(answer)
@@ -163,6 +163,19 @@ async def test_silence_and_refusal(objects, hook, closed_port):
     cause, text = await failure(objects, closed_port)
     assert cause is Why.REFUSED
     assert text.endswith(f"dial tcp 127.0.0.1:{closed_port}: connect: connection refused")
+
+
+async def test_a_watch_is_read_by_lines_of_bounded_length(objects, hook):
+    async def lines() -> list[bytes]:
+        server = Server("127.0.0.1", hook.port, ca_bundle=ROOT.pem)
+        return [each async for each in objects.remote.lines(server, "/", (), seconds=DEADLINE_SECONDS)]
+
+    long = b"x" * 1_000_000
+    hook.answers = [ok(b"a\n\n" + long + b"\nb\n"), ok(long * 5), ok(status=404)]
+    assert await lines() == [b"a", long, b"b"]
+    for why in ("a line of the response has more than", "could not find"):
+        with pytest.raises(RemoteError, match=why):
+            await lines()
 
 
 async def test_an_external_name(objects, hook):

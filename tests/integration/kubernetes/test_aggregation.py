@@ -136,9 +136,11 @@ async def test_another_metrics_server_is_served_while_it_is_there(admin):
 
 async def test_calls_go_on_after_a_change_of_leader(admin):
     before, leader = await told(admin), await admin.cluster.leader()
-    if admin.cluster.servers[leader.name] == admin.address:
-        leader = next(each for name, each in admin.cluster.masters.items() if name != leader.name)
-    admin.cluster.kill(leader)
+    # On a busy machine the master that is called may have become the leader. Another one is killed then.
+    others = [
+        each for name, each in admin.cluster.masters.items() if admin.cluster.servers[name] != admin.address
+    ]
+    admin.cluster.kill(leader if leader in others else others[0])
 
     async def is_led():
         async with admin.http.get("/api/v1/namespaces/default") as response:

@@ -5,13 +5,13 @@ import contextvars
 import hashlib
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
-from urllib.parse import parse_qs, quote, urlsplit
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.loading import load
+from orchestra.api.rest.aggregation.listing import listed_version
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
-from orchestra.objects.aggregation import Listed, is_available, json_object, parse_resources
+from orchestra.objects.aggregation import json_object, parse_resources
 from orchestra.objects.kinds import API_SERVICE, ApiObject
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.remote import (
@@ -21,6 +21,7 @@ from orchestra.store.objects.remote import (
     RemoteError,
     aggregated_server,
     failure_of,
+    parsed,
 )
 
 if TYPE_CHECKING:
@@ -37,15 +38,14 @@ _OPENAPI_BYTES_MAX: Final = 8 << 20
 
 
 class Documents:
-    """The documents of one APIService. They are fetched until it changes or stops being available."""
+    """The documents of one APIService. They are fetched until it changes."""
 
     def __init__(self, objects: ObjectStore, service: ApiObject) -> None:
         self.service = service
         self.root = f"apis/{service.spec.group}/{service.spec.version}"
-        # None while the server does not list them.
-        self.resources: Sequence[Listed] | None = None
-        # The query of its document of OpenAPI v3, which may be empty. None if it has no such document.
-        self.v3_query: str | None = None
+        # Its APIVersionDiscovery. None while the server does not list its resources.
+        self.discovered: dict[str, Any] | None = None
+        self.has_v3 = False
         self.v2: Foreign | None = None
         self.v2_digest = b""
         self.has_resources, self.has_openapi = asyncio.Event(), asyncio.Event()
@@ -56,8 +56,9 @@ class Documents:
         self._task = asyncio.create_task(self._follow(), name="aggregated", context=contextvars.Context())
 
     def is_of(self, service: ApiObject) -> bool:
-        """Whether it is still being fetched, and from the server that this APIService names."""
-        return not self._task.done() and service.spec == self.service.spec
+        """Whether it is still being fetched, and for this state of the APIService or a later one."""
+        asked, own = (int(each.metadata.resourceVersion) for each in (service, self.service))
+        return not self._task.done() and asked <= own
 
     def stop(self) -> None:
         """Stops fetching."""
@@ -66,25 +67,29 @@ class Documents:
     async def _follow(self) -> None:
         while await self._is_wanted():
             try:
-                self.resources = parse_resources((await self._get(f"/{self.root}", DISCOVERY_BYTES_MAX)).body)
+                answer = await self._get(f"/{self.root}", DISCOVERY_BYTES_MAX)
+                self.discovered = await parsed(answer, self._discovered)
             except (RemoteError, ValueError) as error:
-                self.resources = None
+                self.discovered = None
                 self._note(error)
             self.has_resources.set()
-            for fetch in (self._fetch_v3, self._fetch_v2) if self.resources is not None else ():
+            for fetch in (self._fetch_v3, self._fetch_v2) if self.discovered is not None else ():
                 try:
                     await fetch()
                 except (RemoteError, ValueError) as error:
                     self._note(error)
             self.has_openapi.set()
-            await asyncio.sleep(_RETRY_SECONDS if self.resources is None else _REFRESH_SECONDS)
+            await asyncio.sleep(_RETRY_SECONDS if self.discovered is None else _REFRESH_SECONDS)
+
+    def _discovered(self, text: bytes) -> dict[str, Any]:
+        return listed_version(self.service.spec.version, parse_resources(text))
 
     async def _is_wanted(self) -> bool:
         try:
             now = await self._objects.get(API_SERVICE, "", self.service.metadata.name)
         except ApiError as error:
             return not isinstance(error, NotFound)
-        return bool(now.spec == self.service.spec) and is_available(now)
+        return self.is_of(now)
 
     def _note(self, error: Exception) -> None:
         if not self._has_warned:
@@ -103,13 +108,8 @@ class Documents:
 
     async def _fetch_v3(self) -> None:
         answer = await self._get("/openapi/v3", DISCOVERY_BYTES_MAX, also=(404,))
-        paths = json_object(answer.body).get("paths") if answer.status == 200 else None
-        match paths.get(self.root) if isinstance(paths, dict) else None:
-            case {"serverRelativeURL": str(url)}:
-                digest = parse_qs(urlsplit(url).query).get("hash", [""])[0]
-                self.v3_query = f"?hash={quote(digest[:256])}" * bool(digest)
-            case _:
-                self.v3_query = None
+        paths = (await parsed(answer, json_object)).get("paths") if answer.status == 200 else None
+        self.has_v3 = isinstance(paths, dict) and self.root in paths
 
     async def _fetch_v2(self) -> None:
         answer = await self._get("/openapi/v2", _OPENAPI_BYTES_MAX, self._v2_tag, also=(304, 404))

@@ -34,10 +34,8 @@ def merged(own: Merged, services: Mapping[str, ApiObject], only: str | None = No
     }
 
 
-def listed_version(version: str, listed: Sequence[Listed] | None) -> dict[str, Any]:
-    """Returns an APIVersionDiscovery. `listed` is None if the server does not answer."""
-    if listed is None:
-        return {"version": version, "freshness": "Stale"}
+def listed_version(version: str, listed: Sequence[Listed]) -> dict[str, Any]:
+    """Returns the APIVersionDiscovery of a server's resources."""
     resources: dict[str, dict[str, Any]] = {}
     for each in listed:
         plural, _, subresource = each.name.partition("/")

@@ -89,9 +89,8 @@ class OpenApi:
         if path == V3:
             roots = await self._roots(None)
             urls = {root: f"{V3}/{root}?hash={await self._hash(root, each)}" for root, each in roots.items()}
-            for each in await self._aggregated():
-                if each.v3_query is not None:
-                    urls[each.root] = f"{V3}/{each.root}{each.v3_query}"
+            # These have no hash, because a server redirects the request for an outdated one.
+            urls |= {each.root: f"{V3}/{each.root}" for each in await self._aggregated() if each.has_v3}
             return json_reply({"paths": {root: {"serverRelativeURL": url} for root, url in urls.items()}})
         root, aggregator = path.removeprefix(f"{V3}/"), self._routes.aggregator
         match root.split("/"):

@@ -24,6 +24,7 @@ from orchestra.store.objects.remote import (
     Why,
     aggregated_server,
     failure_of,
+    parsed,
 )
 
 _CHECK_SECONDS: Final = 5.0
@@ -100,7 +101,7 @@ class Client:
         if not 200 <= answer.status < 300:
             raise Unavailable(f"bad status from {url}: {answer.status}")
         try:
-            listed = parse_resources(answer.body)
+            listed = await parsed(answer, parse_resources)
         except ValueError as error:
             raise Unavailable(f"{url} is no APIResourceList: {error}") from None
         return tuple(
@@ -110,14 +111,14 @@ class Client:
     async def get(self, kind: RemoteKind, namespace: str, name: str) -> RemoteObject:
         """Reads one object."""
         answer = await self._send(kind.server, "GET", kind.path(namespace, name), accept=_METADATA % "")
-        return _object(kind, _parsed(kind, answer, name))
+        return _object(kind, _json_of(kind, answer, name))
 
     async def list(self, kind: RemoteKind, namespace: str = "") -> tuple[list[RemoteObject], str]:
         """Returns the objects of a namespace or of all, and the version from which to watch them."""
         found, more = list[RemoteObject](), ""
         for _ in range(2 * OBJECTS_MAX // _PAGE_OBJECTS):
             target = f"{kind.path(namespace)}?{urlencode({'limit': _PAGE_OBJECTS, 'continue': more})}"
-            page = _parsed(kind, await self._send(kind.server, "GET", target, accept=_METADATA % "List"))
+            page = _json_of(kind, await self._send(kind.server, "GET", target, accept=_METADATA % "List"))
             items, its = page.get("items") or [], page.get("metadata") or {}
             if not isinstance(items, list) or not isinstance(its, dict):
                 raise Unavailable(f"the server of {kind} has sent no list")
@@ -139,7 +140,7 @@ class Client:
         try:
             async with aclosing(self._remote.lines(kind.server, target, headers, seconds=seconds)) as lines:
                 async for line in lines:
-                    event = _parsed(kind, Answer(200, line))
+                    event = _json_of(kind, Answer(200, line))
                     if event.get("type") == "ERROR":
                         raise Expired(f"the watch of {kind} has failed: {str(event.get('object'))[:200]}")
                     yield _text(event.get("type")), _object(kind, event.get("object"))
@@ -202,7 +203,7 @@ def _names(status: bytes) -> object:
         return None
 
 
-def _parsed(kind: RemoteKind, answer: Answer, name: str = "") -> dict[str, Any]:
+def _json_of(kind: RemoteKind, answer: Answer, name: str = "") -> dict[str, Any]:
     _check(kind, answer, name)
     try:
         return json_object(answer.body)

@@ -1,14 +1,18 @@
 """Relays between callers and agents."""
 
 import asyncio
+import contextvars
 from collections.abc import AsyncIterator
 
 import pytest
 
 from orchestra.aio.rpc.contract import CallError, Code
+from orchestra.api.requests.pod_streams import right_to_open
 from orchestra.base.errors import BadRequest, NotFound, TooManyRequests, Unavailable
 from orchestra.control.agents import relays
 from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.security.access.calls import CALLER, Caller
+from orchestra.security.auth.model import User
 
 
 async def saying(*messages: streams.StreamOutput) -> AsyncIterator[bytes]:
@@ -66,6 +70,29 @@ async def test_the_number_of_relays_is_limited(monkeypatch: pytest.MonkeyPatch) 
         all_.open("n1", "c")
     all_.close(first)
     all_.open("n1", "c")
+
+
+async def test_the_masters_own_relays_count_apart(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(relays, "RELAYS_MAX", 1)
+    monkeypatch.setattr(relays, "MASTERS_RELAYS_MAX", 2)
+    all_ = relays.Relays()
+    first, _ = all_.open("n1", "a", for_master=True), all_.open("n1", "b")
+    all_.open("n1", "c", for_master=True)
+    with pytest.raises(TooManyRequests, match="already have 2 connections"):
+        all_.open("n1", "d", for_master=True)
+    all_.close(first)
+    all_.open("n1", "d", for_master=True)
+
+
+async def test_a_user_cannot_ask_for_a_relay_of_the_masters() -> None:
+    class Ann(Caller):
+        actor = User("ann")
+
+    asked = streams.StreamRequest(port=streams.PortRequest(port=1, for_master=True))
+    right_to_open(asked)
+    (context := contextvars.copy_context()).run(CALLER.set, Ann())
+    with pytest.raises(BadRequest, match="only a master"):
+        context.run(right_to_open, asked)
 
 
 async def test_a_relay_accepts_one_stream_and_only_while_it_waits(monkeypatch: pytest.MonkeyPatch) -> None:
