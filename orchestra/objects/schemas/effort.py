@@ -6,7 +6,7 @@ from orchestra.objects import cel
 from orchestra.objects.haste import IS_HURRIED, NeedsTime
 
 # A step takes about a microsecond.
-STEPS_MAX: Final = 1_000_000
+STEPS_MAX: Final = 2_000_000
 _QUICK_STEPS: Final = 30_000
 
 

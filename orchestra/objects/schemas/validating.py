@@ -28,14 +28,9 @@ _TYPE_NAMES: Final[dict[type, str]] = {
 
 
 class Validator:
-    """One walk over a value.
-
-    Without allOf, anyOf, oneOf and not it looks at each value once, and with them once for each schema. These
-    further looks count as effort, like all other work that grows with the schema.
-    """
+    """One walk over a value. Below allOf, anyOf, oneOf and not it looks at a value once for each schema."""
 
     __slots__ = (
-        "_branching",
         "_comparison",
         "_found",
         "_matcher",
@@ -55,8 +50,6 @@ class Validator:
         self._found = 0
         self._spend = effort.spend
         self._matcher = Matcher(effort)
-        # Whether the walk is below allOf, anyOf, oneOf or not.
-        self._branching = False
 
     def check(self, node: Node, value: Any, link: Link, old: Any = ABSENT) -> None:
         """Checks a value and all below it. Below the root, a value that equals the old one has no faults."""
@@ -99,8 +92,7 @@ class Validator:
 
     def _fields(self, node: Node, value: dict[str, Any], link: Link, old: Any) -> None:
         properties, other = node.properties, node.values
-        if self._branching:
-            self._spend(len(value))
+        self._spend(len(value))
         if node.additional is False:
             for key in value:
                 self._add(Fault(link, INVALID, key, (PATH, ".", key, " in body is a forbidden property")))
@@ -128,8 +120,7 @@ class Validator:
     def _items(self, node: Node, value: list[Any], link: Link, old: Any) -> None:
         if (child := node.items) is None:
             return
-        if self._branching:
-            self._spend(2 * len(value))
+        self._spend(len(value))
         if old is ABSENT:
             for index, item in enumerate(value):
                 self.check(child, item, (link, index))
@@ -162,9 +153,7 @@ class Validator:
     def _limits(self, limits: Limits, value: Any, link: Link) -> None:
         kind = type(value)
         if value is not None and (limits.anyOf or limits.oneOf or limits.allOf or limits.negated):
-            branching, self._branching = self._branching, True
             self._alternatives(limits, value, link)
-            self._branching = branching
         if kind is str:
             if limits.format:
                 self._spend(5 + len(value) // _CHARACTERS_PER_STEP)

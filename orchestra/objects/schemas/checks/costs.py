@@ -106,6 +106,8 @@ class _Check:
         if compiled.uses_old_self and unkeyed:
             detail = f"oldSelf cannot be used on the uncorrelatable portion of the schema within {unkeyed}"
             self._found.invalid(f"{path}.rule", rule.rule, detail)
-        elif rule.optional_old_self is not None and not compiled.uses_old_self:
+        elif rule.optional_old_self is not None and not (
+            compiled.uses_old_self or isinstance(compiled.program, str)
+        ):
             detail = "may not be set if oldSelf is not used in rule"
             self._found.invalid(f"{path}.optionalOldSelf", rule.optional_old_self, detail)

@@ -109,7 +109,7 @@ def test_equal_subtrees_are_one_node():
 @pytest.mark.parametrize(
     ("field", "value"),
     [
-        (TEXT | {"pattern": "[ab]*a[ab]{999}c"}, "a" * 1_000_000),
+        (TEXT | {"pattern": "[ab]*a[ab]{999}c"}, "a" * 1_200_000),
         (list_of(NUMBER, anyOf=[{"items": {"maximum": -1}}] * 2000), [0] * 20_000),
         (
             list_of({"type": "object", "enum": [{}]} | {"allOf": [{"enum": [{}]}] * 500}),
@@ -123,7 +123,7 @@ def test_work_that_schema_and_object_multiply_is_refused(field, value):
     with pytest.raises(NeedsTime):
         quickly(lambda: schema.validate({"spec": value}))
     [violation] = schema.validate({"spec": value})
-    assert "takes more than 1000000 steps" in violation.message
+    assert "takes more than 2000000 steps" in violation.message
 
 
 def test_large_sets_and_enums_need_no_thread():
