@@ -6,7 +6,6 @@ from typing import Final
 FLAGS: Final[Mapping[str, str]] = {
     "kubeconfig": "name the file in ORCHESTRA_CONFIG",
     "kustomize": "let kustomize write the manifests: kustomize build DIR | orchestra apply -f -",
-    "prune": "apply deletes nothing: use orchestra delete",
     "record": "use orchestra annotate with kubernetes.io/change-cause=TEXT",
     "version": "use orchestra version",
 }

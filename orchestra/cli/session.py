@@ -18,6 +18,7 @@ from orchestra.client.credentials import Credentials
 if TYPE_CHECKING:
     from orchestra.client import Client
     from orchestra.client.blocking import BlockingReader
+    from orchestra.objects.kinds.served import CustomKind
 
 T = TypeVar("T")
 
@@ -60,6 +61,8 @@ class Session:
         self.err = err or sys.stderr
         self._client: Client | None = None
         self._reader: BlockingReader | None = None
+        self._warned: set[str] = set()
+        self._custom_kinds: list[CustomKind] | None = None
 
     @property
     def client(self) -> "Client":
@@ -74,10 +77,24 @@ class Session:
                 self.settings.server,
                 credentials=self.credentials,
                 field_manager=self._field_manager,
-                on_warning=lambda text: self.warn(f"Warning: {text}"),
+                on_warning=self._pass_on,
                 **({"deadline_seconds": seconds} if seconds else {}),
             )
         return self._client
+
+    def _pass_on(self, warning: str) -> None:
+        """Prints a master's warning. As with kubectl, one that many calls get is printed once."""
+        if warning not in self._warned:
+            self._warned.add(warning)
+            self.warn(f"Warning: {warning}")
+
+    async def custom_kinds(self) -> "list[CustomKind]":
+        """The served versions of the cluster's custom kinds, which it asks for once. Raises: ApiError."""
+        if self._custom_kinds is None:
+            from orchestra.objects.kinds.served import CustomKind
+
+            self._custom_kinds = [*map(CustomKind, await self.client.kinds(only_custom=True))]
+        return self._custom_kinds
 
     @property
     def _field_manager(self) -> str:

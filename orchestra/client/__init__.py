@@ -19,6 +19,9 @@ Objects are the generated messages of `orchestra.pb`, such as `core.Pod` and `ap
 string ("pods", "deploy", "ReplicaSet") or an `orchestra.objects.kinds.Kind`. Calls that fail raise an
 `orchestra.base.errors.ApiError`.
 
+Custom objects are plain JSON values, and their kind is named with its group:
+`await client.get("widgets.example.com", "default", "a")` returns a dict, and `client.create` takes one.
+
 The command line and the agents use this client too, so other programs can do all that they can.
 """
 

@@ -1,21 +1,84 @@
-"""Server-side apply, a part of Client."""
+"""The calls that write whole objects, a part of Client."""
 
 import json
 from collections.abc import Mapping
 from typing import Any
 
-from orchestra.base.errors import BadRequest
-from orchestra.client.connection import Connection
-from orchestra.client.types import kind_of_argument
-from orchestra.objects.kinds import ApiObject, unwrap
+from orchestra.base.errors import BadRequest, InternalError
+from orchestra.client.custom import KindCalls
+from orchestra.client.custom_forms import manifest_of
+from orchestra.client.requests import naming, received, sent
+from orchestra.client.types import Outcome, kind_of_argument
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds.served import ParsedObject, is_custom
 from orchestra.pb import api_v1_pb2 as api
 
+_OUTCOMES: dict[int, Outcome] = {
+    api.ApplyResponse.CREATED: "created",
+    api.ApplyResponse.CONFIGURED: "configured",
+    api.ApplyResponse.UNCHANGED: "unchanged",
+}
 
-class ApplyCalls:
-    """The call that applies a configuration and records who owns its fields."""
 
-    _connection: Connection
+class WriteCalls(KindCalls):
+    """Creates, updates and applies. An object is a message, or a manifest as a plain JSON value.
+
+    A write of a custom object waits for its definition, if this client has just written that.
+    """
+
     _field_manager: str
+
+    async def create(
+        self, obj: ApiObject, *, dry_run: bool = False, timeout: float | None = None
+    ) -> ApiObject:
+        """Creates an object and returns it with its defaults. Raises: AlreadyExists, Invalid."""
+        request = api.CreateRequest(
+            object=await self._sent(obj), dry_run=dry_run, field_manager=self._field_manager
+        )
+        answer = await self._call(
+            lambda endpoint: endpoint.objects.Create, request, write=True, timeout=timeout
+        )
+        return self._note(received(answer, obj), dry_run)
+
+    async def update(
+        self, obj: ApiObject, *, subresource: str = "", dry_run: bool = False, timeout: float | None = None
+    ) -> ApiObject:
+        """Replaces an object. subresource: replaces only that part, as "status", or "resize" of a pod.
+
+        If metadata.resourceVersion is set, it has to be the newest. A custom object must have one.
+        Raises: Conflict, NotFound (also for the subresource), Invalid.
+        """
+        request = api.UpdateRequest(
+            object=await self._sent(obj),
+            dry_run=dry_run,
+            field_manager=self._field_manager,
+            subresource=subresource,
+        )
+        answer = await self._call(
+            lambda endpoint: endpoint.objects.Update, request, write=True, timeout=timeout
+        )
+        return self._note(received(answer, obj), dry_run)
+
+    async def apply(
+        self, obj: ApiObject, *, dry_run: bool = False, timeout: float | None = None
+    ) -> tuple[ApiObject, Outcome]:
+        """Creates an object, or merges it into the existing one, as `kubectl apply` does. Raises: Invalid."""
+        request = api.ApplyRequest(
+            object=await self._sent(obj), dry_run=dry_run, field_manager=self._field_manager
+        )
+        answer = await self._call(
+            lambda endpoint: endpoint.objects.Apply, request, write=True, timeout=timeout
+        )
+        outcome = _OUTCOMES.get(answer.outcome)
+        if outcome is None:
+            raise InternalError("the response to an apply has no outcome")
+        return self._note(received(answer.object, obj), dry_run), outcome
+
+    async def _sent(self, obj: ApiObject) -> api.Object:
+        envelope = sent(obj)
+        if envelope.HasField("custom"):
+            await self._await_definition(envelope.custom.api_version, envelope.custom.kind)
+        return envelope
 
     async def server_apply(
         self,
@@ -34,17 +97,27 @@ class ApplyCalls:
         force: takes fields from other managers. field_manager: in place of the client's.
         Raises: Conflict, with a violation for each field that another manager owns; BadRequest, Invalid.
         """
-        if not isinstance(manifest, Mapping):
+        given = manifest
+        if isinstance(manifest, ParsedObject):
+            manifest = manifest_of(manifest)
+        elif not isinstance(manifest, Mapping):
             from orchestra.objects.codec import to_manifest
 
             manifest = to_manifest(manifest, fill_required=False)
         metadata = manifest.get("metadata")
         if not isinstance(metadata, Mapping) or not metadata.get("name") or not manifest.get("kind"):
             raise BadRequest("apply needs a manifest with a kind and metadata.name")
-        kind = kind_of_argument(manifest["kind"])
+        namespace = metadata.get("namespace") or "default"
+        if is_custom(manifest):
+            await self._await_definition(manifest["apiVersion"], manifest["kind"])
+            group, _, version = manifest["apiVersion"].partition("/")
+            named: dict[str, Any] = {"resource": f"{manifest['kind']}.{version}.{group}"}
+        else:
+            kind = kind_of_argument(manifest["kind"])
+            named, namespace = naming(kind), namespace if kind.namespaced else ""
         request = api.PatchRequest(
-            kind=api.Kind.ValueType(kind.number),
-            namespace=(metadata.get("namespace") or "default") if kind.namespaced else "",
+            **named,
+            namespace=namespace,
             name=metadata["name"],
             type=api.PatchRequest.APPLY,
             patch=json.dumps(manifest).encode(),
@@ -53,7 +126,7 @@ class ApplyCalls:
             field_manager=field_manager or self._field_manager,
             force=force,
         )
-        answer = await self._connection.unary(
+        answer = await self._call(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
-        return unwrap(answer)
+        return self._note(received(answer, given), dry_run)

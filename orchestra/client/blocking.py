@@ -1,17 +1,20 @@
-"""BlockingReader: Client's `get` and `list` without asyncio, for short commands."""
+"""BlockingReader: Client's `get`, `list` and `kinds` without asyncio, for short commands."""
 
 import time
 from collections.abc import Sequence
-from typing import NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
-from orchestra.aio.rpc.metadata import HAS_OTHERS, MASTER_TIME, clock_ahead_ns
+from orchestra.aio.rpc.metadata import HAS_OTHERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.client.credentials import NO_CREDENTIALS, Credentials
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import BY_NUMBER, ApiObject, Kind
 from orchestra.pb import api_v1_reads_pb2 as api
+
+if TYPE_CHECKING:
+    from orchestra.pb.api_v1_custom_pb2 import ServedKind
 
 _Response = TypeVar("_Response", bound=Message)
 
@@ -26,8 +29,8 @@ class Page(NamedTuple):
 class BlockingReader:
     """Reads from the first master that accepts a connection. Its coroutines never wait for an event loop.
 
-    Every method raises Unanswered where Client would try another master, read a second page or raise an
-    ApiError: the caller repeats the read with a Client.
+    Every method raises Unanswered where Client would try another master, read a second page, pass on a
+    warning or raise an ApiError: the caller repeats the read with a Client.
     """
 
     def __init__(self, target: str, credentials: Credentials = NO_CREDENTIALS) -> None:
@@ -40,15 +43,23 @@ class BlockingReader:
         """The wall time by the master's clock. Units: nanoseconds since the Unix epoch."""
         return time.time_ns() + self._ahead_ns
 
-    async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
+    async def get(self, kind: Kind | str, namespace: str, name: str) -> ApiObject:
         """One object."""
-        request = api.EncodedGetRequest(kind=kind.number, namespace=namespace, name=name)
+        request = api.EncodedGetRequest(namespace=namespace, name=name, **_naming(kind))
         return _decode(kind, self._call("Get", request, api.EncodedObject()))
 
-    async def list(self, kind: Kind, namespace: str = "", *, labels: str = "", fields: str = "") -> "Page":
+    async def kinds(self, *, only_custom: bool = False) -> "Sequence[ServedKind]":
+        """Every served version of every kind."""
+        from orchestra.pb.api_v1_custom_pb2 import KindsRequest, KindsResponse
+
+        return self._call("Kinds", KindsRequest(only_custom=only_custom), KindsResponse()).kinds
+
+    async def list(
+        self, kind: Kind | str, namespace: str = "", *, labels: str = "", fields: str = ""
+    ) -> "Page":
         """The objects of a kind, if they fit into one page."""
         request = api.EncodedListRequest(
-            kind=kind.number,
+            **_naming(kind),
             namespace=namespace,
             label_selector=labels,
             field_selector=fields,
@@ -74,6 +85,8 @@ class BlockingReader:
             response.ParseFromString(data)
         except DecodeError as error:
             raise Unanswered("the answer is no message") from error
+        if WARNING in dict(metadata):
+            raise Unanswered("the master warns")
         self._ahead_ns = clock_ahead_ns(str(dict(metadata).get(MASTER_TIME, "")))
         return response
 
@@ -87,6 +100,22 @@ class BlockingReader:
         raise Unanswered(f"cannot reach any master at {self._target}")
 
 
-def _decode(kind: Kind, encoded: api.EncodedObject) -> ApiObject:
+def _naming(kind: Kind | str) -> dict[str, Any]:
+    if isinstance(kind, str):
+        return {"resource": kind}
+    return (
+        {"kind": kind.number}
+        if kind.is_built_in
+        else {"resource": f"{kind.plural}.{kind.version}.{kind.group}"}
+    )
+
+
+def _decode(kind: Kind | str, encoded: api.EncodedObject) -> ApiObject:
     """Decodes one object without the messages of other kinds."""
-    return kind.message.FromString(UnknownFieldSet(encoded)[0].data)
+    field = UnknownFieldSet(encoded)[0]
+    if (built_in := BY_NUMBER.get(field.field_number)) is not None:
+        return built_in.message.FromString(field.data)
+    from orchestra.client.custom_forms import from_message
+    from orchestra.pb.api_v1_custom_pb2 import CustomObject
+
+    return from_message(CustomObject.FromString(field.data), kind)

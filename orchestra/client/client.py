@@ -5,19 +5,20 @@ from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Self
 
-from orchestra.base.errors import BadRequest, Expired, InternalError
-from orchestra.client.applying import ApplyCalls
+from orchestra.base.errors import BadRequest, Expired
+from orchestra.client.applying import WriteCalls
 from orchestra.client.backups import BackupCalls
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, UNARY_SECONDS_DEFAULT, Connection
 from orchestra.client.credentials import Credentials, find_credentials, find_server
 from orchestra.client.images import ImageCalls
 from orchestra.client.masters import MastersCalls
 from orchestra.client.pods import PodCalls
+from orchestra.client.requests import naming, received
 from orchestra.client.security import SecurityCalls
 from orchestra.client.streams import LogStream, Watch
-from orchestra.client.types import ObjectList, Outcome, PatchType, Propagation, kind_of_argument
+from orchestra.client.types import ObjectList, PatchType, Propagation
 from orchestra.client.usage import UsageCalls
-from orchestra.objects.kinds import ApiObject, Kind, unwrap, wrap
+from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta
 
@@ -31,14 +32,9 @@ _PATCH_TYPES = {
     "merge": api.PatchRequest.MERGE,
     "json": api.PatchRequest.JSON,
 }
-_OUTCOMES: dict[int, Outcome] = {
-    api.ApplyResponse.CREATED: "created",
-    api.ApplyResponse.CONFIGURED: "configured",
-    api.ApplyResponse.UNCHANGED: "unchanged",
-}
 
 
-class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, UsageCalls):
+class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, UsageCalls, WriteCalls):
     """A connection to a cluster, given by one or several masters' addresses: `Client("a:7070,b:7070")`.
 
     It switches to another address when a master cannot be reached. Returned objects belong to the caller, who
@@ -48,6 +44,9 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
     be reached, before it raises Unavailable. field_manager: recorded with this client's writes.
     target, credentials: by default from the environment, the configuration file or the pod. on_warning: gets
     the master's warnings in place of the log.
+
+    A custom kind is named with its group, as "widgets.example.com" or "widgets.v1.example.com". Its objects
+    are plain JSON values, as in a manifest.
     """
 
     def __init__(
@@ -70,6 +69,7 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
             warn=on_warning,
         )
         self._field_manager = field_manager
+        self._definitions = {}
 
     @property
     def target(self) -> str:
@@ -108,11 +108,11 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
 
         Raises: NotFound, also for the subresource.
         """
-        request = api.GetRequest(kind=_number(kind), namespace=namespace, name=name, subresource=subresource)
-        answer = await self._connection.unary(
+        request = api.GetRequest(namespace=namespace, name=name, subresource=subresource, **naming(kind))
+        answer = await self._call(
             lambda endpoint: endpoint.objects.Get, request, write=False, timeout=timeout
         )
-        return unwrap(answer)
+        return received(answer, kind)
 
     async def list(
         self,
@@ -133,7 +133,7 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
         Raises: Expired for a token that is too old.
         """
         request = api.ListRequest(
-            kind=_number(kind),
+            **naming(kind),
             namespace=namespace,
             label_selector=labels,
             field_selector=fields,
@@ -141,29 +141,31 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
         )
         setattr(request, "continue", continue_)
         if limit:
-            return await self._page(request, timeout)
+            return await self._page(kind, request, timeout)
         for attempt in range(LIST_ATTEMPTS):
             try:
-                return await self._all_pages(request, timeout)
+                return await self._all_pages(kind, request, timeout)
             except Expired:
                 if attempt == LIST_ATTEMPTS - 1:
                     raise
                 setattr(request, "continue", "")
         raise AssertionError("unreachable")
 
-    async def _page(self, request: api.ListRequest, timeout: float | None) -> ObjectList:
-        answer = await self._connection.unary(
+    async def _page(self, kind: Kind | str, request: api.ListRequest, timeout: float | None) -> ObjectList:
+        answer = await self._call(
             lambda endpoint: endpoint.objects.List, request, write=False, timeout=timeout
         )
-        items = [unwrap(item) for item in answer.items]
+        items = [received(item, kind) for item in answer.items]
         metadata = answer.metadata
         remaining = metadata.remainingItemCount if metadata.HasField("remainingItemCount") else None
         return ObjectList(items, int(metadata.resourceVersion), getattr(metadata, "continue"), remaining)
 
-    async def _all_pages(self, request: api.ListRequest, timeout: float | None) -> ObjectList:
+    async def _all_pages(
+        self, kind: Kind | str, request: api.ListRequest, timeout: float | None
+    ) -> ObjectList:
         items: list[ApiObject] = []
         while True:
-            page = await self._page(request, timeout)
+            page = await self._page(kind, request, timeout)
             items += page.items
             if not page.continue_:
                 return ObjectList(items, page.revision)
@@ -186,9 +188,8 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
         bookmarks: also yields BOOKMARK events, without an object, whose revision the watch has reached. The
         first one marks the end of the existing objects.
         """
-        kind = kind_of_argument(kind)
         request = api.WatchRequest(
-            kind=api.Kind.ValueType(kind.number),
+            **naming(kind),
             namespace=namespace,
             label_selector=labels,
             field_selector=fields,
@@ -197,32 +198,6 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
         if revision:
             request.resource_version = str(revision)
         return Watch(self._connection, kind, request, bookmarks)
-
-    async def create(
-        self, obj: ApiObject, *, dry_run: bool = False, timeout: float | None = None
-    ) -> ApiObject:
-        """Creates an object and returns it with its defaults. Raises: AlreadyExists, Invalid."""
-        request = api.CreateRequest(object=wrap(obj), dry_run=dry_run, field_manager=self._field_manager)
-        answer = await self._connection.unary(
-            lambda endpoint: endpoint.objects.Create, request, write=True, timeout=timeout
-        )
-        return unwrap(answer)
-
-    async def update(
-        self, obj: ApiObject, *, subresource: str = "", dry_run: bool = False, timeout: float | None = None
-    ) -> ApiObject:
-        """Replaces an object. subresource: replaces only that part, as "status", or "resize" of a pod.
-
-        If metadata.resourceVersion is set, it has to be the newest.
-        Raises: Conflict, NotFound (also for the subresource), Invalid.
-        """
-        request = api.UpdateRequest(
-            object=wrap(obj), dry_run=dry_run, field_manager=self._field_manager, subresource=subresource
-        )
-        answer = await self._connection.unary(
-            lambda endpoint: endpoint.objects.Update, request, write=True, timeout=timeout
-        )
-        return unwrap(answer)
 
     async def patch(
         self,
@@ -239,13 +214,13 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
         """Changes parts of an object.
 
         patch: in the JSON form of Kubernetes manifests. type: "strategic" merge patch, "merge" (RFC 7386) or
-        "json" (RFC 6902).
+        "json" (RFC 6902). A custom kind takes only the last two.
         Raises: NotFound, BadRequest, Invalid.
         """
         if type not in _PATCH_TYPES:
             raise BadRequest(f'unknown patch type "{type}": use one of {", ".join(_PATCH_TYPES)}')
         request = api.PatchRequest(
-            kind=_number(kind),
+            **naming(kind),
             namespace=namespace,
             name=name,
             type=_PATCH_TYPES[type],
@@ -254,23 +229,10 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
             dry_run=dry_run,
             field_manager=self._field_manager,
         )
-        answer = await self._connection.unary(
+        answer = await self._call(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
-        return unwrap(answer)
-
-    async def apply(
-        self, obj: ApiObject, *, dry_run: bool = False, timeout: float | None = None
-    ) -> tuple[ApiObject, Outcome]:
-        """Creates an object, or merges it into the existing one, as `kubectl apply` does. Raises: Invalid."""
-        request = api.ApplyRequest(object=wrap(obj), dry_run=dry_run, field_manager=self._field_manager)
-        answer = await self._connection.unary(
-            lambda endpoint: endpoint.objects.Apply, request, write=True, timeout=timeout
-        )
-        outcome = _OUTCOMES.get(answer.outcome)
-        if outcome is None:
-            raise InternalError("the response to an apply has no outcome")
-        return unwrap(answer.object), outcome
+        return self._note(received(answer, kind), dry_run)
 
     async def delete(
         self,
@@ -292,11 +254,11 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
         options = _delete_options(propagation, grace_seconds, dry_run)
         if uid is not None:
             options.preconditions.uid = uid
-        request = api.DeleteRequest(kind=_number(kind), namespace=namespace, name=name, options=options)
-        answer = await self._connection.unary(
+        request = api.DeleteRequest(namespace=namespace, name=name, options=options, **naming(kind))
+        answer = await self._call(
             lambda endpoint: endpoint.objects.Delete, request, write=True, timeout=timeout
         )
-        return unwrap(answer.object), answer.removed
+        return received(answer.object, kind), answer.removed
 
     async def delete_collection(
         self,
@@ -312,13 +274,13 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
     ) -> int:
         """Deletes all objects that match the selectors. Returns how many."""
         request = api.DeleteCollectionRequest(
-            kind=_number(kind),
+            **naming(kind),
             namespace=namespace,
             label_selector=labels,
             field_selector=fields,
             options=_delete_options(propagation, grace_seconds, dry_run),
         )
-        answer = await self._connection.unary(
+        answer = await self._call(
             lambda endpoint: endpoint.objects.DeleteCollection, request, write=True, timeout=timeout
         )
         return answer.count
@@ -327,8 +289,8 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
         self, kind: Kind | str, namespace: str, name: str, *, timeout: float | None = None
     ) -> autoscaling.Scale:
         """The wanted and the current number of replicas. Raises: NotFound, NotSupported."""
-        request = api.GetRequest(kind=_number(kind), namespace=namespace, name=name)
-        return await self._connection.unary(
+        request = api.GetRequest(namespace=namespace, name=name, **naming(kind))
+        return await self._call(
             lambda endpoint: endpoint.objects.GetScale, request, write=False, timeout=timeout
         )
 
@@ -347,13 +309,13 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
         Raises: NotFound, Conflict, PreconditionFailed.
         """
         request = api.UpdateScaleRequest(
-            kind=_number(kind),
+            **naming(kind),
             scale=scale,
             current_replicas=current_replicas,
             dry_run=dry_run,
             field_manager=self._field_manager,
         )
-        return await self._connection.unary(
+        return await self._call(
             lambda endpoint: endpoint.objects.UpdateScale, request, write=True, timeout=timeout
         )
 
@@ -393,10 +355,6 @@ class Client(ApplyCalls, BackupCalls, ImageCalls, MastersCalls, PodCalls, Securi
         return await self._connection.unary(
             lambda endpoint: endpoint.cluster.Version, api.VersionRequest(), write=False, timeout=timeout
         )
-
-
-def _number(kind: Kind | str) -> api.Kind.ValueType:
-    return api.Kind.ValueType(kind_of_argument(kind).number)
 
 
 def _delete_options(propagation: Propagation, grace_seconds: int | None, dry_run: bool) -> meta.DeleteOptions:

@@ -10,7 +10,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.racing import first_to_work
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.channel import check_address, open_channel
-from orchestra.aio.rpc.contract import Call, CallError, Code, Metadata
+from orchestra.aio.rpc.contract import CallError, Code, Metadata
 from orchestra.aio.rpc.limits import FAILOVER_KEEPALIVE, UNARY_SECONDS_DEFAULT
 from orchestra.aio.rpc.metadata import HAS_OTHERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.aio.rpc.services import stub
@@ -168,8 +168,8 @@ class Connection:
         """The wall time of the master that answered last; this machine's before the first answer."""
         return time.time_ns() + self._ahead_ns
 
-    async def _read_trailers(self, call: Call) -> None:
-        for key, value in await call.trailing_metadata():
+    def _read_trailers(self, trailers: Metadata) -> None:
+        for key, value in trailers:
             if key == MASTER_TIME:
                 self._ahead_ns = clock_ahead_ns(str(value))
             elif key == WARNING and isinstance(value, bytes):
@@ -270,11 +270,12 @@ class Connection:
             try:
                 call: Any = choose(endpoint)(request, timeout=attempts.seconds_left())
                 answer: Res = await call
-                await self._read_trailers(call)
+                self._read_trailers(await call.trailing_metadata())
                 return answer
             except CallError as error:
                 api_error, unsent = self.api_error(error), not error.sent
                 if not (unsent or api_error.not_done or (not write and isinstance(api_error, Unavailable))):
+                    self._read_trailers(error.trailing_metadata)
                     raise api_error from None
             finally:
                 if doubt is not None:

@@ -9,6 +9,8 @@ from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.client.connection import Attempts, Connection, Endpoint
+from orchestra.client.custom import explained
+from orchestra.client.requests import received
 from orchestra.client.types import EventType, WatchEvent
 from orchestra.objects.kinds import Kind, unwrap
 from orchestra.pb import api_v1_pb2 as api
@@ -71,7 +73,7 @@ class Watch(Stream):
     """
 
     def __init__(
-        self, connection: Connection, kind: Kind, request: api.WatchRequest, bookmarks: bool
+        self, connection: Connection, kind: Kind | str, request: api.WatchRequest, bookmarks: bool
     ) -> None:
         super().__init__(connection)
         self._kind = kind
@@ -83,6 +85,8 @@ class Watch(Stream):
         self._initial: set[_Key] | None = set() if not request.resource_version else None
         # Those that were yielded by earlier attempts, whose connections broke meanwhile.
         self._earlier: set[_Key] = set()
+        # An encoded object of the kind that has nothing but its type.
+        self._blank = b""
 
     @property
     def revision(self) -> int:
@@ -121,11 +125,11 @@ class Watch(Stream):
         self._call = None
         if not isinstance(failed, Unavailable | DeadlineExceeded):
             self._closed = True
-            raise failed
+            raise explained(failed)
         await self._reconnect(failed)
 
     async def _reconnect(self, failed: Exception) -> None:
-        log.debug("watch lost its master", kind=self._kind.kind, cause=str(failed))
+        log.debug("watch lost its master", kind=self._kind, cause=str(failed))
         if self._endpoint is not None:
             self._connection.leave(self._endpoint)
         if self._initial is not None:
@@ -140,9 +144,9 @@ class Watch(Stream):
         for event in response.events:
             if event.type == api.WatchEvent.BOOKMARK:
                 continue
-            obj = unwrap(event.object)
             if self._initial is not None:
-                self._initial.add((obj.metadata.namespace, obj.metadata.name))
+                self._add_initial(self._initial, event.object)
+            obj = received(event.object, self._kind)
             self._events.append(WatchEvent(_TYPES[event.type], obj, self.revision))
         if response.initial_events_end:
             self._end_initial()
@@ -154,12 +158,20 @@ class Watch(Stream):
                 last = self._events[-1]
                 self._events[-1] = WatchEvent(last.type, last.obj, self.revision)
 
+    def _add_initial(self, initial: set[_Key], envelope: api.Object) -> None:
+        obj = unwrap(envelope)
+        initial.add((obj.metadata.namespace, obj.metadata.name))
+        if not self._blank:
+            field = envelope.WhichOneof("object") or ""
+            typed = {"api_version": obj.api_version, "kind": obj.kind} if field == "custom" else {}
+            self._blank = api.Object(**{field: type(obj)(**typed)}).SerializeToString()
+
     def _end_initial(self) -> None:
         """Yields DELETED for objects that earlier attempts yielded and that are gone since."""
         for namespace, name in sorted(self._earlier - (self._initial or set())):
-            gone = self._kind.new()
-            gone.metadata.namespace, gone.metadata.name = namespace, name
-            self._events.append(WatchEvent("DELETED", gone, self.revision))
+            gone = api.Object.FromString(self._blank)
+            unwrap(gone).metadata.namespace, unwrap(gone).metadata.name = namespace, name
+            self._events.append(WatchEvent("DELETED", received(gone, self._kind), self.revision))
         self._initial, self._earlier = None, set()
 
 

@@ -14,7 +14,7 @@ from orchestra.api.grpc.deflection import Deflection
 from orchestra.api.grpc.security.administration import AccessService
 from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
-from orchestra.api.grpc.security.rules import RULES
+from orchestra.api.grpc.security.rules import rules_for
 from orchestra.api.grpc.server import ApiServer
 from orchestra.base.addresses import host_port
 from orchestra.base.clock import SystemClock
@@ -120,7 +120,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             leader=lambda: election.leader,
             leader_changed=election.changed,
             members=backend.members,
-            guard=Deflection(PortGuard(gate, RULES), backend.contact),
+            guard=Deflection(PortGuard(gate, rules_for(objects.kinds)), backend.contact),
             tls=gate.keys.dial_tls,
             web=web.answer,
             registry=registry,

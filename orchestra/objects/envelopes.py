@@ -10,12 +10,18 @@ from orchestra.objects.kinds import KINDS, ApiObject, Kind, kind_of
 
 _LENGTH_DELIMITED: Final = 2
 # The tag of each kind's field in api.Object. It has one or two bytes.
-KIND_TAGS: Final = {kind: varint(kind.number << 3 | _LENGTH_DELIMITED) for kind in KINDS}
+_TAGS: Final = {kind: varint(kind.number << 3 | _LENGTH_DELIMITED) for kind in KINDS}
+_CUSTOM_TAG: Final = varint(1000 << 3 | _LENGTH_DELIMITED)
+
+
+def tag_of(kind: Kind) -> bytes:
+    """Returns the tag of the field of api.Object that holds a kind. All custom kinds share one."""
+    return _TAGS.get(kind, _CUSTOM_TAG)
 
 
 def envelope(kind: Kind, encoded: bytes) -> bytes:
     """Returns the wire format of an api.Object that holds an encoded object."""
-    return KIND_TAGS[kind] + varint(len(encoded)) + encoded
+    return tag_of(kind) + varint(len(encoded)) + encoded
 
 
 def envelope_of(obj: ApiObject) -> bytes:

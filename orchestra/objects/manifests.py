@@ -6,20 +6,22 @@ Works on bytes, from a file, standard input or the network.
 import json
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from orchestra.base.errors import Violation
 from orchestra.objects import kinds
-from orchestra.objects.codec import decode_manifest, render_path
+from orchestra.objects.codec import FieldProblem, decode, decode_manifest, render_path
 from orchestra.objects.codec.problems import MapKey
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.validation import validate_create, warnings_of
 from orchestra.objects.kinds.resources import view_for
+from orchestra.objects.kinds.served import is_custom
 from orchestra.objects.syntax.documents import BYTES_MAX, read_documents
 from orchestra.objects.syntax.tree import Budget, Document, Node, TreePath, Unreadable, unreadable_document
+from orchestra.pb import meta
 
 __all__ = ["BYTES_MAX", "ManifestObject", "ManifestResult", "Problem", "load_documents"]
 
@@ -29,6 +31,13 @@ MESSAGE_LENGTH_MAX = 1024
 
 _STEP = re.compile(r"([^.\[\]]+)|\[([^\]]*)\]")
 _QUOTES_HINT = "put it in quotes"
+# Only a master compiles the expressions of these kinds.
+_WITH_CEL = (
+    kinds.CUSTOM_RESOURCE_DEFINITION,
+    kinds.MUTATING_WEBHOOK_CONFIGURATION,
+    kinds.VALIDATING_WEBHOOK_CONFIGURATION,
+    kinds.VALIDATING_ADMISSION_POLICY,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +63,14 @@ class ManifestObject:
     line: int
     # Its JSON form.
     data: Any = field(default=None, compare=False, repr=False)
+    # For an object that only a master can check wholly: its values with their lines, and its place in a list.
+    node: Node | None = field(default=None, compare=False, repr=False)
+    path: TreePath = field(default=(), compare=False, repr=False)
+
+    def problem(self, path: TreePath, message: str) -> Problem:
+        """A mistake in one of the object's fields."""
+        line = self.line if self.node is None else self.node.line_at(path)
+        return _problem(self.source, line, render_path((*self.path, *path)), message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,16 +97,24 @@ class _Item:
 
 
 def load_documents(
-    data: bytes, source: str, *, by_name: bool = False, strict: bool = True, partial: bool = False
+    data: bytes,
+    source: str,
+    *,
+    by_name: bool = False,
+    strict: bool = True,
+    partial: bool = False,
+    custom: bool = False,
 ) -> ManifestResult:
     """Reads all objects of a text, with any number of documents. Mistakes are returned, never raised.
 
     by_name: the caller needs only kinds, namespaces and names; mistakes elsewhere are not reported.
     Without `strict`, an unknown field is left out with a warning, and is no mistake.
     partial: an object may be a part of one, for server-side apply. The rules of its kind do not apply.
+    custom: a kind in another API group is no mistake. Its `obj` is a plain JSON value, which `Client` takes,
+    and of which only the metadata is checked.
     Bound: 16 MiB of text, 64 levels, 250,000 values in a document, 100,000 more by aliases, 200 mistakes.
     """
-    loader, budget = _Loader(source, by_name, strict, partial), Budget()
+    loader, budget = _Loader(source, by_name, strict, partial, custom), Budget()
     is_whole = True
     try:
         for document in read_documents(data, budget):
@@ -109,13 +134,14 @@ def load_documents(
 class _Loader:
     """Collects the objects and mistakes of one source."""
 
-    def __init__(self, source: str, by_name: bool, strict: bool, partial: bool) -> None:
+    def __init__(self, source: str, by_name: bool, strict: bool, partial: bool, custom: bool) -> None:
         self.objects: list[ManifestObject] = []
         self.problems: list[Problem] = []
         self.warnings: list[Problem] = []
         self._source = source
         self._by_name = by_name
         self._strict = strict
+        self._custom = custom
         self._is_whole = not (by_name or partial)
 
     def take(self, document: Document) -> bool:
@@ -150,9 +176,7 @@ class _Loader:
         self.problems.append(self._problem(line, path, message))
 
     def _problem(self, line: int, path: str, message: str) -> Problem:
-        # A key or an anchor can be as long as the text itself.
-        path, message = _cut(path, PATH_LENGTH_MAX), _cut(message, MESSAGE_LENGTH_MAX)
-        return Problem(self._source, line, path, message)
+        return _problem(self._source, line, path, message)
 
     def _items(self, root: Node) -> Iterator[_Item]:
         """The object of a document, or all objects of a list, also of lists inside it."""
@@ -170,8 +194,10 @@ class _Loader:
         name = item.data.get("kind") if isinstance(item.data, dict) else None
         if not isinstance(name, str) or not name.endswith("List"):
             return None
-        kind = kinds.BY_NAME.get(name.removesuffix("List"))
-        if name != "List" and kind is None:
+        is_custom_list = self._custom and is_custom({**item.data, "kind": name.removesuffix("List")})
+        kind = None if is_custom_list else kinds.BY_NAME.get(name.removesuffix("List"))
+        # The name of a custom kind may itself end with "List".
+        if name != "List" and kind is None and not (is_custom_list and _has_only_items(item.data)):
             return None
         members = item.node.members.get("items")
         if members is None or members.value is None:
@@ -182,6 +208,8 @@ class _Loader:
             return []
         form = kind and (view_for(item.data.get("apiVersion"), kind.kind) or kind)
         implied = {"apiVersion": form.api_version, "kind": form.kind} if form else {}
+        if is_custom_list:
+            implied = {"apiVersion": item.data["apiVersion"], "kind": name.removesuffix("List")}
         return [
             _Item(
                 node,
@@ -193,46 +221,72 @@ class _Loader:
 
     def _take_item(self, root: Node, item: _Item, is_valid: bool) -> None:
         data = item.data
-        obj, problems = decode_manifest(data)
+        is_plain = self._custom and isinstance(data, dict) and is_custom(data)
+        decoder = _decode_custom if is_plain else decode_manifest
+        obj, problems = decoder(data)
         if problems and not self._strict:
-            every, (obj, problems) = problems, decode_manifest(item.data, strict=False)
+            every, (obj, problems) = problems, decoder(item.data, strict=False)
             for unknown in [one for one in every if one not in problems][: PROBLEMS_MAX - len(self.warnings)]:
                 path = (*item.path, *unknown.path)
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), unknown.message))
-                data = _without(data, unknown.path)
+                data = without(data, unknown.path)
         if self._by_name:
             # Mistakes in metadata and at the top level count: they may hide the namespace, and the name would
             # then refer to another object.
             problems = tuple(one for one in problems if len(one.path) < 2 or one.path[0] == "metadata")
         for problem in problems:
             path = (*item.path, *problem.path)
-            message = problem.message if problem.sensitive else _with_quotes(problem.message, root.at(path))
+            message = problem.message if problem.sensitive else with_quotes(problem.message, root.at(path))
             self._add(root.line_at(path), render_path(path), message)
         if obj is None:
             return
+        if is_plain:
+            found_custom = ManifestObject(data, self._source, item.node.line, data, item.node, item.path)
+            if not problems and not (obj.name or (obj.generateName and self._is_whole)):
+                self.problems.append(found_custom.problem(("metadata", "name"), "is missing"))
+            elif not problems and is_valid:
+                self.objects.append(found_custom)
+            return
         undecoded = [(*item.path, *problem.path) for problem in problems]
-        found = validate_create(_as_created(obj)) if self._is_whole else _check_name(obj)
+        found = validate_create(_as_created(obj), compiles=False) if self._is_whole else _check_name(obj)
         violations = [each for each in found if not each.lenient]
         for violation in violations:
             path = (*item.path, *_steps(violation.path))
             if not undecoded or _is_independent(root, path, violation, undecoded):
                 self._add(root.line_at(path), render_path(path), violation.message)
         if not violations and not problems and is_valid:
-            self.objects.append(ManifestObject(obj, self._source, item.node.line, data))
+            node = item.node if kinds.kind_of(obj) in _WITH_CEL else None
+            self.objects.append(ManifestObject(obj, self._source, item.node.line, data, node, item.path))
             warnings = found + warnings_of(obj) if self._is_whole else []
             for warning in warnings[: PROBLEMS_MAX - len(self.warnings)]:
                 path = (*item.path, *_steps(warning.path))
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), warning.message))
 
 
-def _without(data: Any, path: TreePath) -> Any:
+def _problem(source: str, line: int, path: str, message: str) -> Problem:
+    # A key or an anchor can be as long as the text itself.
+    return Problem(source, line, _cut(path, PATH_LENGTH_MAX), _cut(message, MESSAGE_LENGTH_MAX))
+
+
+def _decode_custom(data: Any, *, strict: bool = True) -> tuple[Any, tuple[FieldProblem, ...]]:
+    """As `decode_manifest`, for a custom object. It decodes only the metadata."""
+    decoded = decode(meta.ObjectMeta, data.get("metadata") or {}, strict=strict)
+    return decoded.message, tuple(replace(one, path=("metadata", *one.path)) for one in decoded.problems)
+
+
+def without(data: Any, path: TreePath) -> Any:
     """An object's JSON form without one field. Aliases may share its parts, so that these are copied."""
     rest = data.copy()
     if len(path) == 1:
         del rest[path[0]]
     else:
-        rest[path[0]] = _without(data[path[0]], path[1:])
+        rest[path[0]] = without(data[path[0]], path[1:])
     return rest
+
+
+def _has_only_items(data: dict[str, Any]) -> bool:
+    metadata = data.get("metadata")
+    return "items" in data and not (isinstance(metadata, dict) and {"name", "generateName"} & set(metadata))
 
 
 def _check_name(obj: kinds.ApiObject) -> list[Violation]:
@@ -262,7 +316,7 @@ def _cut(text: str, length_max: int) -> str:
     return text if len(text) <= length_max else text[: length_max - 1] + "…"
 
 
-def _with_quotes(message: str, node: Node | None) -> str:
+def with_quotes(message: str, node: Node | None) -> str:
     """Adds to "put it in quotes" the word to write, as it stands in the text and not as YAML reads it."""
     if node is None or not node.text or not message.endswith(_QUOTES_HINT):
         return message

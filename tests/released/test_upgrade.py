@@ -68,6 +68,8 @@ async def test_pods_and_requests_go_on(release: Path, tmp_path: Path) -> None:
         for name in MASTERS:
             await start_master(site, name, old)
         await site.until_done("member", "list", "-s", SERVER, code=old)
+        await site.until_done("get", "all", "-s", SERVER)
+        assert "too old to serve custom kinds" in (await site.run("get", "wg.example.com", "-s", SERVER))[2]
         # A node of each version under masters of the old one.
         await start_agent(site, "n1", FIRST, 21000, old)
         await start_agent(site, "n2", SECOND, 22000)

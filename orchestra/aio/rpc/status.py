@@ -16,6 +16,7 @@ from google.rpc.status_pb2 import Status
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Code, Context
 from orchestra.aio.rpc.limits import METADATA_BYTES_MAX, RESPONSE_BYTES_MAX
+from orchestra.aio.rpc.metadata import WARNING
 from orchestra.base.errors import (
     API_ERRORS,
     AlreadyExists,
@@ -46,6 +47,8 @@ _NO: Final = "no"
 # Of the status' message. The details contain all violations.
 _MESSAGE_CHARS_MAX: Final = 2048
 _CUT: Final = " …"
+# Beside an error, whose details take up to half of the trailers.
+_WARNINGS_MAX: Final = 16
 
 CODES: Final[Mapping[type[ApiError], Code]] = {
     NotFound: Code.NOT_FOUND,
@@ -107,9 +110,12 @@ def code_of(error: ApiError) -> Code:
 
 
 async def abort(context: Context, error: ApiError) -> NoReturn:
-    """Ends the call with the error. Raises: Aborted."""
+    """Ends the call with the error, and with the warnings that it has got. Raises: Aborted."""
     status = to_status(error)
-    await context.abort(code_of(error), status.message, ((DETAILS_KEY, status.SerializeToString()),))
+    warnings = [each for each in context.trailing_metadata() if each[0] == WARNING][:_WARNINGS_MAX]
+    await context.abort(
+        code_of(error), status.message, (*warnings, (DETAILS_KEY, status.SerializeToString()))
+    )
 
 
 def from_call_error(error: CallError, target: str = "") -> ApiError:

@@ -7,8 +7,10 @@ Source: https://protobuf.dev/programming-guides/encoding
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from google.protobuf.message import Message
+
 from orchestra.base.varint import varint
-from orchestra.objects.envelopes import KIND_TAGS
+from orchestra.objects.envelopes import tag_of
 from orchestra.objects.kinds import Kind
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import meta
@@ -30,7 +32,7 @@ _EVENT_HEADS: Final = {
 def list_response(kind: Kind, items: Iterable[bytes], metadata: meta.ListMeta) -> bytes:
     """api.ListResponse of encoded objects."""
     parts: list[bytes] = []
-    tag = KIND_TAGS[kind]
+    tag = tag_of(kind)
     for item in items:
         # envelope() would copy each item once more.
         head = tag + varint(len(item))
@@ -40,20 +42,27 @@ def list_response(kind: Kind, items: Iterable[bytes], metadata: meta.ListMeta) -
     return b"".join(parts)
 
 
+def with_object(envelope: bytes, rest: Message) -> bytes:
+    """api.ApplyResponse or api.DeleteResponse, of an encoded api.Object and the other fields."""
+    return b"".join((_FIRST, varint(len(envelope)), envelope, rest.SerializeToString()))
+
+
 def watch_event(kind: Kind, event: ObjectEvent) -> bytes:
     """One entry of api.WatchResponse.events, with its tag. It is made once for all watches."""
-    if (entry := event.forms.get(_FORM)) is not None:
-        return entry
-    encoded = event.encoded()
-    tag, length = KIND_TAGS[kind], len(encoded)
+    if (made := event.forms.get(_FORM)) is None:
+        made = event.forms[_FORM] = entry(kind, event.type, event.encoded())
+    return made
+
+
+def entry(kind: Kind, change: str, encoded: bytes) -> bytes:
+    """watch_event(), for an encoded object and the type of its change."""
+    tag, length = tag_of(kind), len(encoded)
     object_length = varint(length)
     length += len(tag) + len(object_length)
     envelope_length = varint(length)
     length += len(envelope_length) + 3
-    head = _EVENT_HEADS[event.type]
-    entry = b"".join((_FIRST, varint(length), head, envelope_length, tag, object_length, encoded))
-    event.forms[_FORM] = entry
-    return entry
+    head = _EVENT_HEADS[change]
+    return b"".join((_FIRST, varint(length), head, envelope_length, tag, object_length, encoded))
 
 
 def watch_response(events: Sequence[bytes], revision: int | None, initial_end: bool) -> bytes:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from orchestra.base.errors import Forbidden, NotFound, OrchestraError, Reported
 from orchestra.cli.errors import sentences
 from orchestra.cli.printing.words import object_name
-from orchestra.cli.resources.arguments import select
+from orchestra.cli.resources.arguments import select_built_in
 from orchestra.cli.session import Session
 from orchestra.client.selecting import pods_of
 from orchestra.objects.kinds import (
@@ -40,7 +40,7 @@ async def object_named(session: Session, word: str) -> tuple[Kind, ApiObject]:
 
     Raises: UsageError, ApiError; Reported if there is no such pod but a workload of that name.
     """
-    kind, name = select([word if "/" in word else f"pod/{word}"]).targets[0]
+    kind, name = (await select_built_in(session, [word if "/" in word else f"pod/{word}"])).targets[0]
     namespace = session.namespace if kind.namespaced else ""
     try:
         return kind, await session.client.get(kind, namespace, name)

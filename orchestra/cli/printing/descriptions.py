@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
+from orchestra.cli.printing.tables import printer_of
 from orchestra.cli.printing.tabs import align, printable
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.printers.description import Description
-from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
 
 
@@ -16,7 +16,7 @@ def describe(
 
     `related` holds the other objects that its kind asks for. `events` is None if they were not asked for.
     """
-    strategy = strategy_of(kind_of(obj))
+    strategy = printer_of(kind_of(obj))
     out = Description(now_ns)
     strategy.describe(out, obj, related)
     if events is not None and (

@@ -1,13 +1,13 @@
 """Prints tables of objects, aligned as kubectl's are. Each kind defines its columns."""
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple, cast
 
 from orchestra.cli.printing.tabs import align, printable
 from orchestra.cli.printing.words import qualified
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.printers.labels import labels_text
-from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.objects.strategies.strategy import Strategy, strategy_of
 
 _PADDING = 3
 _WIDTH_MIN = 6
@@ -34,12 +34,21 @@ def _cell(text: str) -> str:
     return printable(text.replace("\t", " "))
 
 
+def printer_of(kind: Kind, *, wide: bool = False) -> Strategy[Any]:
+    """What has the columns and the description of a kind."""
+    if kind.is_built_in:
+        return strategy_of(kind)
+    from orchestra.cli.printing.custom import CustomPrinter
+
+    return CustomPrinter(cast(Any, kind), wide)
+
+
 class TablePrinter:
     """Prints objects of one kind, also page by page or as a watch yields them, under one header."""
 
     def __init__(self, kind: Kind, options: TableOptions) -> None:
         self._kind = kind
-        self._strategy = strategy_of(kind)
+        self._strategy = printer_of(kind, wide=options.wide)
         self._options = options
         self._widths: list[int] = []
         self._headed = not options.headers

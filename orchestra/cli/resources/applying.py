@@ -1,12 +1,15 @@
 """What `apply` and `diff` share: the manifests of -f, and the two ways to apply one."""
 
+from functools import partial
 from typing import Any, Final
 
-from orchestra.base.errors import ApiError, Conflict, UsageError
+from orchestra.base.errors import ApiError, Conflict, Reported, UsageError
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import Flag
-from orchestra.cli.resources.files import Loaded, load, namespaces_first, set_namespaces
+from orchestra.cli.resources.custom import load_all
+from orchestra.cli.resources.files import Loaded, namespaces_first, set_namespaces
 from orchestra.cli.resources.finding import filenames
+from orchestra.cli.resources.verdicts import check_here, is_only_defined, judged
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.selectors import parse_label_selector
@@ -31,8 +34,9 @@ _ADVICE: Final = (
 class Applier:
     """The objects that a command line names, in the order in which they are applied."""
 
-    def __init__(self, session: Session) -> None:
-        """Reads the files. Raises: UsageError, Reported."""
+    @classmethod
+    async def read(cls, session: Session) -> "Applier":
+        """Reads the files. Raises: UsageError, Reported, ApiError."""
         options = session.options
         session.take_no_words()
         if options.force_conflicts and not options.server_side:
@@ -43,13 +47,16 @@ class Applier:
             )
         if not filenames(session):
             raise UsageError("must specify -f: a file, a folder, or - for standard input")
-        self._session = session
-        self.loaded: Loaded = load(
-            filenames(session),
-            recursive=options.recursive,
-            validate=getattr(options, "validate", "strict"),
-            partial=options.server_side,
+        validate = getattr(options, "validate", "strict")
+        return cls(
+            session,
+            await load_all(session, filenames(session), validate=validate, partial=options.server_side),
         )
+
+    def __init__(self, session: Session, loaded: Loaded) -> None:
+        options = session.options
+        self._session = session
+        self.loaded = loaded
         self.objects = namespaces_first(self.loaded.objects)
         set_namespaces(self.objects, session.settings.namespace, session.settings.namespace_given)
         if options.selector:
@@ -57,14 +64,28 @@ class Applier:
             self.objects = [obj for obj in self.objects if selector.matches(obj.metadata.labels)]
 
     async def apply(self, obj: ApiObject, *, dry_run: bool) -> tuple[ApiObject, str]:
-        """Applies one of the objects. Returns the result, and the word that says what happened."""
+        """Applies one of the objects. Returns the result, and the word that says what happened.
+
+        Raises: ApiError, and Reported for the mistakes in a custom object.
+        """
+        if dry_run and await is_only_defined(self._session, obj):
+            await check_here(self._session, self.loaded, obj)
+            return obj, "created"
+        return await judged(self._session, self.loaded, obj, partial(self._send, obj), dry_run=dry_run)
+
+    async def _send(self, obj: ApiObject, dry_run: bool) -> tuple[ApiObject, str]:
         client, options = self._session.client, self._session.options
         if not options.server_side:
             return await client.apply(obj, dry_run=dry_run)
-        # The manifest as it is written: a message has no room for null, or for an empty list.
-        manifest: dict[str, Any] = self.loaded.manifests[id(obj)]
-        if kind_of(obj).namespaced:
-            manifest = {**manifest, "metadata": {**manifest["metadata"], "namespace": obj.metadata.namespace}}
+        manifest: Any = obj
+        if kind_of(obj).is_built_in:
+            # The manifest as it is written: a message has no room for null, or for an empty list.
+            manifest = self.loaded.found[id(obj)].data
+            if kind_of(obj).namespaced:
+                manifest = {
+                    **manifest,
+                    "metadata": {**manifest["metadata"], "namespace": obj.metadata.namespace},
+                }
         answer = await client.server_apply(
             manifest,
             force=options.force_conflicts,
@@ -74,7 +95,7 @@ class Applier:
         return answer, "serverside-applied"
 
 
-def refusal(error: ApiError) -> list[str]:
+def refusal(error: ApiError | Reported) -> list[str]:
     """The lines for an apply that failed, with the ways out of a conflict between managers."""
     if isinstance(error, Conflict) and error.violations:
         return [f"error: {error.message}", *_ADVICE]

@@ -4,13 +4,13 @@ import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 
 from orchestra.base.errors import Reported, UsageError
-from orchestra.objects.kinds import NAMESPACE, ApiObject, kind_of
-from orchestra.objects.manifests import BYTES_MAX, load_documents
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, ApiObject, kind_of
+from orchestra.objects.manifests import BYTES_MAX, ManifestObject, load_documents
 
 _STRICT = ("strict", "true")
+_LENIENT = ("warn", "ignore", "false")
 _EXTENSIONS = (".json", ".yaml", ".yml")
 # One byte over the limit, so that load_documents() reports a manifest that is too large.
 _READ_BYTES_MAX = BYTES_MAX + 1
@@ -23,8 +23,12 @@ class Loaded:
     objects: list[ApiObject]
     problems: list[str]
     warnings: list[str]
-    # The JSON form of each object as it is written, by the object's id().
-    manifests: dict[int, Any] = field(default_factory=dict)
+    # Each object as it is written, by the object's id().
+    found: dict[int, ManifestObject] = field(default_factory=dict)
+    # Whether an unknown field is a mistake.
+    is_strict: bool = True
+    # Whether only the names of the objects count.
+    by_name: bool = False
 
 
 def expand(names: Sequence[str], recursive: bool = False) -> Iterator[str]:
@@ -77,25 +81,26 @@ def load(
     by_name: bool = False,
     validate: str = "strict",
     partial: bool = False,
+    custom: bool = False,
 ) -> Loaded:
     """Loads the objects and the mistakes of all files.
 
     by_name: the caller needs only kinds, namespaces and names; mistakes elsewhere are not reported.
     `validate` is the value of --validate. partial: a manifest need not be a whole object.
+    custom: takes custom objects, as plain JSON values for `custom.resolve`.
     Raises: Reported, with the mistakes, for a file that could not be read to its end.
     """
-    loaded = Loaded([], [], [])
-    if validate not in (*_STRICT, "warn", "ignore", "false"):
+    loaded = Loaded([], [], [], is_strict=validate not in _LENIENT, by_name=by_name)
+    if validate not in (*_STRICT, *_LENIENT):
         loaded.warnings.append(
             f"warning: --validate={validate} is none of strict, warn, ignore: it counts as strict"
         )
-        validate = "strict"
     for name in expand(names, recursive):
         source = "standard input" if name == "-" else name
         result = load_documents(
-            read_bytes(name), source, by_name=by_name, strict=validate in _STRICT, partial=partial
+            read_bytes(name), source, by_name=by_name, strict=loaded.is_strict, partial=partial, custom=custom
         )
-        loaded.manifests.update((id(found.obj), found.data) for found in result.objects)
+        loaded.found.update((id(found.obj), found) for found in result.objects)
         loaded.objects.extend(found.obj for found in result.objects)
         loaded.problems.extend(map(str, result.problems))
         loaded.warnings.extend(f"Warning: {warning}" for warning in result.warnings)
@@ -128,5 +133,10 @@ def set_namespaces(objects: Sequence[ApiObject], namespace: str, given: bool) ->
 
 
 def namespaces_first(objects: Sequence[ApiObject]) -> list[ApiObject]:
-    """Namespaces first, the other objects in their order."""
-    return sorted(objects, key=lambda obj: kind_of(obj) is not NAMESPACE)
+    """Namespaces first, then the definitions of custom objects among them, and the rest in its order."""
+    used = {kind_of(obj).resource for obj in objects if not kind_of(obj).is_built_in}
+
+    def is_used(obj: ApiObject) -> bool:
+        return kind_of(obj) is CUSTOM_RESOURCE_DEFINITION and obj.metadata.name in used
+
+    return sorted(objects, key=lambda obj: (kind_of(obj) is not NAMESPACE, not is_used(obj)))

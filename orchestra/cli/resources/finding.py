@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from orchestra.base.errors import Forbidden, InternalError, NotFound, OrchestraError, Reported, UsageError
 from orchestra.cli.errors import sentences
-from orchestra.cli.resources.arguments import Selection, select
+from orchestra.cli.resources.arguments import Selection, select_built_in, select_served
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, ApiObject, Kind, kind_of
 
@@ -79,7 +79,9 @@ async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> F
             ).items
         except (NotFound, Forbidden):
             # `all` had no autoscalers in 0.4.0: masters of that release, and roles written for it, lack them.
-            if kind is HORIZONTAL_POD_AUTOSCALER and "all" in ",".join(session.words).split(","):
+            # Such roles lack custom kinds too.
+            is_new = kind is HORIZONTAL_POD_AUTOSCALER or not kind.is_built_in
+            if is_new and "all" in ",".join(session.words).split(","):
                 return ()
             raise
 
@@ -117,17 +119,20 @@ async def find(
     words: Sequence[str] | None = None,
     need_names: bool = True,
     with_unreadable: bool = False,
+    custom: bool = False,
 ) -> Found:
     """Gets the objects that the line names by file, by name, or by kind and selectors.
 
+    custom: the verb works on custom objects too. Otherwise `all` and files stand for the other objects.
     Raises: UsageError, ApiError; Reported for manifests that name no object at all.
     """
     names = filenames(session)
-    selection = Selection() if names else select(session.words if words is None else words)
+    select = select_served if custom else select_built_in
+    selection = Selection() if names else await select(session, session.words if words is None else words)
     if not names or words is None:
         check_words(session, selection, need_names=need_names)
     if names:
-        return await _find_in_manifests(session, names)
+        return await _find_in_manifests(session, names, custom)
     if selection.targets:
         targets = [(kind, session.namespace, name) for kind, name in selection.targets]
         return await get_all(session, targets, with_unreadable=with_unreadable)
@@ -139,14 +144,17 @@ def target_of(obj: ApiObject) -> tuple[Kind, str, str]:
     return kind_of(obj), obj.metadata.namespace, obj.metadata.name
 
 
-async def _find_in_manifests(session: Session, names: Sequence[str]) -> Found:
+async def _find_in_manifests(session: Session, names: Sequence[str], custom: bool) -> Found:
     """Gets the objects that manifests name. Only their kinds, namespaces and names have to be valid.
 
     Raises: UsageError, ApiError; Reported when no object is named.
     """
-    from orchestra.cli.resources.files import load, set_namespaces
+    from orchestra.cli.resources.custom import load_all
+    from orchestra.cli.resources.files import set_namespaces
 
-    loaded = load(names, recursive=getattr(session.options, "recursive", False), by_name=True)
+    loaded = await load_all(session, names, by_name=True)
+    if not custom:
+        loaded.objects[:] = [obj for obj in loaded.objects if kind_of(obj).is_built_in]
     mistakes = [Reported(loaded.problems)] if loaded.problems else []
     if not loaded.objects:
         raise mistakes[0] if mistakes else UsageError("no objects passed")

@@ -1,6 +1,6 @@
 """`orchestra apply` creates or updates the objects of manifests."""
 
-from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Unavailable, UsageError
+from orchestra.base.errors import ApiError, DeadlineExceeded, NotFound, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import (
     DRY_RUN,
@@ -13,15 +13,18 @@ from orchestra.cli.flags import (
     VALIDATE,
     Flag,
 )
+from orchestra.cli.resources import pruning
 from orchestra.cli.resources.applying import FORCE_CONFLICTS, SERVER_SIDE, Applier, refusal
 from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.verdicts import check_here
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import SERVICE, ApiObject, kind_of
 
 
 async def _apply(session: Session) -> int:
     changes = Changes(session)
-    applier = Applier(session)
+    applier = await Applier.read(session)
+    pruned_kinds = await pruning.kinds_to_prune(session)
     loaded, objects = applier.loaded, applier.objects
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to apply")
@@ -29,6 +32,10 @@ async def _apply(session: Session) -> int:
     session.warn_all((*loaded.warnings, *failed))
     for obj in objects:
         failed += await _one(session, applier, changes, obj)
+    if pruned_kinds and failed:
+        session.warn("Nothing is pruned, because not all objects were applied.")
+    elif pruned_kinds:
+        await pruning.prune(session, changes, pruned_kinds, loaded.objects)
     changes.finish()
     if session.options.wait and not (failed or changes.client_only or changes.server_only):
         from orchestra.client.waiting.readiness import wait_for_object
@@ -49,6 +56,7 @@ async def _one(session: Session, applier: Applier, changes: Changes, obj: ApiObj
     else:
         try:
             if changes.client_only:
+                await check_here(session, applier.loaded, obj)
                 try:
                     namespace = obj.metadata.namespace if kind.namespaced else ""
                     await session.client.get(kind, namespace, obj.metadata.name)
@@ -59,7 +67,7 @@ async def _one(session: Session, applier: Applier, changes: Changes, obj: ApiObj
             answer, outcome = await applier.apply(obj, dry_run=changes.server_only)
             changes.report(answer, outcome)
             return []
-        except ApiError as error:
+        except (ApiError, Reported) as error:
             if isinstance(error, Unavailable | DeadlineExceeded):
                 raise
             lines = refusal(error)
@@ -92,6 +100,7 @@ COMMANDS = (
                 default=True,
             ),
             VALIDATE,
+            *pruning.FLAGS,
         ),
         """
         # A file, a folder, or standard input
@@ -102,6 +111,8 @@ COMMANDS = (
         orchestra apply -f web.yaml --dry-run=server
         # Own the manifest's fields under a name, and stop at fields that others own
         orchestra apply --server-side --field-manager=ci -f web.yaml
+        # Also delete what an earlier apply has made with this label, and the folder no longer has
+        orchestra apply -f manifests/ --prune -l app=web
         """,
         _apply,
     ),

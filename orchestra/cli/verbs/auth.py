@@ -1,12 +1,17 @@
 """`orchestra auth` shows who the caller is, and what it may do."""
 
-from orchestra.base.errors import UsageError
+from contextlib import suppress
+from functools import partial
+
+from orchestra.base.errors import Forbidden, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, Flag
 from orchestra.cli.printing.structured import STRUCTURED
 from orchestra.cli.printing.tables import plain_table
+from orchestra.cli.resources.arguments import kind_word, with_custom_kinds
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import NAMESPACE, kind_named
+from orchestra.objects.kinds import NAMESPACE, Kind
+from orchestra.objects.kinds.resources import view_named
 from orchestra.objects.strategies.role import RULE_COLUMNS, rule_rows
 from orchestra.pb import rbac
 
@@ -19,8 +24,9 @@ async def _can_i(session: Session) -> int:
     verb, word = session.words
     resource, _, name = (word, "", "") if word.startswith("/") else word.partition("/")
     namespace = session.namespace
-    if (kind := kind_named(resource)) is not None:
-        resource = kind.resource
+    if (kind := await _kind(session, resource)) is not None:
+        # Rights are given for a view in its own group.
+        resource = (view_named(resource) or kind).resource
         if not kind.namespaced:
             namespace = name if kind is NAMESPACE else ""
     elif resource == "*":
@@ -33,6 +39,14 @@ async def _can_i(session: Session) -> int:
     if not session.options.quiet:
         session.say("yes" if allowed else "no")
     return 0 if allowed else 1
+
+
+async def _kind(session: Session, word: str) -> Kind | None:
+    """The kind that a word names. Roles also name what is no kind."""
+    if not word.startswith("/") and word not in ("*", "users", "groups"):
+        with suppress(UsageError, Forbidden):
+            return await with_custom_kinds(session, partial(kind_word, word))
+    return None
 
 
 async def _list(session: Session) -> int:

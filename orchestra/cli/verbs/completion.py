@@ -9,6 +9,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import GLOBALS, Flag, parse
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import KINDS, NAMESPACE, NODE, POD, Kind, kind_named
+from orchestra.objects.kinds.served import served_named
 
 # The user waits after pressing tab.
 _DEADLINE_SECONDS = 1.0
@@ -224,15 +225,30 @@ async def _resources(
         return []
     if "/" in current:
         word, _, prefix = current.partition("/")
-        kind = kind_named(word)
+        kind = await _kind(session, word)
         return [f"{word}/{name}" for name in await _names(session, kind, prefix, namespace)] if kind else []
     if not words:
         head, comma, last = current.rpartition(",")
-        return [head + comma + kind.plural for kind in KINDS if kind.plural.startswith(last)]
-    kind = kind_named(words[0])
+        custom = dict.fromkeys(kind.resource for kind in await _custom_kinds(session))
+        names = [*(kind.plural for kind in KINDS), *custom]
+        return [head + comma + name for name in names if name.startswith(last)]
+    kind = await _kind(session, words[0])
     if kind is None or verb == "explain":
         return []
     return [name for name in await _names(session, kind, current, namespace) if name not in words[1:]]
+
+
+async def _custom_kinds(session: Session) -> Sequence[Kind]:
+    """The cluster's custom kinds; none if the server does not answer in time."""
+    try:
+        async with asyncio.timeout(_DEADLINE_SECONDS):
+            return await session.custom_kinds()
+    except (OrchestraError, TimeoutError):
+        return ()
+
+
+async def _kind(session: Session, word: str) -> Kind | None:
+    return kind_named(word) or served_named(await _custom_kinds(session), word)
 
 
 async def _members(session: Session, prefix: str) -> list[str]:

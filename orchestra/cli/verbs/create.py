@@ -1,6 +1,6 @@
 """`orchestra create` creates the objects of manifests, or one object from flags."""
 
-from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable, UsageError
+from orchestra.base.errors import ApiError, DeadlineExceeded, Reported, Unavailable, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import (
@@ -15,15 +15,17 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.resources import generated
 from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.files import load, set_namespaces
+from orchestra.cli.resources.custom import load_all
+from orchestra.cli.resources.files import Loaded, namespaces_first, set_namespaces
 from orchestra.cli.resources.finding import filenames
+from orchestra.cli.resources.verdicts import check_here, is_only_defined, judged
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.create_access import ACCESS
 from orchestra.cli.verbs.create_config import CONFIG_MAP, SECRET
 from orchestra.cli.verbs.create_job import JOBS
 from orchestra.cli.verbs.create_policy import POLICIES
 from orchestra.cli.verbs.create_service import SERVICE
-from orchestra.objects.kinds import NAMESPACE, kind_of
+from orchestra.objects.kinds import ApiObject
 from orchestra.pb import core, scheduling
 
 
@@ -33,26 +35,37 @@ async def _create(session: Session) -> int:
     if not names:
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = Changes(session)
-    loaded = load(names, recursive=session.options.recursive, validate=session.options.validate)
+    loaded = await load_all(session, names, validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to create")
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.namespace_given)
     failed = list(loaded.problems)
     session.warn_all((*loaded.warnings, *failed))
-    for obj in sorted(loaded.objects, key=lambda obj: kind_of(obj) is not NAMESPACE):
+    for obj in namespaces_first(loaded.objects):
         try:
-            made = (
-                obj if changes.client_only else await session.client.create(obj, dry_run=changes.server_only)
-            )
+            made = await _one(session, changes, loaded, obj)
             changes.report(made, "created")
         except (Unavailable, DeadlineExceeded):
             raise
-        except ApiError as error:
+        except (ApiError, Reported) as error:
             lines = sentences(error)
             session.warn_all(lines)
             failed += lines
     changes.finish()
     return 1 if failed else 0
+
+
+async def _one(session: Session, changes: Changes, loaded: Loaded, obj: ApiObject) -> ApiObject:
+    if changes.client_only or (changes.server_only and await is_only_defined(session, obj)):
+        await check_here(session, loaded, obj)
+        return obj
+    return await judged(
+        session,
+        loaded,
+        obj,
+        lambda dry_run: session.client.create(obj, dry_run=dry_run),
+        dry_run=changes.server_only,
+    )
 
 
 async def _deployment(session: Session) -> int:

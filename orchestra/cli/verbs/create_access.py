@@ -6,7 +6,7 @@ from functools import partial
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, VALIDATE, Flag
-from orchestra.cli.resources.arguments import kind_word
+from orchestra.cli.resources.arguments import kind_word, with_custom_kinds
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.generated import key_values
 from orchestra.cli.session import Session
@@ -25,7 +25,7 @@ async def _create(kind: Kind, session: Session) -> int:
     changes, made = Changes(session), kind.new()
     made.metadata.name = session.one_word("NAME")
     if kind in (ROLE, CLUSTER_ROLE):
-        _fill_role(made, session)
+        await _fill_role(made, session)
     elif kind is not SERVICE_ACCOUNT:
         _fill_binding(made, session)
     await changes.create(made)
@@ -33,7 +33,7 @@ async def _create(kind: Kind, session: Session) -> int:
     return 0
 
 
-def _fill_role(role: ApiObject, session: Session) -> None:
+async def _fill_role(role: ApiObject, session: Session) -> None:
     options = session.options
     paths = getattr(options, "non_resource_url", [])
     if labels := getattr(options, "aggregation_rule", ""):
@@ -47,7 +47,7 @@ def _fill_role(role: ApiObject, session: Session) -> None:
     for word in options.resource:
         name, slash, part = word.partition("/")
         if "." not in name and name not in ("*", "users", "groups"):
-            name = kind_word(name).resource
+            name = (await with_custom_kinds(session, partial(kind_word, name))).resource
         plural, _, group = name.partition(".")
         by_group.setdefault(group, []).append(plural + slash + part)
     for group, resources in sorted(by_group.items()):

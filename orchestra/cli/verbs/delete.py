@@ -22,7 +22,8 @@ from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
 from orchestra.client.types import Propagation
 from orchestra.client.waiting.watches import gone
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, kind_of
+from orchestra.objects.kinds.served import ParsedObject
 
 _CASCADES: dict[str, Propagation] = {
     "background": "Background",
@@ -63,7 +64,7 @@ async def _delete(session: Session) -> int:
             f'invalid cascade value ({options.cascade}). Must be "background", "foreground", or "orphan"'
         )
     grace = _grace_seconds(session)
-    found = await find(session, with_unreadable=True)
+    found = await find(session, with_unreadable=True, custom=True)
     if options.ignore_not_found or options.all:
         found.ignore_missing()
     if not found.objects and not found.failures:
@@ -78,14 +79,23 @@ async def _delete(session: Session) -> int:
 
     async def one(obj: ApiObject) -> bool:
         """Deletes an object. Returns whether it is gone already."""
+        if kind_of(obj) is CUSTOM_RESOURCE_DEFINITION:
+            # Its objects would go with it, and their own deletions would fail.
+            own = [
+                task
+                for each, task in pairs
+                if isinstance(each, ParsedObject) and each.custom_kind.resource == obj.metadata.name
+            ]
+            await asyncio.gather(*own, return_exceptions=True)
         async with bound:
             return await _one(session, changes, obj, cascade, grace)
 
     deletions = [asyncio.ensure_future(one(obj)) for obj in found.objects]
+    pairs = list(zip(found.objects, deletions, strict=True))
 
     async def report() -> None:
         """Prints the deletions in the order of the line."""
-        for obj, deletion in zip(found.objects, deletions, strict=True):
+        for obj, deletion in pairs:
             await asyncio.wait((deletion,))
             if deletion.exception() is None:
                 _tell(session, changes, obj)

@@ -7,18 +7,18 @@ from orchestra.base.errors import ApiError, NotFound, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, FILENAME, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.descriptions import describe
-from orchestra.cli.resources.arguments import Selection, select
+from orchestra.cli.printing.tables import printer_of
+from orchestra.cli.resources.arguments import Selection, select_served
 from orchestra.cli.resources.finding import Found, check_words, filenames, find, list_all, scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import EVENT, ApiObject, kind_of
-from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import core
 
 
 async def _events(session: Session, obj: ApiObject) -> list[core.Event] | None:
     """The object's events, None if they are not wanted."""
     metadata, kind = obj.metadata, kind_of(obj)
-    if not session.options.show_events or strategy_of(kind).describes_events == "never":
+    if not session.options.show_events or printer_of(kind).describes_events == "never":
         return None
     fields = f"involvedObject.name={metadata.name},involvedObject.kind={kind.kind}"
     if kind.namespaced:
@@ -31,7 +31,7 @@ async def _events(session: Session, obj: ApiObject) -> list[core.Event] | None:
 
 
 async def _related(session: Session, obj: ApiObject) -> Sequence[ApiObject]:
-    wanted = strategy_of(kind_of(obj)).related(obj)
+    wanted = printer_of(kind_of(obj)).related(obj)
     if wanted is None:
         return ()
     answer = await session.client.list(
@@ -75,12 +75,12 @@ def _is_short_read(session: Session) -> bool:
 
 
 async def _describe(session: Session) -> int:
-    selection = Selection() if filenames(session) else select(session.words)
+    selection = Selection() if filenames(session) else await select_served(session, session.words)
     if not filenames(session) and not session.words:
         raise UsageError('you must specify the type of resource to describe: see "orchestra api-resources"')
     check_words(session, selection, need_names=False)
     if filenames(session) or selection.targets:
-        found = await find(session, need_names=False)
+        found = await find(session, need_names=False, custom=True)
         found = await _by_prefix(session, selection, found)
     else:
         found = await list_all(session, selection.kinds, session.namespace)

@@ -18,6 +18,7 @@ from orchestra.base.errors import (
     DeadlineExceeded,
     NotFound,
     OrchestraError,
+    Reported,
     Unavailable,
     UsageError,
 )
@@ -79,7 +80,7 @@ async def _diff(session: Session) -> int:
 
 
 async def _compare(session: Session) -> int:
-    applier = Applier(session)
+    applier = await Applier.read(session)
     session.warn_all(applier.loaded.problems)
     failed, pairs = bool(applier.loaded.problems), []
     for obj in applier.objects:
@@ -87,7 +88,7 @@ async def _compare(session: Session) -> int:
             live, merged = await _states(session, applier, obj)
         except (Unavailable, DeadlineExceeded):
             raise
-        except ApiError as error:
+        except (ApiError, Reported) as error:
             session.warn_all(refusal(error))
             failed = True
             continue

@@ -14,6 +14,7 @@ from typing import Any
 from orchestra.base.errors import (
     ApiError,
     DeadlineExceeded,
+    Invalid,
     OrchestraError,
     Reported,
     Unavailable,
@@ -24,12 +25,15 @@ from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import FIELD_MANAGER, FILENAME, MANAGED_FIELDS, OUTPUT, RECURSIVE, SELECTOR
 from orchestra.cli.printing.structured import manifest
+from orchestra.cli.resources import verdicts
 from orchestra.cli.resources.changes import Changes
+from orchestra.cli.resources.custom import custom_object
 from orchestra.cli.resources.finding import find, scope
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.manifests import load_documents
+from orchestra.objects.kinds.served import CustomKind
+from orchestra.objects.manifests import ManifestObject, load_documents
 from orchestra.objects.patches import three_way
 from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Unreadable
@@ -98,28 +102,37 @@ def _read(path: Path) -> str:
                         f'A copy of your changes has been stored to "{_keep(path)}"']) from None  # fmt: skip
 
 
-def _parse(body: str, obj: ApiObject, where: str) -> tuple[ApiObject | None, list[str]]:
+def _parse(body: str, obj: ApiObject, where: str) -> tuple[ManifestObject | None, list[str]]:
     """The edited object, or its mistakes."""
-    result = load_documents(body.encode(), where)
+    kind = kind_of(obj)
+    result = load_documents(body.encode(), where, custom=not kind.is_built_in)
     mistakes = [str(problem) for problem in result.problems]
     if mistakes:
         return None, mistakes
     if len(result.objects) != 1:
         return None, [f"there must be exactly one object, found {len(result.objects)}"]
-    edited = result.objects[0].obj
+    found = result.objects[0]
+    edited = (
+        custom_object(kind, found.obj)
+        if isinstance(kind, CustomKind) and isinstance(found.obj, dict)
+        else found.obj
+    )
     for what, before, after in (
-        ("kind", kind_of(obj).kind, kind_of(edited).kind),
+        ("kind", kind.kind, found.data["kind"]),
+        ("apiVersion", kind.api_version, kind.api_version if kind.is_built_in else found.data["apiVersion"]),
         ("metadata.name", obj.metadata.name, edited.metadata.name),
         ("metadata.namespace", obj.metadata.namespace, edited.metadata.namespace),
     ):
         if before != after:
             return None, [f"{what}: at least one of apiVersion, kind, name and namespace was changed "
                           f"(from {before} to {after})"]  # fmt: skip
-    return edited, []
+    return found, []
 
 
 def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
-    """The strategic merge patch from the shown object to the edited one."""
+    """The patch from the shown object to the edited one: a strategic one, or for plain JSON a merge patch."""
+    if isinstance(edited, dict):
+        return three_way(None, before, edited, before)
     shown = {key: value for key, value in before.items() if key not in ("apiVersion", "kind")}
     return three_way(type(edited), shown, to_json(edited), shown)
 
@@ -155,19 +168,24 @@ async def _edit_one(session: Session, changes: Changes, obj: ApiObject, folder: 
         edited, mistakes = _parse(body, obj, path.name)
         if edited is None:
             continue
-        patch = patch_between(shown, edited)
+        patch = patch_between(shown, edited.obj)
         if not patch:
             session.warn("Edit cancelled, no changes made.")
             return False
         try:
             answer = await session.client.patch(
-                kind, scope(kind, obj.metadata.namespace), obj.metadata.name, patch
+                kind,
+                scope(kind, obj.metadata.namespace),
+                obj.metadata.name,
+                patch,
+                "strategic" if kind.is_built_in else "merge",
             )
         except (Unavailable, DeadlineExceeded):
             session.warn(f'A copy of your changes has been stored to "{_keep(path)}"')
             raise
         except ApiError as error:
-            mistakes = sentences(error)
+            has_lines = isinstance(error, Invalid) and error.violations and edited.node is not None
+            mistakes = verdicts.mistakes(edited, error.violations) if has_lines else sentences(error)
             continue
         changes.report(answer, "edited")
         return True
@@ -185,7 +203,7 @@ async def _edit(session: Session) -> int:
     changes = Changes(session)
     if not session.words and not session.options.filename:
         raise UsageError("must specify the resource to edit: TYPE NAME, TYPE/NAME or -f FILE")
-    found = await find(session)
+    found = await find(session, custom=True)
     with tempfile.TemporaryDirectory(prefix="orchestra-edit-") as folder:
         for obj in found.objects:
             await _edit_one(session, changes, obj, Path(folder))

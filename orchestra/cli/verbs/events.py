@@ -7,7 +7,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, OUTPUT, Flag
 from orchestra.cli.printing.output import output_of
 from orchestra.cli.printing.tables import TextTable
-from orchestra.cli.resources.arguments import select
+from orchestra.cli.resources.arguments import select_served
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import EVENT
 from orchestra.objects.printers.description import event_interval, oldest_first
@@ -29,12 +29,12 @@ def event_row(event: core.Event, now_ns: int, with_namespace: bool) -> list[str]
     return [event.metadata.namespace, *row] if with_namespace else row
 
 
-def _fields(target: str) -> str:
+async def _fields(session: Session, target: str) -> str:
     if not target:
         return ""
     if target.count("/") != 1:
         raise UsageError("--for must be in resource/name form")
-    kind, name = select([target]).targets[0]
+    kind, name = (await select_served(session, [target])).targets[0]
     return f"involvedObject.kind={kind.kind},involvedObject.name={name}"
 
 
@@ -45,7 +45,7 @@ async def _events(session: Session) -> int:
     wanted = {kind.lower() for kind in options.types}
     if wanted - {"normal", "warning"}:
         raise UsageError("valid --types are Normal or Warning")
-    fields = _fields(options.__dict__["for"])
+    fields = await _fields(session, options.__dict__["for"])
     answer = await session.client.list(EVENT, session.namespace, fields=fields)
     lines = TextTable(
         (["NAMESPACE"] if options.all_namespaces else []) + list(_HEADER), headers=not options.no_headers

@@ -1,17 +1,25 @@
-"""`orchestra explain` prints the fields of a kind's message, with their documentation."""
+"""`orchestra explain` prints the fields of a kind's message or schema, with their documentation."""
 
 import difflib
+import json
 import textwrap
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
-from orchestra.cli.resources.arguments import kind_word
+from orchestra.cli.printing.schemas import explain_schema
+from orchestra.cli.printing.tabs import printable
+from orchestra.cli.resources.arguments import kind_word, with_custom_kinds
 from orchestra.cli.session import Session
 from orchestra.objects.codec import Field, Schema, schema_of
 from orchestra.objects.generic.docs import choices, field_doc, message_doc
-from orchestra.objects.kinds import Kind
+from orchestra.objects.kinds import Kind, kind_named
+from orchestra.objects.kinds.served import CustomKind, served_named
+from orchestra.pb import meta
 
 _WIDTH = 80
 _TYPES = {
@@ -93,13 +101,17 @@ def _recursive(schema: Schema, *, top: bool, level: int, above: tuple[str, ...])
             yield from _recursive(inside, top=False, level=level + 1, above=(*above, inside.name))
 
 
+def _names(kind: Kind) -> list[str]:
+    lines = [f"GROUP:      {kind.group}"] if kind.group else []
+    return [*lines, f"KIND:       {kind.kind}", f"VERSION:    {kind.version}", ""]
+
+
 def explain_text(kind: Kind, path: Sequence[str], *, recursive: bool = False) -> str:
     """The output of explain.
 
     Raises: OrchestraError for an unknown field.
     """
-    lines = [f"GROUP:      {kind.group}"] if kind.group else []
-    lines += [f"KIND:       {kind.kind}", f"VERSION:    {kind.version}", ""]
+    lines = _names(kind)
     if len(path) == 1 and path[0] in ("apiVersion", "kind"):
         doc = field_doc(kind, kind.kind, path[0])
         lines += [f"FIELD: {path[0]} <string>", "", "", "DESCRIPTION:", _paragraph(doc, 4), ""]
@@ -125,21 +137,85 @@ def explain_text(kind: Kind, path: Sequence[str], *, recursive: bool = False) ->
     return "\n".join(lines) + "\n"
 
 
+def _as_schema(message: Schema) -> dict[str, Any]:
+    """A built-in message as `explain_schema` takes it."""
+    fields = {
+        field.name: {
+            **(_as_schema(field.schema) if field.schema is not None else {}),
+            "$name": type_name(field),
+            "description": field_doc(None, _short(message), field.name),
+        }
+        for field in message
+    }
+    return {"properties": fields, "required": [field.name for field in message if field.required]}
+
+
+async def _explain_custom(session: Session, kind: CustomKind, path: Sequence[str]) -> str:
+    served = await session.client.kind(kind.served.resource, with_schema=True)
+    every_object = {
+        name: {"type": "string", "description": field_doc(None, "", name)}
+        for name in ("apiVersion", "kind", "metadata")
+    }
+    every_object["metadata"] |= {**_as_schema(schema_of(meta.ObjectMeta)), "$name": "ObjectMeta"}
+    schema, recursive = json.loads(served.schema or "{}"), session.options.recursive
+    lines = [*_names(kind), *explain_schema(schema, every_object, path, recursive=recursive)]
+    return "".join(printable(line) + "\n" for line in lines)
+
+
+def _kind_and_path(
+    words: Sequence[str], api_version: str, custom: Sequence[Kind]
+) -> tuple[Kind, Sequence[str]]:
+    """Splits `widgets.example.com.spec`, or `deploy.spec`. Raises: UnknownType, OrchestraError."""
+    name, rest = words[0], ".".join(words[1:]) + "."
+    # A custom kind may have the name of a built-in one.
+    for kind in custom:
+        for where in (f"{kind.version}.{kind.group}", kind.group):
+            if (
+                rest.startswith(f"{where}.")
+                and api_version in ("", kind.api_version)
+                and served_named([kind], name)
+            ):
+                return kind, words[2 + where.count(".") :]
+    kind = served_named([each for each in custom if each.api_version == api_version], name) or kind_word(
+        name, custom
+    )
+    if api_version and api_version != kind.api_version:
+        versions = [each.api_version for each in custom if each.resource == kind.resource] or [
+            kind.api_version
+        ]
+        raise OrchestraError(
+            f"couldn't find resource for {api_version}, {kind.plural}: it is in {' or '.join(versions)}"
+        )
+    return kind, words[2 + kind.group.count(".") :] if kind.group and rest.startswith(
+        f"{kind.group}."
+    ) else words[1:]
+
+
+def _may_be_namesake(words: Sequence[str], api_version: str) -> bool:
+    """Whether a built-in kind's name goes with another group, as in `services.serving.knative.dev`."""
+    kind = kind_named(words[0])
+    if kind is None:
+        return False
+    if api_version:
+        return api_version != kind.api_version and "." in api_version
+    own = ("apiVersion", "kind", kind.group.partition(".")[0], *schema_of(kind.message).by_name)
+    return len(words) > 2 and words[1] not in own
+
+
 async def _explain(session: Session) -> int:
     if len(session.words) != 1:
         raise UsageError("you must specify the type of resource to explain: TYPE or TYPE.FIELD.FIELD")
-    word, *path = session.words[0].strip(".").split(".")
-    kind = kind_word(word)
-    wanted = session.options.api_version
-    if wanted and wanted != kind.api_version:
-        raise OrchestraError(
-            f"couldn't find resource for {wanted}, {kind.plural}: it is in {kind.api_version}"
-        )
-    # `deployments.apps.spec` names the group, too.
-    group = kind.group.split(".") if kind.group else []
-    if group and path[: len(group)] == group:
-        path = path[len(group) :]
-    session.write(explain_text(kind, path, recursive=session.options.recursive))
+    words = session.words[0].strip(".").split(".")
+    look_up = partial(_kind_and_path, words, session.options.api_version)
+    custom: Sequence[Kind] = ()
+    if _may_be_namesake(words, session.options.api_version):
+        with suppress(OrchestraError):
+            custom = await session.custom_kinds()
+    kind, path = look_up(custom) if custom else await with_custom_kinds(session, look_up)
+    if isinstance(kind, CustomKind):
+        session.write(await _explain_custom(session, kind, path))
+    else:
+        session.write(explain_text(kind, path, recursive=session.options.recursive))
     return 0
 
 
@@ -156,6 +232,7 @@ COMMANDS = (
         orchestra explain pods
         orchestra explain pod.spec.containers
         orchestra explain deploy --recursive
+        orchestra explain widgets.spec --api-version=example.com/v1
         """,
         _explain,
     ),

@@ -18,7 +18,7 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.printing.output import Output, output_of
 from orchestra.cli.printing.tables import TableOptions, TablePrinter
-from orchestra.cli.resources.arguments import Selection, select, views_named
+from orchestra.cli.resources.arguments import Selection, select_served, views_named
 from orchestra.cli.resources.finding import Found, check_words, filenames, find, scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
@@ -93,18 +93,18 @@ async def _get(session: Session) -> int:
         managed_fields=options.show_managed_fields,
         template=options.template,
     )
-    selection = Selection() if filenames(session) else select(session.words)
+    selection = Selection() if filenames(session) else await select_served(session, session.words)
     if not filenames(session) and not session.words:
         raise UsageError('you must specify the type of resource to get: see "orchestra api-resources"')
     if len(selection.kinds) == 1 and (view := views_named(session.words).get(selection.kinds[0])):
         options.field_selector = view.stored_selector(options.field_selector)
     if options.watch or options.watch_only:
         return await _watch(session, output, selection)
-    found = await find(session, need_names=False)
+    found = await find(session, need_names=False, custom=True)
     if options.ignore_not_found:
         found.ignore_missing()
     if output.tabular:
-        kinds = selection.kinds or tuple({kind_of(obj).kind: kind_of(obj) for obj in found.objects}.values())
+        kinds = selection.kinds or tuple(dict.fromkeys(map(kind_of, found.objects)))
         _print_tables(session, output, found, kinds, selection.several or len(kinds) > 1)
     elif found.objects or (found.as_list and not selection.targets):
         objects = _sorted(options.sort_by, _as_named(session, output, found.objects))

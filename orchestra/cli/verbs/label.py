@@ -92,7 +92,7 @@ def _verb(what: str) -> Callable[[Session], Coroutine[Any, Any, int]]:
         if not edits.set and not edits.remove and not options.list:
             raise UsageError(f"at least one {noun} update is required")
         session.words = named
-        found = await find(session)
+        found = await find(session, custom=True)
         failed: list[str] = []
         for obj in found.objects:
             if options.list:

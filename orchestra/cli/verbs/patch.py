@@ -45,11 +45,13 @@ async def _patch(session: Session) -> int:
         options.patch.encode("utf-8", "surrogateescape") if options.patch else read_bytes(options.patch_file)
     )
     data = parse_patch(text, options.type)
-    found = await find(session)
+    found = await find(session, custom=True)
     for obj in found.objects:
         answer = obj
         if not changes.client_only:
             kind = kind_of(obj)
+            if options.type == "strategic" and not kind.is_built_in:
+                raise UsageError(f"{kind.resource} take no strategic merge patch: add --type=merge")
             answer = await session.client.patch(
                 kind,
                 scope(kind, obj.metadata.namespace),
@@ -86,7 +88,7 @@ COMMANDS = (
             ),
             Flag(
                 "type",
-                "strategic, merge or json.",
+                "strategic, merge or json. Custom objects take the last two.",
                 default="strategic",
                 choices=("json", "merge", "strategic"),
             ),

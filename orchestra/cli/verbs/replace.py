@@ -15,8 +15,10 @@ from orchestra.cli.flags import (
 )
 from orchestra.cli.printing.words import qualified
 from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.files import load, set_namespaces
-from orchestra.cli.resources.finding import filenames, scope
+from orchestra.cli.resources.custom import load_all
+from orchestra.cli.resources.files import Loaded, set_namespaces
+from orchestra.cli.resources.finding import filenames, scope, target_of
+from orchestra.cli.resources.verdicts import check_here, judged
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import gone
 from orchestra.objects.kinds import ApiObject, kind_of
@@ -27,7 +29,7 @@ async def _replace(session: Session) -> int:
     if not filenames(session):
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = Changes(session)
-    loaded = load(filenames(session), recursive=session.options.recursive, validate=session.options.validate)
+    loaded = await load_all(session, filenames(session), validate=session.options.validate)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to replace")
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.namespace_given)
@@ -35,10 +37,10 @@ async def _replace(session: Session) -> int:
     failures = [*loaded.problems]
     for obj in loaded.objects:
         try:
-            changes.report(await _one(session, changes, obj), "replaced")
+            changes.report(await _one(session, changes, loaded, obj), "replaced")
         except (Unavailable, DeadlineExceeded):
             raise
-        except ApiError as error:
+        except (ApiError, Reported) as error:
             failures += sentences(error)
     changes.finish()
     if failures:
@@ -46,13 +48,22 @@ async def _replace(session: Session) -> int:
     return 0
 
 
-async def _one(session: Session, changes: Changes, obj: ApiObject) -> ApiObject:
+async def _one(session: Session, changes: Changes, loaded: Loaded, obj: ApiObject) -> ApiObject:
+    recreates = session.options.force and not changes.server_only
+    if changes.client_only or recreates:
+        # Mistakes must show before the old object is deleted.
+        await check_here(session, loaded, obj)
     if changes.client_only:
         return obj
-    if session.options.force and not changes.server_only:
+    if recreates:
         await _remove(session, changes, obj)
-        return await session.client.create(obj)
-    return await session.client.update(obj, dry_run=changes.server_only)
+    elif not obj.metadata.resourceVersion and not kind_of(obj).is_built_in:
+        # An update of a custom object has to name a version.
+        obj.metadata.resourceVersion = (await session.client.get(*target_of(obj))).metadata.resourceVersion
+    write = session.client.create if recreates else session.client.update
+    return await judged(
+        session, loaded, obj, lambda dry_run: write(obj, dry_run=dry_run), dry_run=changes.server_only
+    )
 
 
 async def _remove(session: Session, changes: Changes, obj: ApiObject) -> None:

@@ -7,9 +7,10 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL, DRY_RUN, FILENAME, OUTPUT, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.words import qualified
 from orchestra.cli.resources.changes import Changes
-from orchestra.cli.resources.finding import find
+from orchestra.cli.resources.finding import find, target_of
 from orchestra.cli.session import Session
-from orchestra.client.waiting.watches import until
+from orchestra.client.waiting.watches import changes as states
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import KINDS, ApiObject, kind_of
 from orchestra.pb import autoscaling
 
@@ -23,7 +24,7 @@ async def _scale(session: Session) -> int:
             "the --replicas=COUNT flag is required, and COUNT must be greater than or equal to 0"
         )
     changes = Changes(session)
-    found = await find(session)
+    found = await find(session, custom=True)
     if not found.objects and not found.failures:
         raise OrchestraError("no objects passed to scale")
     for obj in found.objects:
@@ -35,13 +36,21 @@ async def _scale(session: Session) -> int:
 
 async def _one(session: Session, changes: Changes, obj: ApiObject) -> None:
     options, kind, metadata = session.options, kind_of(obj), obj.metadata
+    if not kind.scalable and not kind.is_built_in:
+        raise OrchestraError(
+            f"cannot scale {qualified(kind)}/{metadata.name}: its definition has no subresource scale"
+        )
     if not kind.scalable:
         scalable = ", ".join(sorted(each.plural for each in KINDS if each.scalable))
         raise OrchestraError(
             f"cannot scale {qualified(kind)}/{metadata.name}: only these have replicas: {scalable}"
         )
-    if options.current_replicas >= 0 and options.current_replicas != obj.spec.replicas:
-        raise OrchestraError(f"Expected replicas to be {options.current_replicas}, was {obj.spec.replicas}")
+    if options.current_replicas >= 0:
+        replicas = (
+            obj if kind.is_built_in else await session.client.get_scale(*target_of(obj))
+        ).spec.replicas
+        if replicas != options.current_replicas:
+            raise OrchestraError(f"Expected replicas to be {options.current_replicas}, was {replicas}")
     if options.resource_version and options.resource_version != metadata.resourceVersion:
         raise OrchestraError(
             f"Expected resource version to be {options.resource_version}, was {metadata.resourceVersion}"
@@ -54,9 +63,12 @@ async def _one(session: Session, changes: Changes, obj: ApiObject) -> None:
         scale.spec.replicas = options.replicas
         current = options.current_replicas if options.current_replicas >= 0 else None
         await session.client.update_scale(kind, scale, current_replicas=current, dry_run=changes.server_only)
-    scaled = kind.new()
-    scaled.CopyFrom(obj)
-    scaled.spec.replicas = options.replicas
+    scaled = obj
+    if kind.is_built_in:
+        scaled = copy_of(obj)
+        scaled.spec.replicas = options.replicas
+    elif options.output and options.dry_run == "none":
+        scaled = await session.client.get(*target_of(obj))
     changes.report(scaled, "scaled")
     if options.timeout and not (changes.client_only or changes.server_only):
         await _wait(session, obj)
@@ -66,15 +78,18 @@ async def _wait(session: Session, obj: ApiObject) -> None:
     """Waits until the controller has created or deleted the replicas."""
     wanted = session.options.replicas
 
-    def settled(found: ApiObject | None) -> bool:
-        return found is None or (
-            found.status.observedGeneration >= found.metadata.generation
-            and found.spec.replicas == wanted == found.status.replicas
-        )
+    async def is_settled(found: ApiObject) -> bool:
+        if not kind_of(found).is_built_in:
+            found = await session.client.get_scale(*target_of(found))
+        elif found.status.observedGeneration < found.metadata.generation:
+            return False
+        return bool(found.spec.replicas == wanted == found.status.replicas)
 
     try:
         async with asyncio.timeout(session.options.timeout):
-            await until(session.client, kind_of(obj), obj.metadata.namespace, obj.metadata.name, settled)
+            async for found in states(session.client, *target_of(obj)):
+                if found is None or await is_settled(found):
+                    break
     except TimeoutError:
         raise OrchestraError("timed out waiting for the condition") from None
 
@@ -82,7 +97,7 @@ async def _wait(session: Session, obj: ApiObject) -> None:
 COMMANDS = (
     Command(
         "scale",
-        "Set a new size for a deployment, a replica set or a replication controller.",
+        "Set a new size for a workload, or for a custom object that has replicas.",
         "--replicas=COUNT (-f FILE | TYPE NAME | TYPE/NAME) [options]",
         (
             ALL,

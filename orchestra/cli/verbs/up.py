@@ -148,9 +148,11 @@ def _objects(session: Session) -> list[ApiObject] | None:
     """The objects in the manifests; None, after printing their errors, if there are any."""
     if not session.options.filename:
         return []
+    from orchestra.cli.resources.custom import defined_kinds, resolve
     from orchestra.cli.resources.files import load, namespaces_first, set_namespaces
 
-    loaded = load(session.options.filename, recursive=session.options.recursive)
+    loaded = load(session.options.filename, recursive=session.options.recursive, custom=True)
+    resolve(loaded, defined_kinds(loaded), "add its CustomResourceDefinition to the files")
     session.warn_all((*loaded.warnings, *loaded.problems))
     settings = session.settings
     # The namespace of a context is one of another cluster.

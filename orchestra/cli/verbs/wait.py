@@ -9,7 +9,7 @@ from orchestra.cli.errors import sentences
 from orchestra.cli.flags import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILENAME, RECURSIVE, SELECTOR, Flag
 from orchestra.cli.printing.structured import manifest
 from orchestra.cli.printing.words import object_name, typed_name
-from orchestra.cli.resources.arguments import select
+from orchestra.cli.resources.arguments import select_served
 from orchestra.cli.resources.finding import Found, find, scope
 from orchestra.cli.session import Session
 from orchestra.client.waiting.unready import outcome_of, unready_reasons
@@ -20,6 +20,7 @@ from orchestra.objects.kinds import (
     Kind,
     kind_of,
 )
+from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.syntax.jsonpath import find as find_path
 from orchestra.objects.syntax.jsonpath import relaxed_path, show
 
@@ -39,6 +40,8 @@ def holds_of(text: str) -> Callable[[ApiObject], bool]:
         wanted = (value or "true").casefold()
 
         def conditioned(obj: ApiObject) -> bool:
+            if isinstance(obj, ParsedObject):
+                return _status_of(obj, name) == wanted
             found = getattr(getattr(obj, "status", None), "conditions", ())
             if not _observed(obj):
                 return False
@@ -59,6 +62,18 @@ def holds_of(text: str) -> Callable[[ApiObject], bool]:
     raise UsageError(
         f'unrecognized condition: "{text}" (create, delete, condition=NAME, jsonpath={{PATH}}=VALUE)'
     )
+
+
+def _status_of(obj: ParsedObject, name: str) -> str:
+    """The status of a condition in small letters; "" if it is missing or belongs to an older generation."""
+    status = obj.content.get("status")
+    conditions = status.get("conditions") if isinstance(status, dict) else None
+    for each in conditions if isinstance(conditions, list) else ():
+        if isinstance(each, dict) and str(each.get("type")).casefold() == name.casefold():
+            observed = each.get("observedGeneration", obj.content["status"].get("observedGeneration"))
+            is_old = isinstance(observed, int) and observed < obj.metadata.generation
+            return "" if is_old else str(each.get("status", "")).casefold()
+    return ""
 
 
 def _observed(obj: ApiObject) -> bool:
@@ -112,7 +127,8 @@ async def _wait(session: Session) -> int:
         ]
     )
     waits += [_until(session, kind, session.namespace, name, wanted) for kind, name in missing]
-    names = [object_name(o) for o in found.objects] + [typed_name(k, n) for k, n in missing]
+    names = [(kind_of(obj), obj.metadata.name, obj) for obj in found.objects]
+    names += [(kind, name, None) for kind, name in missing]
     if not waits:
         if wanted == "delete":
             return 0
@@ -124,12 +140,10 @@ async def _wait(session: Session) -> int:
 
     answers = await asyncio.gather(*map(one, waits), return_exceptions=True)
     lines = []
-    for name, answer in zip(names, answers, strict=True):
+    for (kind, name, obj), answer in zip(names, answers, strict=True):
         if isinstance(answer, TimeoutError):
-            kind, _, plain = name.partition("/")
-            plural = f"{kind.replace('.', 's.', 1)}" if "." in kind else f"{kind}s"
-            lines.append(f"error: timed out waiting for the condition on {plural}/{plain}")
-            obj = next((obj for obj in found.objects if object_name(obj) == name), None)
+            plural = kind.resource if kind.is_built_in else kind.plural
+            lines.append(f"error: timed out waiting for the condition on {plural}/{name}")
             if obj is not None and wanted.startswith("condition=") and len(names) <= _EXPLAINED_MAX:
                 lines += await unready_reasons(session.client, obj)
         elif isinstance(answer, Exception):
@@ -144,10 +158,10 @@ async def _wait(session: Session) -> int:
 async def _find(session: Session, wanted: str) -> tuple[Found, list[tuple[Kind, str]]]:
     """The objects, and for --for=create the names to wait for instead."""
     if wanted == "create" and session.words:
-        selection = select(session.words)
+        selection = await select_served(session, session.words)
         if selection.targets:
             return Found(), list(selection.targets)
-    found = await find(session)
+    found = await find(session, custom=True)
     if wanted == "delete":
         found.ignore_missing()
     found.raise_failures()

@@ -44,13 +44,18 @@ async def until(
 async def gone(client: "Client", obj: ApiObject) -> None:
     """Waits until the object with this uid is gone. A new one of the same name does not count."""
     kind, uid = kind_of(obj), obj.metadata.uid
-    await until(
-        client,
-        kind,
-        obj.metadata.namespace,
-        obj.metadata.name,
-        lambda found: found is None or bool(uid and found.metadata.uid != uid),
-    )
+    try:
+        await until(
+            client,
+            kind,
+            obj.metadata.namespace,
+            obj.metadata.name,
+            lambda found: found is None or bool(uid and found.metadata.uid != uid),
+        )
+    except NotFound:
+        # A custom kind ends only after its last object.
+        if kind.is_built_in:
+            raise
 
 
 async def follow(

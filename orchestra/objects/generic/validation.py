@@ -20,9 +20,9 @@ def validate_written(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
     return found.violations
 
 
-def validate_create(obj: ApiObject) -> list[Violation]:
-    """The violations of an object that is about to be created."""
-    found = Findings()
+def validate_create(obj: ApiObject, *, compiles: bool = True) -> list[Violation]:
+    """The violations of an object that is about to be created. compiles: also those of its CEL."""
+    found = Findings(compiles=compiles)
     _validate_object(found, obj)
     strategy_of(kind_of(obj)).validate_create(found, obj)
     return found.violations

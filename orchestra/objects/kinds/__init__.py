@@ -285,7 +285,7 @@ class _ByMessage(dict["type[Message]", "Kind | None"]):
     """Finds a message's kind by the message's name, once."""
 
     def __missing__(self, message: "type[Message]") -> Kind | None:
-        kind = BY_NAME.get(message.DESCRIPTOR.name)
+        kind = BY_NAME.get(message.__name__)
         # Parts of objects can have the name of a kind: core.ResourceClaim.
         self[message] = found = kind if kind is not None and kind.message is message else None
         return found
@@ -295,16 +295,19 @@ _BY_MESSAGE = _ByMessage()
 
 
 def kind_of(obj: ApiObject) -> Kind:
-    """The kind of an object. A CustomObject states its own.
+    """The kind of an object. A CustomObject and a caller's ParsedObject state their own.
 
     Raises: KeyError for a message that is only a part of objects.
     """
     kind = _BY_MESSAGE[type(obj)]
     if kind is not None:
         return kind
-    if obj.DESCRIPTOR.name != "CustomObject":
+    if type(obj).__name__ == "CustomObject":
+        return added_kind(obj.apiVersion.rpartition("/")[0], obj.kind, obj.plural, obj.namespaced)
+    custom: Kind | None = getattr(obj, "custom_kind", None)
+    if custom is None:
         raise KeyError(type(obj))
-    return added_kind(obj.apiVersion.rpartition("/")[0], obj.kind, obj.plural, obj.namespaced)
+    return custom
 
 
 def api_version_of(obj: ApiObject) -> str:

@@ -33,8 +33,10 @@ class Findings:
 
     _violation: type[Violation] = Violation
 
-    def __init__(self) -> None:
+    def __init__(self, *, compiles: bool = True) -> None:
         self.violations: list[Violation] = []
+        # Whether expressions in CEL are checked too.
+        self.compiles = compiles
 
     @property
     def lenient(self) -> "Findings":

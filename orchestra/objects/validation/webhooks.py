@@ -152,7 +152,9 @@ def validate_match_conditions(
 
 def validate_expressions(found: Findings, obj: Any) -> None:
     """Compiles the expressions of a policy or of webhooks. Only an expression loads CEL."""
-    if not hasattr(obj, "webhooks") or any(each.matchConditions for each in obj.webhooks):
+    if found.compiles and (
+        not hasattr(obj, "webhooks") or any(each.matchConditions for each in obj.webhooks)
+    ):
         from orchestra.objects.validation.expressions import report_problems
 
         report_problems(found, obj)

@@ -21,7 +21,7 @@ class Progress(NamedTuple):
 
 def keeps_pods(kind: Kind) -> bool:
     """Whether objects of a kind keep pods running."""
-    return kind.scalable or kind is DAEMON_SET
+    return (kind.scalable and kind.is_built_in) or kind is DAEMON_SET
 
 
 def progress_of(obj: ApiObject) -> Progress:

@@ -16,6 +16,7 @@ from orchestra.objects.codec import (
     to_json,
     to_manifest,
 )
+from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.copying import copy_of
@@ -239,6 +240,9 @@ def _without_long_texts(value: Any) -> Any:
 def first_applied(obj: ApiObject, manifest: Mapping[str, Any]) -> ApiObject:
     """The object that a first apply creates: a copy of `obj` with the annotation."""
     new = copy_of(obj)
+    if schema_of(type(obj)).is_custom:
+        # As in later applies, null stands for a field that is left out.
+        new.content = encoded_content(merge_patch({}, content_of(obj)))
     new.metadata.annotations[LAST_APPLIED] = manifest["metadata"]["annotations"][LAST_APPLIED]
     return new
 

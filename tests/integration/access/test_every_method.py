@@ -76,7 +76,16 @@ async def test_a_user_without_roles_learns_only_about_itself(master):
         path.rpartition("/")[2] for (_, path), code in found.items() if code is Code.OK and path not in HEALTH
     }
     # An empty transaction touches no key.
-    assert answered == {"WhoAmI", "CanI", "Rules", "Authorities", "Version", "ServerReflectionInfo", "Txn"}
+    assert answered == {
+        "WhoAmI",
+        "CanI",
+        "Rules",
+        "Authorities",
+        "Version",
+        "Kinds",
+        "ServerReflectionInfo",
+        "Txn",
+    }
     unread = {
         path.rpartition("/")[0]
         for (_, path), code in found.items()

@@ -80,7 +80,7 @@ def test_full_disk_is_reported_in_one_line() -> None:
 
 
 def test_closed_output_is_ignored() -> None:
-    command = [sys.executable, "-m", "orchestra.cli.main", "api-versions"]
+    command = [sys.executable, "-m", "orchestra.cli.main", "explain", "pods"]
     answer = subprocess.run(
         ["sh", "-c", '"$@" >&-', "sh", *command], capture_output=True, text=True, timeout=60, check=False
     )

@@ -43,7 +43,6 @@ async def typed(line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> t
         ("zzzz", 'error: unknown command "zzzz" for "orchestra" (see orchestra --help)'),
         ("get pods --wacth", "error: unknown flag: --wacth, did you mean --watch?"),
         ("get", 'error: you must specify the type of resource to get: see "orchestra api-resources"'),
-        ("get pdos", 'error: the server doesn\'t have a resource type "pdos", did you mean "pods"?'),
         ("get pods a -l x=y", "error: name cannot be provided when a selector is specified"),
         ("get pods a -A", "error: a resource cannot be retrieved by name across all namespaces"),
         ("get pods -o fancy", 'error: unable to match a printer suitable for the output format "fancy"'),
@@ -242,27 +241,6 @@ def test_full_disk_is_reported_for_bytes(tmp_path: Path) -> None:
 
 
 def test_main_returns_the_exit_code(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["api-versions"]) == 0
-    assert capsys.readouterr().out.split() == [
-        "admissionregistration.k8s.io/v1",
-        "apiextensions.k8s.io/v1",
-        "apiregistration.k8s.io/v1",
-        "apps/v1",
-        "autoscaling/v1",
-        "autoscaling/v2",
-        "batch/v1",
-        "certificates.k8s.io/v1",
-        "coordination.k8s.io/v1",
-        "discovery.k8s.io/v1",
-        "events.k8s.io/v1",
-        "flowcontrol.apiserver.k8s.io/v1",
-        "networking.k8s.io/v1",
-        "node.k8s.io/v1",
-        "policy/v1",
-        "rbac.authorization.k8s.io/v1",
-        "resource.k8s.io/v1",
-        "scheduling.k8s.io/v1",
-        "storage.k8s.io/v1",
-        "v1",
-    ]
+    assert main(["explain", "pods"]) == 0
+    assert capsys.readouterr().out.startswith("KIND:       Pod\n")
     assert main(["zzz"]) == 2

@@ -13,6 +13,8 @@ from orchestra.pb import api_v1_reads_pb2 as reads
          api.GetRequest(kind=api.POD, namespace="n", name="web")),
         (reads.EncodedListRequest(kind=3, namespace="n", label_selector="a", field_selector="b"),
          api.ListRequest(kind=api.POD, namespace="n", label_selector="a", field_selector="b")),
+        (reads.EncodedGetRequest(resource="a.b.c"), api.GetRequest(resource="a.b.c")),
+        (reads.EncodedListRequest(resource="a.b.c"), api.ListRequest(resource="a.b.c")),
     ],
 )  # fmt: skip
 def test_requests_have_the_same_encoding(encoded, message):

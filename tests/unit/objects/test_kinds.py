@@ -32,7 +32,7 @@ def messages_of(kind: Kind) -> dict[str, set[str]]:
 
 def test_registry_has_the_kinds_of_the_api() -> None:
     assert {kind.oneof: kind.number for kind in KINDS} == {
-        field.name: field.number for field in api.Object.DESCRIPTOR.fields
+        field.name: field.number for field in api.Object.DESCRIPTOR.fields if field.name != "custom"
     }
     assert {kind.oneof.upper(): kind.number for kind in KINDS} == {
         name: number for name, number in api.Kind.items() if number

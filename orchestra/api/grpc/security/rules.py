@@ -3,59 +3,11 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from orchestra.api.grpc.objects import requested_kind, requested_object
-from orchestra.api.requests.rights import about, about_selected
-from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
-from orchestra.objects.kinds import kind_of
+from orchestra.api.grpc.naming import RIGHTS, rule_of
+from orchestra.objects.kinds.registry import Registry
 from orchestra.security.access.calls import Describe, always, any_user, needs
 from orchestra.security.auth.machines import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
-from orchestra.store.objects.writing import namespaced_name
-
-
-def _named(verb: str, subresource: str | None = None) -> Describe:
-    """Returns the rule for a method that acts on one named object.
-
-    If `subresource` is None, the rule takes the subresource from the request.
-    """
-
-    def describe(request: Any) -> Sequence[Attributes]:
-        kind, part = requested_kind(request.kind), request.subresource if subresource is None else subresource
-        asked = about(verb, kind, request.namespace, request.name, part)
-        if (verb, part) == ("patch", "scale"):
-            # The response is the whole object.
-            return asked, asked._replace(verb="get", subresource="")
-        return (asked,)
-
-    return describe
-
-
-def _written(verb: str, subresource: str | None = None) -> Describe:
-    def describe(request: Any) -> Sequence[Attributes]:
-        obj = requested_object(request.object)
-        kind, part = kind_of(obj), request.subresource if subresource is None else subresource
-        return (about(verb, kind, *namespaced_name(kind, obj), part),)
-
-    return describe
-
-
-def _selected(verb: str) -> Describe:
-    return lambda request: (
-        about_selected(verb, requested_kind(request.kind), request.namespace, request.field_selector),
-    )
-
-
-def _update_scale(request: Any) -> Sequence[Attributes]:
-    metadata = request.scale.metadata
-    return (
-        about(
-            "update",
-            requested_kind(request.kind),
-            metadata.namespace or NAMESPACE_DEFAULT,
-            metadata.name,
-            "scale",
-        ),
-    )
 
 
 def _usage(resource: str) -> Describe:
@@ -90,22 +42,12 @@ def _review_access(request: Any) -> Sequence[Attributes]:
 
 
 _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
+    # Its other methods are in `naming.RIGHTS`.
     "api.v1.Objects": {
-        "Get": _named("get"),
-        "List": _selected("list"),
-        "Watch": _selected("watch"),
-        "Create": _written("create", ""),
-        "Update": _written("update"),
-        "UpdateStatus": _written("update", "status"),
-        "Patch": _named("patch"),
-        "Apply": _written("patch", ""),
-        "Delete": _named("delete", ""),
+        "Kinds": any_user,
         "Evict": lambda request: (
             Attributes("create", "", "pods", request.metadata.namespace, request.metadata.name, "eviction"),
         ),
-        "DeleteCollection": _selected("deletecollection"),
-        "GetScale": _named("get", "scale"),
-        "UpdateScale": _update_scale,
     },
     "api.v1.Logs": {
         "Read": lambda request: (Attributes("get", "", "pods", request.namespace, request.pod, "log"),)
@@ -167,8 +109,15 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
         "JoinMaster": _for_name(JOIN_MASTER, "name"),
     },
 }
-RULES: Final[Mapping[str, Describe]] = {
-    f"/orchestra.{service}/{method}": rule
-    for service, rules in _SERVICES.items()
-    for method, rule in rules.items()
-}
+
+
+def rules_for(kinds: Registry) -> Mapping[str, Describe]:
+    """The rule of each method by its path, at a master that serves these kinds."""
+    return {
+        **{f"/orchestra.api.v1.Objects/{method}": rule_of(kinds, method) for method in RIGHTS},
+        **{
+            f"/orchestra.{service}/{method}": rule
+            for service, rules in _SERVICES.items()
+            for method, rule in rules.items()
+        },
+    }

@@ -40,7 +40,7 @@ def check_schemas(found: Findings, versions: Iterable[Version], stored: Iterable
         try:
             if check_structure(found, props, at, effort, has_status=version.subresources.HasField("status")):
                 roots.append(root := compile_node(props))
-                if not root.has_rules or is_installed("cel_expr_python"):
+                if not root.has_rules or (found.compiles and is_installed("cel_expr_python")):
                     _values(found, root, at, effort)
                 _selectable_fields(found, version, root, f"{path}.selectableFields")
         except TooManySteps:

@@ -1,0 +1,87 @@
+"""The rows and the description of custom objects, as kubectl prints them."""
+
+import re
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from orchestra.client.custom_forms import manifest_of
+from orchestra.objects.codec.content import encoded_content
+from orchestra.objects.custom.columns import Column, Columns, text_of
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds.served import CustomKind, ParsedObject
+from orchestra.objects.strategies.strategy import Strategy
+from orchestra.pb import custom
+
+if TYPE_CHECKING:
+    from orchestra.objects.printers.description import Description
+
+_WORDS = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[^A-Za-z]+")
+_ACRONYMS = ("API", "URL", "UID", "OSB", "GUID")
+
+
+class CustomPrinter(Strategy[ParsedObject]):
+    """Prints the objects of one version of a custom kind. It has none of the kind's rules."""
+
+    def __init__(self, kind: CustomKind, wide: bool) -> None:
+        self._table = Columns(
+            [
+                Column(type=each.type, name=each.name, jsonPath=each.json_path, priority=each.priority)
+                for each in kind.served.columns
+            ]
+        )
+        # The columns of a wide table stand among the others, in the order of the definition.
+        self._shown = [at for at, each in enumerate(self._table.definitions) if wide or not each["priority"]]
+        self.columns = tuple(str(self._table.definitions[at]["name"]).upper() for at in self._shown)
+
+    def row(self, obj: ApiObject, now_ns: int) -> list[str]:
+        kind, content = obj.custom_kind, encoded_content(obj.content)
+        stored = custom.CustomObject(
+            apiVersion=kind.api_version, kind=kind.kind, metadata=obj.metadata, content=content
+        )
+        cells = self._table.cells(stored, now_ns)
+        return [text_of(cells[at]) for at in self._shown]
+
+    def describe(self, out: "Description", obj: ApiObject, related: Sequence[ApiObject]) -> None:
+        out.field("Name", obj.metadata.name)
+        out.field("Namespace", obj.metadata.namespace)
+        out.labels("Labels", obj.metadata.labels)
+        out.annotations(obj.metadata.annotations)
+        data = manifest_of(obj)
+        for shown_above in ("name", "namespace", "labels", "annotations", "managedFields"):
+            data["metadata"].pop(shown_above, None)
+        _describe(out, data, 0)
+
+
+def _describe(out: "Description", values: dict[str, Any], level: int) -> None:
+    for name, value in sorted(values.items()):
+        if not isinstance(value, dict | list):
+            out.field(_label(name), _text(value), level)
+            continue
+        out.line(f"{_label(name)}:", level)
+        for item in value if isinstance(value, list) else (value,):
+            if isinstance(item, dict):
+                _describe(out, item, level + 1)
+            else:
+                out.line(_text(item), level + 1)
+
+
+def _label(name: str) -> str:
+    """`Base URL` for baseURL. A name with digits or dots stays as it is."""
+    if not name.replace("-", "").isalpha():
+        return name
+    words = _WORDS.findall(name) if name.isascii() else [name]
+    return " ".join(
+        word.upper() if word.upper() in _ACRONYMS else word[0].upper() + word[1:] for word in words
+    )
+
+
+def _text(value: Any) -> str:
+    """A value as Go prints it."""
+    match value:
+        case None:
+            return "<nil>"
+        case list():
+            return f"[{' '.join(map(_text, value))}]"
+        case dict():
+            return f"map[{' '.join(f'{key}:{_text(item)}' for key, item in sorted(value.items()))}]"
+    return text_of(value)

@@ -1,0 +1,123 @@
+"""The kinds that a cluster serves, a part of Client."""
+
+import asyncio
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.errors import BadRequest, NotFound, NotSupported
+from orchestra.client.connection import Connection, Endpoint, Req, Res
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject
+from orchestra.pb import api_v1_pb2 as api
+
+if TYPE_CHECKING:
+    from grpc.aio import UnaryUnaryMultiCallable
+
+# How long a write waits for the definition that this client has just written.
+DEFINITION_SECONDS: Final = 30.0
+OLD_MASTER: Final = "the master is too old to serve custom kinds: upgrade the masters"
+# What a master of 0.4.0 says to a request that names its kind in a way that it does not know.
+_NOT_UNDERSTOOD: Final = ("the request names no kind", "the request has no object")
+
+
+class _Written(NamedTuple):
+    """A definition as this client has written it."""
+
+    name: str
+    generation: int
+    served_versions: frozenset[str]
+
+
+class KindCalls:
+    """Tells which kinds are served, and carries the calls about objects."""
+
+    _connection: Connection
+    # The definitions that this client has written and has not seen served yet, by group and kind.
+    _definitions: dict[tuple[str, str], _Written]
+
+    async def kinds(self, *, only_custom: bool = False, timeout: float | None = None) -> list[api.ServedKind]:
+        """Every served version of every kind, with its names, its scope and its columns.
+
+        Raises: NotSupported for a master that serves no custom kinds.
+        """
+        return await self._kinds(api.KindsRequest(only_custom=only_custom), timeout)
+
+    async def kind(
+        self, name: str, *, with_schema: bool = False, timeout: float | None = None
+    ) -> api.ServedKind:
+        """The kind and version that a name stands for, such as "widgets" or "Widget.v1.example.com".
+
+        with_schema: also returns the schema of a custom kind, as JSON. Raises: NotFound, NotSupported.
+        """
+        return (await self._kinds(api.KindsRequest(resource=name, with_schema=with_schema), timeout))[0]
+
+    async def _kinds(self, request: api.KindsRequest, timeout: float | None) -> list[api.ServedKind]:
+        try:
+            answer = await self._connection.unary(
+                lambda endpoint: endpoint.objects.Kinds, request, write=False, timeout=timeout
+            )
+        except NotSupported:
+            raise NotSupported(OLD_MASTER) from None
+        return list(answer.kinds)
+
+    async def _call(
+        self,
+        method: Callable[[Endpoint], "UnaryUnaryMultiCallable[Req, Res]"],
+        request: Req,
+        *,
+        write: bool,
+        timeout: float | None,
+    ) -> Res:
+        try:
+            return await self._connection.unary(method, request, write=write, timeout=timeout)
+        except BadRequest as error:
+            raise explained(error) from None
+
+    def _note(self, written: ApiObject, dry_run: bool) -> ApiObject:
+        """Remembers a definition that this client has written. Returns its argument."""
+        if type(written).__name__ == CUSTOM_RESOURCE_DEFINITION.kind and not dry_run:
+            spec, metadata = written.spec, written.metadata
+            versions = frozenset(version.name for version in spec.versions if version.served)
+            self._definitions[spec.group, spec.names.kind] = _Written(
+                metadata.name, metadata.generation, versions
+            )
+        return written
+
+    async def _await_definition(self, api_version: str, kind: str) -> None:
+        """Waits until the master follows what this client has written of a kind's definition.
+
+        So a definition and its objects can be written one after the other.
+        Raises: NotFound if the definition's names are taken, or after DEFINITION_SECONDS.
+        """
+        group, _, version = api_version.partition("/")
+        name, generation, versions = self._definitions.get((group, kind), ("", 0, ()))
+        if version not in versions:
+            return
+        backoff, now = Backoff(10, 500), asyncio.get_running_loop().time
+        deadline, why = now() + DEFINITION_SECONDS, f"it is not served after {DEFINITION_SECONDS:g} s"
+        while now() < deadline:
+            try:
+                if (await self.kind(f"{kind}.{version}.{group}")).generation >= generation:
+                    self._definitions.pop((group, kind), None)
+                    return
+            except NotFound:
+                if obstacle := await self._obstacle(name):
+                    why = obstacle
+                    break
+            await asyncio.sleep(backoff.next_ms() / 1000)
+        self._definitions.pop((group, kind), None)
+        raise NotFound(f'the definition "{name}" is not established: {why}', kind=name)
+
+    async def _obstacle(self, name: str) -> str:
+        """Why a definition is not going to be served; "" if nothing says so."""
+        request = api.GetRequest(kind=api.CUSTOM_RESOURCE_DEFINITION, name=name)
+        found = await self._call(lambda endpoint: endpoint.objects.Get, request, write=False, timeout=None)
+        conditions = found.custom_resource_definition.status.conditions
+        return next((c.message for c in conditions if (c.type, c.status) == ("NamesAccepted", "False")), "")
+
+
+def explained(error: Exception) -> Exception:
+    """The error, or a clear one if it is an old master's answer to a request about a custom kind."""
+    if isinstance(error, BadRequest) and error.message.startswith(_NOT_UNDERSTOOD):
+        return NotFound(f"the server doesn't have this resource type: {OLD_MASTER}")
+    return error

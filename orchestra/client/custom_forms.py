@@ -1,0 +1,58 @@
+"""Converts custom objects between the API's message and what callers hold. It needs no event loop.
+
+Programs hold plain JSON values. The command line holds a `ParsedObject`, and gets one back where it names a
+`CustomKind`.
+"""
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from orchestra.base.errors import BadRequest, Violation, invalid
+from orchestra.objects.kinds.served import CustomKind, ParsedObject
+from orchestra.pb import api_v1_custom_pb2 as api
+from orchestra.pb import meta
+
+
+def to_message(obj: ParsedObject | Mapping[str, Any]) -> api.CustomObject:
+    """The message for a request. Raises: Invalid for wrong metadata, BadRequest for what is no JSON."""
+    if not isinstance(obj, ParsedObject):
+        from orchestra.objects.codec import from_json
+
+        api_version, kind, content = obj["apiVersion"], obj["kind"], dict(obj)
+        del content["apiVersion"], content["kind"]
+        violations: list[Violation]
+        metadata, violations = from_json(
+            meta.ObjectMeta, content.pop("metadata", None) or {}, path="metadata"
+        )
+        if violations:
+            raise invalid(kind, metadata.name, violations)
+    else:
+        api_version, kind = obj.custom_kind.api_version, obj.custom_kind.kind
+        metadata, content = obj.metadata, obj.content
+    try:
+        text = json.dumps(content, separators=(",", ":"), allow_nan=False)
+    except (TypeError, ValueError, RecursionError) as error:
+        raise BadRequest(f'{kind} "{metadata.name}" is no JSON value: {error}') from None
+    return api.CustomObject(api_version=api_version, kind=kind, metadata=metadata, json=text)
+
+
+def from_message(message: api.CustomObject, kind: object) -> ParsedObject | dict[str, Any]:
+    """The object of a response. `kind` is what the caller has named it by."""
+    content = json.loads(message.json or "{}")
+    if isinstance(kind, CustomKind):
+        return ParsedObject(kind, message.metadata, content)
+    return _manifest(message.api_version, message.kind, message.metadata, content)
+
+
+def manifest_of(obj: ParsedObject) -> dict[str, Any]:
+    """The object as a plain JSON value, which shares the values of its content."""
+    return _manifest(obj.custom_kind.api_version, obj.custom_kind.kind, obj.metadata, obj.content)
+
+
+def _manifest(
+    api_version: str, kind: str, metadata: meta.ObjectMeta, content: Mapping[str, Any]
+) -> dict[str, Any]:
+    from orchestra.objects.codec import to_json
+
+    return {"apiVersion": api_version, "kind": kind, "metadata": to_json(metadata), **content}
