@@ -60,6 +60,10 @@ class ApiError(OrchestraError):
     """
 
     reason: ClassVar[str] = "InternalError"
+    # Whether a webhook or an admission policy has caused it. The same write may pass later.
+    is_from_review = False
+    # Fields of Kubernetes' Status that REST sends as they are, because a webhook has chosen them.
+    status: dict[str, object] | None = None
 
     def __init__(
         self,

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final, cast
 
 from orchestra.base.errors import (
     ApiError,
@@ -68,6 +68,8 @@ def invalid_options(kind: str, field: str, message: str, reason: str) -> Invalid
 
 def failure(error: ApiError, group: str = "") -> Status:
     """Returns the Status of an error. `group` is that of the request's path, for an error that names none."""
+    if error.status is not None:
+        return Status(metadata=meta.ListMeta(), status="Failure", **cast("Any", error.status))
     reason = _REASONS.get(type(error), error.reason)
     status = Status(
         status="Failure", message=_text(error.message), reason=reason, code=_CODES.get(reason, 500)

@@ -75,6 +75,15 @@ def _given(metadata: meta.ObjectMeta, live: bytes) -> Entries | None:
         return None
 
 
+def pack_given(metadata: meta.ObjectMeta, otherwise: bytes) -> bytes:
+    """The pack of the entries that a webhook has left in an object; `otherwise` if they are malformed."""
+    given = _given(metadata, b"") if metadata.managedFields else {}
+    try:
+        return otherwise if given is None else packing.packed(given)
+    except packing.TooLarge:
+        return otherwise
+
+
 def with_visible_reset(body: dict[str, Any]) -> dict[str, Any]:
     """An object's JSON with `managedFields: []` as `[{}]`, which means the same and survives decoding."""
     metadata = body.get("metadata")

@@ -7,6 +7,7 @@ from orchestra.base.errors import BadRequest, Invalid, TooLarge
 from orchestra.objects.patches.values import PATCH_BYTES_MAX, check_size, clone, json_size, same
 
 OPERATIONS_MAX: Final = 10_000
+LENIENT_COPIES_BYTES_MAX: Final = 128 << 10
 
 _INDEX = re.compile(r"0|[1-9]\d{0,9}", re.ASCII)
 _BAD_ESCAPE = re.compile(r"~(?![01])")
@@ -20,9 +21,11 @@ _NEEDS = {
 }
 
 
-def json_patch(target: Any, ops: Any) -> Any:
+def json_patch(target: Any, ops: Any, *, lenient: bool = False) -> Any:
     """The target after all operations.
 
+    lenient: as the library of Kubernetes has it, on which webhooks rely. A missing key of an object and a
+    missing value are null, and an index may be negative. Copies are limited to LENIENT_COPIES_BYTES_MAX.
     Raises: BadRequest for a malformed patch, Invalid for an operation that does not fit the target.
     Bound: OPERATIONS_MAX operations, PATCH_BYTES_MAX for their values, and as much for copied values.
     """
@@ -31,7 +34,7 @@ def json_patch(target: Any, ops: Any) -> Any:
     if len(ops) > OPERATIONS_MAX:
         raise TooLarge(f"the patch has {len(ops)} operations; at most {OPERATIONS_MAX} are accepted")
     check_size(ops)
-    patched = _Patched(clone(target))
+    patched = _Patched(clone(target), lenient)
     for number, op in enumerate(ops):
         patched.apply(op, f"operation {number}")
     return patched.document
@@ -40,8 +43,9 @@ def json_patch(target: Any, ops: Any) -> Any:
 class _Patched:
     """The document after the operations so far. where: names the operation in errors."""
 
-    def __init__(self, document: Any) -> None:
+    def __init__(self, document: Any, lenient: bool) -> None:
         self.document = document
+        self.lenient = lenient
         self.copied = 0
 
     def apply(self, op: Any, where: str) -> None:
@@ -50,6 +54,8 @@ class _Patched:
         name = op.get("op")
         if not isinstance(name, str) or name not in _NEEDS:
             raise BadRequest(f'{where}: "op" must be one of {", ".join(_NEEDS)}')
+        if self.lenient:
+            op = {"value": None, **op}
         for needed in _NEEDS[name]:
             if needed not in op:
                 raise BadRequest(f'{where} ({name}): "{needed}" is missing')
@@ -63,16 +69,27 @@ class _Patched:
             case "replace":
                 self.replace(path, clone(op["value"]), where)
             case "test":
-                if not same(self.find(path, where), op["value"]):
+                if not same(self.value(path, where), op["value"]):
                     raise Invalid(f"{where}: the value differs")
             case "copy":
-                value = self.find(_pointer(op["from"], where), where)
-                self.copied += json_size(value, PATCH_BYTES_MAX)
-                if self.copied > PATCH_BYTES_MAX:
+                value = self.value(_pointer(op["from"], where), where)
+                most = LENIENT_COPIES_BYTES_MAX if self.lenient else PATCH_BYTES_MAX
+                self.copied += json_size(value, most)
+                if self.copied > most:
                     raise BadRequest(f"{where}: the copies are too large")
                 self.add(path, clone(value), where)
             case "move":
                 self.move(_pointer(op["from"], where), path, where)
+
+    def value(self, path: list[str], where: str) -> Any:
+        if self.lenient and path and isinstance(parent := self.find(path[:-1], where), dict):
+            return parent.get(path[-1])
+        return self.find(path, where)
+
+    def index(self, step: str, most: int, where: str) -> int:
+        if self.lenient and step.startswith("-") and step != "-0":
+            return most + 1 - _index(step[1:], most + 1, where)
+        return _index(step, most, where)
 
     def find(self, path: list[str], where: str) -> Any:
         value = self.document
@@ -82,7 +99,7 @@ class _Patched:
                     raise Invalid(f'{where}: there is no "{step[:64]}"')
                 value = value[step]
             elif isinstance(value, list):
-                value = value[_index(step, len(value) - 1, where)]
+                value = value[self.index(step, len(value) - 1, where)]
             else:
                 raise Invalid(f'{where}: there is no "{step[:64]}"')
         return value
@@ -95,7 +112,7 @@ class _Patched:
         if isinstance(parent, dict):
             parent[last] = value
         elif isinstance(parent, list):
-            parent.insert(len(parent) if last == "-" else _index(last, len(parent), where), value)
+            parent.insert(len(parent) if last == "-" else self.index(last, len(parent), where), value)
         else:
             raise Invalid(f'{where}: the parent of "{last[:64]}" is neither an object nor a list')
 
@@ -108,7 +125,7 @@ class _Patched:
         return value
 
     def replace(self, path: list[str], value: Any, where: str) -> None:
-        self.find(path, where)
+        self.value(path, where)
         if not path:
             self.document = value
             return

@@ -8,8 +8,6 @@ from orchestra.objects.validation.webhooks import default_absent
 class MutatingWebhooksStrategy(WebhooksStrategy):
     """A mutating webhook also says whether it is called twice."""
 
-    unheeded = "these webhooks are NOT CALLED: Orchestra only stores them, and they change no object"
-
     def set_defaults(self, obj: ApiObject) -> None:
         super().set_defaults(obj)
         for hook in obj.webhooks:

@@ -15,7 +15,6 @@ class WebhooksStrategy(Strategy[ApiObject]):
 
     update_needs_version = True
     has_generation = True
-    unheeded = "these webhooks are NOT CALLED: Orchestra only stores them, and they refuse no write"
     columns = ("NAME", "WEBHOOKS", "AGE")
     docs = ADMISSION_DOCS
 

@@ -73,6 +73,10 @@ class Caller:
         """Counts one more watch within this call; returns what ends it. Raises: TooManyRequests."""
         return lambda: None
 
+    def seconds_left(self) -> float | None:
+        """How long it still waits for the response; None if it has named no deadline."""
+        return None
+
     def warn(self, text: str) -> None:
         """Sends a warning with the response of a unary call."""
 

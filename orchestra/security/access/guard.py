@@ -301,6 +301,9 @@ class _Visit(Caller):
         usage.opened(user)
         return lambda: usage.closed(user)
 
+    def seconds_left(self) -> float | None:
+        return self._context.time_remaining()
+
     def warn(self, text: str) -> None:
         warning, before = (WARNING, text[:_WARNING_CHARS_MAX].encode()), self._context.trailing_metadata()
         if warning not in before:

@@ -73,7 +73,7 @@ def calling_author(gate: Gate) -> Author:
             caller.add_annotation(key, value)
 
     user = caller.user
-    return Author(user.name, user.groups, user.uid, user.extras, annotate)
+    return Author(user.name, user.groups, user.uid, user.extras, annotate, caller.seconds_left)
 
 
 class _CallerPlugin(Plugin):

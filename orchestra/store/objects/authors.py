@@ -27,6 +27,8 @@ class Author:
     extra: Mapping[str, Sequence[str]] | None = None
     # Adds an annotation to the audit log: its key, its value, and whether it is only for the level Request.
     annotate: Callable[[str, str, bool], None] = _drop
+    # Returns how long the caller still waits, None if it has no deadline.
+    seconds_left: Callable[[], float | None] = lambda: None
     # No webhook and no policy sees the write. docs/webhooks.md lists these writes.
     is_exempt: bool = False
     # If set, webhooks have this many seconds together, and one that fails is ignored.

@@ -111,6 +111,8 @@ class Chain:
         if is_large:
             await self.turns.wait()
         self._managers.record(request)
+        if review is not None and not request.how.manager and request.is_idle:
+            review = None
         for plugin in plugins.mutating:
             await plugin.mutate(request)
         if review is not None:

@@ -31,8 +31,17 @@ class Write(Request):
 
     __slots__ = ()
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether it is an update to what is stored. Orchestra's own ones are not worth a webhook's call."""
+        return self.operation is UPDATE and bool(self.obj == self.old)
+
     def set_defaults(self) -> None:
         """Fills in what the writer has left out."""
+
+    def default_again(self) -> None:
+        """Fills in what a webhook has left out of its patch."""
+        set_defaults(self.obj)
 
     def prepare(self, now_ns: int) -> bool:
         """Makes `obj` what is to be stored, and sets `removes`. Returns False if nothing changes."""

@@ -20,6 +20,7 @@ from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.namespaces import PERMANENT
 from orchestra.store.objects.admission.policy_plugins import PolicyReviewer
 from orchestra.store.objects.admission.reviewing import Reviewer, Reviewing
+from orchestra.store.objects.admission.webhooks.dispatching import Webhooks
 from orchestra.store.objects.applying import ApplyingWriter
 from orchestra.store.objects.authors import AUTHOR, Author
 from orchestra.store.objects.defined_kinds import DefinedKinds
@@ -47,6 +48,7 @@ class ObjectStore(ApplyingWriter):
     authorize: answers the `authorizer` of policies and match conditions.
     encrypts: whether `store` holds the objects of a kind encrypted.
     author: returns who makes the current write.
+    configurations, webhooks: those of the store that this one is a guarded form of.
     """
 
     def __init__(
@@ -66,6 +68,7 @@ class ObjectStore(ApplyingWriter):
         configurations: Configurations | None = None,
         defined: DefinedKinds | None = None,
         encrypts: Callable[[Kind], bool] = lambda kind: False,
+        webhooks: Webhooks | None = None,
     ) -> None:
         self.store = store
         self.encrypts = encrypts
@@ -75,6 +78,7 @@ class ObjectStore(ApplyingWriter):
         self._reviewers = reviewers
         decoder, rng = decoder or Decoder(), rng or random.Random()
         self.defined = defined or DefinedKinds(GuardedStore(store), self.kinds, rng)
+        self.webhooks = webhooks or Webhooks(self.remote, rng)
         configurations = configurations or Configurations(GuardedStore(store), decoder, authorize)
         reviewers = (PolicyReviewer(self), *reviewers)
         super().__init__(
@@ -84,7 +88,7 @@ class ObjectStore(ApplyingWriter):
             rng,
             plugins,
             self.kinds,
-            partial(Reviewing, reviewers, configurations, author, self.kinds),
+            partial(Reviewing, (*reviewers, self.webhooks), configurations, author, self.kinds, self.converted),
             self.defined,
         )
         self._feeds = Feeds(store, self.decoder)
@@ -107,6 +111,7 @@ class ObjectStore(ApplyingWriter):
             remote=self.remote,
             reviewers=self._reviewers,
             configurations=self.reviewing.configurations,
+            webhooks=self.webhooks,
         )
 
     async def check_guards(self) -> None:

@@ -1,22 +1,31 @@
 """A request as webhooks and admission policies see it, in the terms of Kubernetes' AdmissionRequest."""
 
-from collections.abc import Callable, Mapping, Sequence
+import math
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from orchestra.base.errors import Forbidden, forbidden
-from orchestra.objects.codec import served_json
+from orchestra.base.errors import BadRequest, Forbidden, forbidden
+from orchestra.objects.codec import decode, served_json
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.documents import document_of, object_of
 from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.store.objects.admission.configurations import Configured
 from orchestra.store.objects.admission.facts import Facts, Reliant
 from orchestra.store.objects.authors import Author
-from orchestra.store.objects.encoding import public
+from orchestra.store.objects.options import DEFAULT_OPTIONS
 
 Json = dict[str, Any]
+# `ObjectStore.converted`.
+Convert = Callable[[Sequence[ApiObject], Resource], Awaitable[Sequence[ApiObject]]]
 
 CONNECT: Final = "CONNECT"
+
+
+async def _already_current() -> None:
+    """Confirms a request that has read all that it relies on."""
 
 
 class Part(NamedTuple):
@@ -38,23 +47,31 @@ class Attributes:
     namespace: str
     # "" until a name is generated.
     name: str
-    # The messages of the stored kind, or those of `part`. The options of a CONNECT are JSON.
-    # A delete has no `obj`, and only an update and a delete have `old`.
-    obj: ApiObject
-    old: ApiObject
-    part: Part | None
-    dry_run: bool
-    # CreateOptions, UpdateOptions or DeleteOptions. A CONNECT has None.
-    options: Json | None
     author: Author
-    # Takes a warning for the caller.
-    warn: Callable[[str], None]
     # The webhooks and policies that review the request.
     configured: Configured
     kinds: Registry
+    convert: Convert
     facts: Facts
     # What `facts` takes as its request.
     reliant: Reliant
+    # The messages of the stored kind, or those of `part`. The options of a CONNECT are JSON.
+    # A delete has no `obj`, and only an update and a delete have `old`.
+    obj: ApiObject = None
+    old: ApiObject = None
+    part: Part | None = None
+    dry_run: bool = False
+    # CreateOptions, UpdateOptions or DeleteOptions. A CONNECT has None.
+    options: Json | None = None
+    # Takes a warning for the caller.
+    warn: Callable[[str], None] = DEFAULT_OPTIONS.warn
+    # The time of the event loop at which the author's patience ends.
+    patient_until: float = math.inf
+    # Makes a message the request's object, and `obj` that object with its defaults. Raises: BadRequest.
+    take: Callable[[ApiObject], None] = field(init=False)
+    # Checks that the configurations and the objects that were looked up are current, or else has the write
+    # repeated. A webhook is not called before that.
+    confirm: Callable[[], Awaitable[None]] = _already_current
     _shown: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
 
     @property
@@ -84,10 +101,39 @@ class Attributes:
             return obj
         known = self._shown.get((form, is_old))
         if known is None or known[0] is not obj:
-            api_version, kind = self.type_in(form)
-            shown = served_json(obj if self.part else form.from_stored(public(obj)))
-            known = self._shown[form, is_old] = obj, {"kind": kind, "apiVersion": api_version, **shown}
+            if self.part is None:
+                shown = document_of(form, (await self.convert([obj], form))[0])
+            else:
+                shown = {"apiVersion": self.part.api_version, "kind": self.part.kind, **served_json(obj)}
+            known = self._shown[form, is_old] = obj, shown
         return known[1]
+
+    async def replace(self, form: Resource, document: Any) -> None:
+        """Makes a changed copy of what `objects` has returned the request's object.
+
+        Raises: BadRequest if it is no object of that type; ApiError if a conversion fails.
+        """
+        type_ = self.type_in(form)
+        if not isinstance(document, dict):
+            raise BadRequest("the result is no object")
+        if (document.get("apiVersion") or type_.api_version, document.get("kind") or type_.kind) != type_:
+            raise BadRequest("it changes the object's apiVersion or kind")
+        if isinstance(self.obj, dict):
+            self.obj = document
+            return
+        if self.part is None:
+            decoded = object_of(form, document)
+        else:
+            body = {key: value for key, value in document.items() if key not in ("apiVersion", "kind")}
+            decoded = decode(type(self.obj), body, strict=False)
+        if decoded.problems:
+            raise BadRequest(str(decoded.problems[0].violation()))
+        obj = decoded.message
+        if self.part is None and not form.stored.is_built_in:
+            # The chain goes on in the version that it has begun with.
+            own = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
+            obj = obj if own.api_version == form.api_version else copy_of((await self.convert([obj], own))[0])
+        self.take(obj)
 
     def request(self, form: Resource) -> Json:
         """The AdmissionRequest for a rule that matches `form`, without uid, object and oldObject."""

@@ -75,7 +75,7 @@ class Configurations:
 
     def __init__(self, store: GuardedStore, decoder: Decoder, authorize: Authorize | None = None) -> None:
         self.current = Configured(0, {}, authorize)
-        self._store = store
+        self.store = store
         self._decoder = decoder
         self._loading = asyncio.Lock()
 
@@ -90,13 +90,13 @@ class Configurations:
         return self.current
 
     async def _stamp(self) -> int:
-        kv = await self._store.get(STAMP)
+        kv = await self.store.get(STAMP)
         return 0 if kv is None else kv.mod_revision
 
     async def _list(self, kind: Kind) -> list[ApiObject]:
         prefix, objects = kind.prefix.encode(), []
         known = {each.metadata.resourceVersion: each for each in self.current.of(kind)}
-        for kv in (await self._store.range(Range(prefix, prefix_end(prefix)))).kvs:
+        for kv in (await self.store.range(Range(prefix, prefix_end(prefix)))).kvs:
             same = known.get(str(kv.mod_revision))
             try:
                 is_same = same is not None and kind.key("", same.metadata.name).encode() == kv.key

@@ -4,24 +4,33 @@ The order is Kubernetes': built-in plugins mutate, reviewers mutate, and both on
 changed the object. After validation the built-in plugins admit, reviewers validate, and quotas come last.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
 
+from orchestra.base.errors import ApiError, BadRequest
 from orchestra.objects.codec import served_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NAMESPACE, ApiObject
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
-from orchestra.objects.ownership.packing import set_pack
+from orchestra.objects.ownership import recording
+from orchestra.objects.ownership.packing import public, set_pack
 from orchestra.store.mvcc.model import Compare
 from orchestra.store.objects import scaling
-from orchestra.store.objects.admission.attributes import Attributes, Json, Part
+from orchestra.store.objects.admission.attributes import CONNECT, Attributes, Convert, Json, Part
 from orchestra.store.objects.admission.configurations import CONFIGURING, STAMP, STAMPING, Configurations
-from orchestra.store.objects.admission.contract import DELETE, Request
-from orchestra.store.objects.admission.facts import Facts
+from orchestra.store.objects.admission.contract import CREATE, DELETE
+from orchestra.store.objects.admission.facts import Facts, Reliant
 from orchestra.store.objects.authors import Author
+from orchestra.store.objects.operations import Write
+from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 
-_SCALE = Part("autoscaling/v1", "Scale")
+_SCALE: Final = Part("autoscaling/v1", "Scale")
 
 
 class Outdated(Exception):
@@ -39,7 +48,7 @@ class Reviewer:
         raise NotImplementedError
 
     async def mutate(self, attributes: Attributes, again: Callable[[], Awaitable[None]]) -> None:
-        """Replaces `attributes.obj`, and never changes it in place. `again` repeats the built-in plugins."""
+        """Changes the object with `attributes.replace`. `again` repeats the built-in plugins."""
 
     async def validate(self, attributes: Attributes) -> None:
         """Checks the valid object as it will be stored."""
@@ -56,26 +65,32 @@ class _Fresh:
 class Review:
     """One attempt of a write before the reviewers that want it."""
 
-    def __init__(self, request: Request, attributes: Attributes, reviewers: Sequence[Reviewer]) -> None:
+    def __init__(
+        self,
+        request: Write,
+        attributes: Attributes,
+        reviewers: Sequence[Reviewer],
+        configurations: Configurations,
+    ) -> None:
         self._request = request
         self._attributes = attributes
         self._reviewers = reviewers
+        self._configurations = configurations
+        self._confirmed: set[bytes] = set()
+        attributes.take, attributes.confirm = self._take, self._confirm
 
     async def mutate(self, built_in: Callable[[], Awaitable[None]]) -> None:
         """Lets the reviewers change the request's object. `built_in` runs the mutating plugins again."""
-        attributes = self._attributes
+        request = self._request
 
         async def again() -> None:
-            self._take()
             await built_in()
-            self._show(self._request.managers)
+            self._show(request.managers)
 
-        self._show(self._request.managers)
-        shown = attributes.obj
-        for each in self._reviewers:
-            await each.mutate(attributes, again)
-        if attributes.obj is not shown:
-            self._take()
+        self._show(request.managers)
+        with _marking_errors():
+            for each in self._reviewers:
+                await each.mutate(self._attributes, again)
 
     async def validate(self) -> None:
         """Lets the reviewers check the prepared object."""
@@ -83,31 +98,53 @@ class Review:
         self._attributes.name = self._request.name
         if self._request.kind is NAMESPACE:
             self._attributes.namespace = self._request.name
-        for each in self._reviewers:
-            await each.validate(self._attributes)
+        with _marking_errors():
+            for each in self._reviewers:
+                await each.validate(self._attributes)
 
     def _show(self, managers: bytes | None) -> None:
         request, attributes = self._request, self._attributes
         if attributes.part is _SCALE:
-            attributes.obj, attributes.old = (
-                scaling.scale_of(request.obj, request.how.view),
-                scaling.scale_of(request.old, request.how.view),
-            )
+            attributes.obj = scaling.scale_of(request.obj, request.how.view)
         elif request.operation is not DELETE:
             attributes.obj = copy_of(request.obj)
             if managers is not None:
                 set_pack(attributes.obj.metadata, managers)
 
-    def _take(self) -> None:
-        request, obj = self._request, self._attributes.obj
+    def _take(self, obj: ApiObject) -> None:
+        """Makes a patched object that of the write. The caller's rights were checked for its place."""
+        request, shown = self._request, self._attributes.obj
+        own, before = obj.metadata, shown.metadata
+        if not request.kind.namespaced:
+            own.ClearField("namespace")
+        elif own.namespace in ("", before.namespace):
+            own.namespace = before.namespace
+        else:
+            raise BadRequest("it changes the object's namespace")
+        if request.operation is not CREATE and own.name != before.name:
+            raise BadRequest("it changes the object's name")
         if self._attributes.part is _SCALE:
             request.obj = scaling.scaled(request.obj, obj, None, request.how.view)
-        elif obj is not None:
-            request.obj = copy_of(obj)
+        else:
+            # As in Kubernetes, no manager owns what a webhook sets, unless the webhook says so.
+            if not request.subresource and own.managedFields != public(shown).metadata.managedFields:
+                request.managers = recording.pack_given(own, request.managers or b"")
+            request.obj = obj
+            request.default_again()
+        self._show(request.managers)
+
+    async def _confirm(self) -> None:
+        premises = self._request.premises
+        doubted = [each for key in premises.keys() - self._confirmed for each in premises[key]]
+        if not self._request.dry_run and not await self._configurations.store.holds(doubted):
+            raise Outdated
+        # The write began before any later change of a configuration, so that is no reason to repeat it.
+        premises.pop(STAMP, None)
+        self._confirmed.update(premises)
 
 
 class Reviewing:
-    """Finds the reviewers of each write of one ObjectStore. `author` returns who makes the current one."""
+    """Finds the reviewers of each request to one ObjectStore. `author` returns who makes the current one."""
 
     def __init__(
         self,
@@ -115,15 +152,17 @@ class Reviewing:
         configurations: Configurations,
         author: Callable[[], Author],
         kinds: Registry,
+        convert: Convert,
         facts: Facts,
     ) -> None:
         self.configurations = configurations
         self._reviewers = reviewers
         self._author = author
-        self._facts = facts
         self._kinds = kinds
+        self._convert = convert
+        self._facts = facts
 
-    def begin(self, request: Request) -> Review | None:
+    def begin(self, request: Write) -> Review | None:
         """Makes the write rely on the known configurations. Returns None if no reviewer wants it."""
         kind, configured = request.kind, self.configurations.current
         if kind in CONFIGURING:
@@ -133,34 +172,96 @@ class Reviewing:
         request.premises[STAMP] = configured.holds
         if configured.is_empty or request.is_reviewed or (author := self._author()).is_exempt:
             return None
-        name = (request.old or request.obj).metadata.name
-        subresource = "" if request.operation is DELETE else request.subresource
-        attributes = Attributes(
-            request.operation.value,
+        name, operation = (request.old or request.obj).metadata.name, request.operation.value
+        attributes = self._attributes(
+            operation,
             request.how.view or self._kinds.named(kind.api_version, kind.kind) or Resource(kind),
-            subresource,
+            "" if request.operation is DELETE else request.subresource,
             name if kind is NAMESPACE else request.namespace,
             name,
-            None if request.operation is DELETE else request.obj,
-            request.old,
-            _SCALE if subresource == "scale" else None,
-            request.dry_run,
-            _options(request),
             author,
-            request.how.warn,
-            configured,
-            self._kinds,
-            self._facts,
             request,
         )
+        attributes.obj, attributes.old = None if request.operation is DELETE else request.obj, request.old
+        if not (wanting := [each for each in self._reviewers if each.wants(attributes)]):
+            return None
+        if request.subresource == "scale":
+            attributes.part, attributes.old = _SCALE, scaling.scale_of(request.old, request.how.view)
+        _describe(attributes, request.how, request.dry_run, request.options)
+        return Review(request, attributes, wanting, self.configurations)
+
+    async def review_part(
+        self,
+        form: Resource,
+        subresource: str,
+        namespace: str,
+        name: str,
+        part: Part,
+        obj: ApiObject,
+        *,
+        dry_run: bool = False,
+        how: WriteOptions = DEFAULT_OPTIONS,
+        trusts_copy: bool = False,
+    ) -> ApiObject:
+        """Reviews a request whose object is not stored, and returns the object as webhooks have left it.
+
+        It is a CONNECT if `obj` is the JSON of its options, and else the CREATE of a message such as an Eviction.
+        trusts_copy: no read is made if the known configurations have no rule for the request.
+        Raises: ApiError.
+        """
+        if trusts_copy and self.configurations.current.is_empty:
+            return obj
+        operation, author = CONNECT if isinstance(obj, dict) else CREATE.value, self._author()
+        make = partial(self._attributes, operation, form, subresource, namespace, name, author, _Fresh())
+        if author.is_exempt or (trusts_copy and not any(each.wants(make()) for each in self._reviewers)):
+            return obj
+        if (await self.configurations.refresh()).is_empty:
+            return obj
+        attributes = make()
+        attributes.part, attributes.obj = part, obj
+        attributes.take = partial(setattr, attributes, "obj")
+        _describe(attributes, how, dry_run, None)
         wanting = [each for each in self._reviewers if each.wants(attributes)]
-        return Review(request, attributes, wanting) if wanting else None
+        with _marking_errors():
+            for each in wanting:
+                await each.mutate(attributes, partial(asyncio.sleep, 0))
+            for each in wanting:
+                await each.validate(attributes)
+        return attributes.obj
+
+    def _attributes(
+        self,
+        operation: str,
+        form: Resource,
+        subresource: str,
+        namespace: str,
+        name: str,
+        author: Author,
+        reliant: Reliant,
+    ) -> Attributes:
+        configured, patience = self.configurations.current, author.patience
+        until = math.inf if patience is None else asyncio.get_running_loop().time() + patience
+        return Attributes(
+            operation, form, subresource, namespace, name, author, configured,
+            self._kinds, self._convert, self._facts, reliant, patient_until=until,
+        )  # fmt: skip
 
 
-def _options(request: Request) -> Json:
-    options: ApiObject = request.options
-    fields: Json = dict(request.how.parameters) if options is None else served_json(options)
-    if request.dry_run:
-        fields["dryRun"] = ["All"]
-    kind = f"{request.operation.value.capitalize()}Options"
-    return {"kind": kind, "apiVersion": "meta.k8s.io/v1", **fields}
+def _describe(attributes: Attributes, how: WriteOptions, dry_run: bool, options: ApiObject) -> None:
+    """Adds the options of a request. `options` are those of a delete."""
+    attributes.dry_run, attributes.warn = dry_run, how.warn
+    if attributes.operation != CONNECT:
+        fields: Json = dict(how.parameters) if options is None else served_json(options)
+        if dry_run:
+            fields["dryRun"] = ["All"]
+        kind = f"{attributes.operation.capitalize()}Options"
+        attributes.options = {"kind": kind, "apiVersion": "meta.k8s.io/v1", **fields}
+
+
+@contextmanager
+def _marking_errors() -> Iterator[None]:
+    try:
+        yield
+    except ApiError as error:
+        error.is_from_review = True
+        raise

@@ -1,0 +1,163 @@
+"""Calls one webhook, applies its failure policy, and counts the outcomes."""
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Collection, Hashable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+from uuid import UUID
+
+from orchestra.aio.turns import Turns
+from orchestra.base.errors import ApiError, InternalError
+from orchestra.base.log import get_logger
+from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.store.objects.admission.attributes import Attributes, Json
+from orchestra.store.objects.admission.webhooks import advice, reviews
+from orchestra.store.objects.admission.webhooks.hooks import Hook
+from orchestra.store.objects.remote import Remote, RemoteError, Why
+
+log = get_logger("admission")
+
+# Further calls of one webhook wait, within their time-out.
+CALLS_AT_ONCE: Final = 256
+# Reading a longer answer is a long step.
+LARGE_BYTES: Final = 16 << 10
+# A call ends this long before its caller's deadline, so that the caller learns which webhook was slow.
+_MARGIN_SECONDS: Final = 0.25
+# A JSON patch may have 10,000 operations, and each is four values.
+_PATCH_VALUES: Final = 50_000
+
+
+class Failure(NamedTuple):
+    """A failed call. `at` is a time of the event loop."""
+
+    why: Why
+    message: str
+    at: float
+
+
+@dataclass(slots=True)
+class Record:
+    """What this master has seen of one webhook."""
+
+    turns: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CALLS_AT_ONCE))
+    # By operation and outcome: allowed, denied, failed or ignored.
+    outcomes: Counter[tuple[str, str]] = field(default_factory=Counter)
+    seconds: float = 0
+    # None if the last call was answered.
+    failure: Failure | None = None
+
+
+class Calls:
+    """Makes the calls of one master. Bound: a Record for each configured webhook."""
+
+    def __init__(self, remote: Remote, rng: random.Random) -> None:
+        self.records: dict[Hashable, Record] = {}
+        self.turns = Turns()
+        self._remote = remote
+        self._rng = rng
+
+    def keep_only(self, keys: Collection[Hashable]) -> None:
+        """Forgets the webhooks that are no longer configured."""
+        self.records = {key: record for key, record in self.records.items() if key in keys}
+
+    async def call(self, hook: Hook, attributes: Attributes, form: Resource, round_: int = 0) -> list[Json]:
+        """Asks a webhook about a request, and returns the operations of its patch.
+
+        Raises: the webhook's denial; InternalError if the call fails and that is not to be ignored.
+        """
+        record, now = self.records.get(hook.key) or self.records.setdefault(hook.key, Record()), _now()
+        left = attributes.author.seconds_left()
+        seconds = min(hook.spec.timeoutSeconds, attributes.patient_until - now)
+        is_cut_short = left is not None and left - _MARGIN_SECONDS < seconds
+        if left is not None and is_cut_short:
+            seconds = left - _MARGIN_SECONDS
+        outcome = "failed"
+        try:
+            verdict, operations = await self._ask(hook, record, attributes, form, seconds)
+            outcome, record.failure = "denied" if verdict.refusal else "allowed", None
+        except (RemoteError, reviews.BadAnswer) as error:
+            is_remote = isinstance(error, RemoteError)
+            why = error.why if isinstance(error, RemoteError) else Why.BAD_ANSWER
+            failure = Failure(why, f"{'failed to call webhook: ' * is_remote}{error}", _now())
+            if why is not Why.TIMEOUT or seconds == hook.spec.timeoutSeconds:
+                if record.failure is None:
+                    log.warning("a webhook fails", webhook=hook.name, of=hook.configuration, why=error)
+                record.failure = failure
+            # Otherwise a caller could get past a webhook with a short deadline.
+            may_pass = hook.fails_open and not (is_cut_short and why is Why.TIMEOUT)
+            if not may_pass and attributes.author.patience is None:
+                raise _blocked(hook, failure) from None
+            outcome, sort = "ignored", "mutation" if hook.is_mutating else "validating"
+            attributes.annotate(f"failed-open.{annotation(sort, hook, round_)}", hook.name)
+            return []
+        finally:
+            record.outcomes[attributes.operation, outcome] += 1
+            record.seconds += _now() - now
+        for key, value in verdict.annotations:
+            attributes.annotate(key, value)
+        for warning in verdict.warnings:
+            attributes.warn(warning)
+        if verdict.refusal is not None:
+            raise verdict.refusal
+        return operations
+
+    async def _ask(
+        self, hook: Hook, record: Record, attributes: Attributes, form: Resource, seconds: float
+    ) -> tuple[reviews.Verdict, list[Json]]:
+        ends = _now() + seconds
+        uid = str(UUID(int=self._rng.getrandbits(128), version=4))
+        version = reviews.review_version(hook.spec.admissionReviewVersions)
+        try:
+            async with asyncio.timeout(seconds):
+                await record.turns.acquire()
+        except TimeoutError:
+            why = f"context deadline exceeded: {CALLS_AT_ONCE} earlier calls wait for their answers"
+            raise RemoteError(Why.TIMEOUT, why) from None
+        try:
+            body = reviews.review_of(version, uid, attributes.request(form), *await attributes.objects(form))
+            if (seconds := ends - _now()) <= 0:
+                raise RemoteError(Why.TIMEOUT, "context deadline exceeded")
+            limit = reviews.ANSWER_BYTES + 2 * len(body)
+            answer = await self._remote.post(hook.spec.clientConfig, body, seconds=seconds, limit=limit)
+            if len(answer) > LARGE_BYTES:
+                await self.turns.wait()
+        finally:
+            record.turns.release()
+        verdict = reviews.verdict_of(answer, hook.name, version, uid, is_mutating=hook.is_mutating)
+        if verdict.refusal is not None or not verdict.patch:
+            return verdict, []
+        return verdict, reviews.operations_of(verdict.patch, max(values_max(form), _PATCH_VALUES))
+
+
+def values_max(form: Resource) -> int:
+    """How many fields and items an object may have after a patch."""
+    return strategy_of(form.stored).values_max
+
+
+def annotation(sort: str, hook: Hook, round_: int) -> str:
+    """Kubernetes' key in the audit log for one call."""
+    return f"{sort}.webhook.admission.k8s.io/round_{round_}_index_{hook.index}"
+
+
+def internal(why: str) -> ApiError:
+    """Kubernetes' error for what a webhook has caused without a denial."""
+    error = InternalError(f"Internal error occurred: {why}")
+    details = {"causes": [{"message": why}]}
+    error.status = {"message": error.message, "reason": error.reason, "code": 500, "details": details}
+    return error
+
+
+def _blocked(hook: Hook, failure: Failure) -> ApiError:
+    remedy = advice.remedy(hook, failure.why)
+    return internal(
+        f'failed calling webhook "{hook.name}": {failure.message.rstrip(".")}. '
+        f'The webhook belongs to the {hook.kind.kind} "{hook.configuration}", '
+        f"and {advice.cause(hook.spec.clientConfig, failure.why)}. {remedy[0].upper()}{remedy[1:]}"
+    )
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()

@@ -1,0 +1,137 @@
+"""Calls the webhooks that match a request: the mutating ones in turn, the validating ones all at once."""
+
+import asyncio
+import json
+import random
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+from orchestra.base.errors import ApiError, BadRequest, Invalid
+from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.patches import json_patch
+from orchestra.objects.syntax.json_values import check_tree
+from orchestra.store.objects.admission.attributes import Attributes, Json
+from orchestra.store.objects.admission.matching import matching_form
+from orchestra.store.objects.admission.reviewing import Reviewer
+from orchestra.store.objects.admission.webhooks.calling import Calls, annotation, internal, values_max
+from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
+from orchestra.store.objects.remote import Remote
+
+# A patch with more operations is applied in its turn, as a long step.
+_FEW_OPERATIONS: Final = 64
+
+
+class Webhooks(Reviewer):
+    """The webhooks of one master. All its ObjectStores share it."""
+
+    def __init__(self, remote: Remote, rng: random.Random) -> None:
+        self.calls = Calls(remote, rng)
+        self._known: Hooks | None = None
+
+    def wants(self, attributes: Attributes) -> bool:
+        hooks = attributes.configured.derived(Hooks)
+        if hooks is not self._known:
+            self._known = hooks
+            self.calls.keep_only({each.key for each in hooks.all})
+        return any(
+            matching_form(each.rules, each.is_equivalent, attributes) for each in hooks.covering(attributes)
+        )
+
+    async def mutate(self, attributes: Attributes, again: Callable[[], Awaitable[None]]) -> None:
+        hooks = [each for each in attributes.configured.derived(Hooks).covering(attributes) if each.is_mutating]
+        # The webhooks that may be called twice: before and after the object has changed behind them.
+        content: set[Hook] = set()
+        due: set[Hook] = set()
+        has_changed = False
+        for round_ in (0, 1):
+            for hook in hooks:
+                if (round_ and hook not in due) or (form := await _matching(hook, attributes)) is None:
+                    continue
+                if await self._mutate_by(hook, attributes, form, round_):
+                    has_changed = True
+                    due |= content
+                if hook.spec.reinvocationPolicy == "IfNeeded":
+                    content.add(hook)
+            if round_ or not has_changed:
+                return
+            before = attributes.obj
+            await again()
+            if attributes.obj != before:
+                due |= content
+
+    async def _mutate_by(self, hook: Hook, attributes: Attributes, form: Resource, round_: int) -> bool:
+        """Calls a webhook and applies its patch. Returns whether the object has changed."""
+        about: Json = {"configuration": hook.configuration, "webhook": hook.name}
+        has_changed = False
+        await attributes.confirm()
+        try:
+            with attributes.author.waiting():
+                operations = await self.calls.call(hook, attributes, form, round_)
+            if operations:
+                has_changed = await self._patch(hook, attributes, form, operations)
+                shown = {**about, "patch": operations, "patchType": "JSONPatch"}
+                # The audit log never has the contents of a Secret.
+                if form.kind != "Secret":
+                    attributes.annotate(annotation("patch", hook, round_), _text(shown), is_detail=True)
+        finally:
+            attributes.annotate(annotation("mutation", hook, round_), _text({**about, "mutated": has_changed}))
+        return has_changed
+
+    async def _patch(self, hook: Hook, attributes: Attributes, form: Resource, operations: list[Json]) -> bool:
+        before, _ = await attributes.objects(form)
+        if before is None:
+            why = "attempted to modify the object, which is not supported for this operation"
+            raise internal(f'admission webhook "{hook.name}" {why}')
+        if len(operations) > _FEW_OPERATIONS or any(each.get("op") == "copy" for each in operations):
+            await self.calls.turns.wait()
+        try:
+            after = json_patch(before, operations, lenient=True)
+            check_tree(after, "the patched object", values_max(form))
+            if after == before:
+                return False
+            await attributes.replace(form, after)
+        except (BadRequest, Invalid) as error:
+            raise internal(
+                f'the patch of admission webhook "{hook.name}" of the {hook.kind.kind} '
+                f'"{hook.configuration}" does not apply: {error.message[:2048]}'
+            ) from None
+        return (await attributes.objects(form))[0] != before
+
+    async def validate(self, attributes: Attributes) -> None:
+        matching = [
+            (hook, form)
+            for hook in attributes.configured.derived(Hooks).covering(attributes)
+            if not hook.is_mutating and (form := await _matching(hook, attributes)) is not None
+        ]
+        if not matching:
+            return
+        await attributes.confirm()
+        errors: list[ApiError] = []
+
+        async def call(hook: Hook, form: Resource) -> None:
+            try:
+                await self.calls.call(hook, attributes, form)
+            except ApiError as error:
+                errors.append(error)
+
+        with attributes.author.waiting():
+            for _, form in matching:
+                # Each form is converted once, and not by all calls together.
+                await attributes.objects(form)
+            async with asyncio.TaskGroup() as calls:
+                for hook, form in matching:
+                    calls.create_task(call(hook, form))
+        if errors:
+            raise errors[0]
+
+
+async def _matching(hook: Hook, attributes: Attributes) -> Resource | None:
+    """The form in which a webhook is to see the request; None if it does not match."""
+    form = matching_form(hook.rules, hook.is_equivalent, attributes)
+    if form is None or not await hook.selectors.select(attributes):
+        return None
+    return form
+
+
+def _text(value: Any) -> str:
+    return json.dumps(value, separators=(",", ":"))

@@ -1,0 +1,58 @@
+"""The configured webhooks, in the order in which they are called, and with their rules made ready."""
+
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Final
+
+from orchestra.objects.kinds import (
+    MUTATING_WEBHOOK_CONFIGURATION,
+    VALIDATING_WEBHOOK_CONFIGURATION,
+    ApiObject,
+    Kind,
+)
+from orchestra.store.objects.admission.attributes import Attributes
+from orchestra.store.objects.admission.configurations import Configured
+from orchestra.store.objects.admission.matching import Rule, Selectors
+
+# For this many combinations of operation, resource and subresource, Hooks keeps which webhooks have a rule.
+_CHOICES_KEPT: Final = 512
+
+
+class Hook:
+    """One webhook of a configuration. `index` counts the webhooks of all configurations of its kind."""
+
+    def __init__(self, kind: Kind, configuration: str, spec: ApiObject, index: int) -> None:
+        self.kind = kind
+        self.configuration = configuration
+        self.spec = spec
+        self.index = index
+        self.name: str = spec.name
+        # It stays the same while the configuration changes.
+        self.key = kind, configuration, self.name
+        self.is_mutating = kind is MUTATING_WEBHOOK_CONFIGURATION
+        self.fails_open: bool = spec.failurePolicy == "Ignore"
+        self.is_equivalent: bool = spec.matchPolicy == "Equivalent"
+        self.rules = [Rule(each) for each in spec.rules]
+        self.selectors = Selectors(spec)
+
+
+class Hooks:
+    """All webhooks of a `Configured`. Get it with `configured.derived(Hooks)`."""
+
+    def __init__(self, configured: Configured) -> None:
+        self.all: list[Hook] = []
+        for kind in (MUTATING_WEBHOOK_CONFIGURATION, VALIDATING_WEBHOOK_CONFIGURATION):
+            named = [(each.metadata.name, spec) for each in configured.of(kind) for spec in each.webhooks]
+            self.all += (Hook(kind, name, spec, index) for index, (name, spec) in enumerate(named))
+        self._covering = lru_cache(_CHOICES_KEPT)(self._find)
+
+    def covering(self, attributes: Attributes) -> Sequence[Hook]:
+        """The webhooks that have a rule for the request's operation and resource, in whatever group."""
+        return self._covering(attributes.operation, attributes.form.plural, attributes.subresource)
+
+    def _find(self, operation: str, resource: str, subresource: str) -> Sequence[Hook]:
+        return [
+            hook
+            for hook in self.all
+            if any(rule.covers(operation, resource, subresource) for rule in hook.rules)
+        ]
