@@ -40,8 +40,9 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
     It switches to another address when a master cannot be reached. Returned objects belong to the caller, who
     may change them. Every method raises ApiError; `timeout` is the call's deadline in seconds.
 
-    deadline_seconds: for calls without a timeout. retry_seconds: how long a call retries while no master can
-    be reached, before it raises Unavailable. field_manager: recorded with this client's writes.
+    deadline_seconds: for calls without a timeout; by default 10, and 40 for a write, which may wait for a
+    webhook. retry_seconds: how long a call retries while no master can be reached, before it raises
+    Unavailable. field_manager: recorded with this client's writes.
     target, credentials: by default from the environment, the configuration file or the pod. on_warning: gets
     the master's warnings in place of the log.
 
@@ -53,7 +54,7 @@ class Client(BackupCalls, ImageCalls, MastersCalls, PodCalls, SecurityCalls, Usa
         self,
         target: str | None = None,
         *,
-        deadline_seconds: float = UNARY_SECONDS_DEFAULT,
+        deadline_seconds: float | None = None,
         retry_seconds: float = RETRY_SECONDS_DEFAULT,
         field_manager: str = "orchestra",
         credentials: Credentials | None = None,

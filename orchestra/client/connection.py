@@ -35,6 +35,8 @@ Req = TypeVar("Req")
 Res = TypeVar("Res")
 
 RETRY_SECONDS_DEFAULT = 1.0
+# A write may wait for a webhook, whose time-out is at most 30 s.
+WRITE_SECONDS_DEFAULT = 40.0
 # How long to retry while masters answer but none leads: an election may be under way.
 ELECTION_SECONDS = 5.0
 BACKOFF_MS_MIN = 50
@@ -138,7 +140,7 @@ class Connection:
         self,
         target: str,
         *,
-        deadline_seconds: float,
+        deadline_seconds: float | None,
         retry_seconds: float,
         credentials: Credentials = NO_CREDENTIALS,
         warn: Callable[[str], None] | None = None,
@@ -259,7 +261,10 @@ class Connection:
         timeout: float | None = None,
     ) -> Res:
         """Calls a unary method. write: the call changes something. Raises: ApiError."""
-        attempts = self.attempts(self._deadline_seconds if timeout is None else timeout)
+        seconds = self._deadline_seconds if timeout is None else timeout
+        if seconds is None:
+            seconds = WRITE_SECONDS_DEFAULT if write else UNARY_SECONDS_DEFAULT
+        attempts = self.attempts(seconds)
         answered_error: ApiError | None = None
         while True:
             endpoint = await self.endpoint(attempts)

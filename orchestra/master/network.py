@@ -26,6 +26,7 @@ from orchestra.objects.validation.addresses import ip_problem
 from orchestra.security.access.keys import MasterKeys
 from orchestra.store.informer import Informer
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.authors import EXEMPT, writing_as
 
 log = get_logger("master")
 
@@ -67,6 +68,10 @@ class MasterNetwork:
         Raises: ApiError from the store; OrchestraError for a flag that conflicts with the cluster or the
         machine.
         """
+        with writing_as(EXEMPT):
+            await self._settle()
+
+    async def _settle(self) -> None:
         asked = self._settings.ranges
         try:
             default = await self._objects.get(SERVICE_CIDR, "", KUBERNETES)

@@ -83,7 +83,7 @@ class ApiServer:
         self.pod_streams = PodStreams(objects, lambda: self.hub, self._forwarding)
         self.outbound = objects.remote.transport = Outbound(objects, self.pod_streams, leader_changed)
         add(services["Logs"], LogsService(self.pod_streams))
-        add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(self.pod_streams))
+        add(streams.DESCRIPTOR.services_by_name["Streams"], StreamsService(objects, self.pod_streams))
         self.usage = Usage(objects, lambda: self.hub, self._forwarding)
         add(metrics.DESCRIPTOR.services_by_name["Metrics"], self.usage)
         add(

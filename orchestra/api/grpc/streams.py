@@ -7,6 +7,9 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from orchestra.aio.rpc.contract import Context
+from orchestra.aio.rpc.metadata import FORWARDED_BY
+from orchestra.api.requests.connecting import review_stream
+from orchestra.store.objects import ObjectStore
 from orchestra.aio.rpc.services import encoded
 from orchestra.api.requests.pod_streams import PodStreams, right_to_open
 from orchestra.base.errors import BadRequest
@@ -17,13 +20,17 @@ from orchestra.security.access.calls import CALLER
 class StreamsService:
     """Any master answers."""
 
-    def __init__(self, pod_streams: PodStreams) -> None:
+    def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
+        self._objects = objects
         self._pod_streams = pod_streams
 
     @encoded
     async def Open(self, requests: Any, context: Context) -> AsyncGenerator[Any, None]:
         request = _request_in(await anext(requests, b""))
         await CALLER.get().require(right_to_open(request))
+        # A master that forwards a stream has had it reviewed.
+        if not (CALLER.get().actor.is_superuser and FORWARDED_BY in dict(context.invocation_metadata())):
+            await review_stream(self._objects, request)
         async with aclosing(self._pod_streams.open(request, requests, context)) as outputs:
             async for message in outputs:
                 yield message

@@ -4,8 +4,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.kinds import NODE, POD, SECRET, ApiObject, kind_of
+from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, ApiObject, kind_of
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN
+from orchestra.pb import authentication
+from orchestra.security.access.calls import CALLER
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.admission.attributes import Part
+from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.security.access.gate import Gate
 from orchestra.security.pki.web_tokens import DEFAULT_AUDIENCES, Claims, sign
 
@@ -13,6 +18,7 @@ TOKEN_SECONDS_MAX: Final = 1 << 32
 # A token can end with an object of these kinds.
 BOUND_KINDS: Final = (POD, SECRET, NODE)
 _AUDIENCES_CHARS_MAX: Final = 4096
+_TOKEN_REQUEST: Final = Part("authentication.k8s.io/v1", "TokenRequest")
 
 
 def check_terms(audiences: Sequence[str], seconds: int) -> None:
@@ -21,6 +27,25 @@ def check_terms(audiences: Sequence[str], seconds: int) -> None:
         raise BadRequest("a token lasts for at least 10 minutes, and at most 136 years")
     if len(",".join(audiences)) > _AUDIENCES_CHARS_MAX:
         raise BadRequest(f"the audiences have more than {_AUDIENCES_CHARS_MAX} characters")
+
+
+async def reviewed_request(
+    objects: ObjectStore,
+    namespace: str,
+    account: str,
+    request: authentication.TokenRequest,
+    *,
+    dry_run: bool = False,
+    how: WriteOptions = DEFAULT_OPTIONS,
+) -> authentication.TokenRequest:
+    """Returns a request for an account's token as webhooks have left it. Raises: ApiError."""
+    # A node asks its leader, whose copy is as new as the binding of the pod.
+    is_node = bool(CALLER.get().user.node)
+    reviewed: authentication.TokenRequest = await objects.reviewing.review_part(
+        SERVICE_ACCOUNT, "token", namespace, account, _TOKEN_REQUEST, request,
+        dry_run=dry_run, how=how, trusts_copy=is_node,
+    )  # fmt: skip
+    return reviewed
 
 
 def signed_token(

@@ -7,9 +7,9 @@ import contextlib
 from typing import Final
 
 from orchestra.aio.rpc.web import Reply, json_reply
-from orchestra.api.requests.tokens import BOUND_KINDS, TOKEN_SECONDS_MAX, check_terms, signed_token
+from orchestra.api.requests.tokens import BOUND_KINDS, TOKEN_SECONDS_MAX, check_terms, reviewed_request, signed_token
 from orchestra.api.rest.calls import Call, Route
-from orchestra.api.rest.options import is_dry_run
+from orchestra.api.rest.options import is_dry_run, write_options
 from orchestra.api.rest.routes import Routes
 from orchestra.base.errors import BadRequest, Conflict, NotFound, NotSupported, Violation, invalid
 from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, ApiObject
@@ -50,9 +50,13 @@ class _Tokens:
         """Answers a TokenRequest. A dry run gets no token."""
         target, dry_run = call.target, is_dry_run(call.query.all("dryRun"), "CreateOptions")
         request = await call.read_object()
+        if not request.spec.HasField("expirationSeconds"):
+            request.spec.expirationSeconds = TOKEN_SECONDS
+        how = write_options(call, "CreateOptions")
+        request = await reviewed_request(
+            self._objects, target.namespace, target.name, request, dry_run=dry_run, how=how
+        )
         metadata, spec = request.metadata, request.spec
-        if not spec.HasField("expirationSeconds"):
-            spec.expirationSeconds = TOKEN_SECONDS
         _check(request, target.name)
         metadata.name = target.name
         call.place(request)

@@ -201,5 +201,6 @@ class Writing:
             resource_version=metadata.resourceVersion,
             dry_run=dry_run,
             how=how,
+            is_subresource=bool(call.target.subresource),
         )
         return call.reply(success(201), 201, STATUS, form)

@@ -9,6 +9,7 @@ from orchestra.control.agents.registration import update_report
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.authors import AUTHOR, node
 
 log = get_logger("agents")
 
@@ -29,6 +30,7 @@ class NodeStatusWriter:
 
     async def run(self) -> None:
         """Writes until cancelled; retries what cannot be written."""
+        AUTHOR.set(node(self._node))
         backoff = Backoff(50, 2000, rng=self._objects.rng)
         while True:
             await self._wake.wait()
@@ -39,7 +41,7 @@ class NodeStatusWriter:
                     NODE,
                     "",
                     self._node,
-                    lambda node, newest=newest: update_report(node, newest),  # type: ignore[misc]
+                    lambda live, newest=newest: update_report(live, newest),  # type: ignore[misc]
                     subresource="status",
                 )
             except NotFound:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
@@ -26,7 +27,8 @@ from orchestra.objects.times import time_from_ns
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import meta
 from orchestra.store.informer import BY_NODE, Informer
-from orchestra.store.objects import ObjectStore
+from orchestra.store.objects import ObjectStore, authors
+from orchestra.store.objects.relief import run_workers, sleep_relieved
 
 log = get_logger("agents")
 
@@ -40,7 +42,8 @@ _RETRIED: Final = (Unavailable, DeadlineExceeded, TooManyRequests, InternalError
 class PodReportWriter:
     """Writes one agent's pod reports: pods in parallel, each pod's newest report only.
 
-    A report that the store cannot take now is retried. Any other error drops that report only.
+    A report is retried if the store cannot take it now, or if a webhook or a policy refuses it. Any other
+    error drops that report only.
     Bound: PENDING_MAX pods.
     """
 
@@ -60,6 +63,11 @@ class PodReportWriter:
         self._node = node
         self._writes = writes
         self._pending: dict[str, agent.PodReport] = {}
+        # The uids of pods whose report is being written, or waits to be tried again.
+        self._writing: set[str] = set()
+        self._backoffs: dict[str, Backoff] = {}
+        # The tasks that hold `writes`.
+        self._turns: set[object] = set()
         self._wake = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
@@ -111,42 +119,64 @@ class PodReportWriter:
     async def run(self) -> None:
         """Writes until cancelled, from begin() on."""
         await self._begun.wait()
-        backoff = Backoff(50, 2000, rng=self._objects.rng)
-        while True:
-            await self._wake.wait()
-            self._wake.clear()
-            batch, self._pending = self._pending, {}
-            writes = [self._try_write(report) for report in batch.values()]
-            # The usual single write needs no task of its own.
-            results = [await writes[0]] if len(writes) == 1 else await asyncio.gather(*writes)
-            retried = [report for report in results if report is not None]
-            if not retried:
-                backoff.reset()
-                if not self._pending:
-                    self._idle.set()
-                continue
-            for report in retried:
-                self._pending.setdefault(report.uid, report)
-            await asyncio.sleep(backoff.next_ms() / 1000)
-            self._wake.set()
+        await run_workers(self._step, 1, replace(authors.node(self._node), waiting=self._without_turn))
 
-    async def _try_write(self, report: agent.PodReport) -> agent.PodReport | None:
-        """The report, if it has to be retried."""
-        async with self._writes:
-            try:
-                await self._write(report)
-            except (NotFound, Conflict, PreconditionFailed):
+    async def _step(self) -> None:
+        """Writes a batch. The next one begins early if a report waits for a webhook or for its next try."""
+        await self._wake.wait()
+        self._wake.clear()
+        batch = [self._pending.pop(uid) for uid in tuple(self._pending) if uid not in self._writing]
+        self._writing.update(report.uid for report in batch)
+        if len(batch) == 1:
+            # The usual single write needs no task of its own.
+            await self._see_to(batch[0])
+        else:
+            await asyncio.gather(*map(self._see_to, batch))
+        if not self._pending and not self._writing:
+            self._idle.set()
+
+    async def _see_to(self, report: agent.PodReport) -> None:
+        uid = report.uid
+        try:
+            if await self._try_write(report):
+                self._backoffs.pop(uid, None)
+            else:
+                self._pending.setdefault(uid, report)
+                backoff = self._backoffs.setdefault(uid, Backoff(50, 2000, rng=self._objects.rng))
+                await sleep_relieved(backoff.next_ms() / 1000)
+        finally:
+            self._writing.discard(uid)
+            if uid in self._pending:
+                self._wake.set()
+
+    def _without_turn(self) -> contextlib.AbstractContextManager[None]:
+        """Gives up the task's turn among the writes of all agents, if it has one."""
+        if (task := asyncio.current_task()) in self._turns:
+            self._turns.remove(task)
+            self._writes.release()
+        return contextlib.nullcontext()
+
+    async def _try_write(self, report: agent.PodReport) -> bool:
+        """Returns False if the report has to be retried."""
+        await self._writes.acquire()
+        self._turns.add(asyncio.current_task())
+        try:
+            await self._write(report)
+        except ApiError as error:
+            if error.is_from_review or isinstance(error, _RETRIED):
+                tell = log.warning if error.is_from_review and report.uid not in self._backoffs else log.debug
+                tell("cannot write a pod report yet", node=self._node, pod=report.name, why=error)
+                return False
+            if isinstance(error, NotFound | Conflict | PreconditionFailed):
                 # The pod is gone, or replaced by another of its name; the agent learns that from its orders.
                 self._finished.discard(report.uid)
-                return None
-            except _RETRIED as error:
-                log.debug("cannot write a pod report yet", node=self._node, pod=report.name, why=error)
-                return report
-            except ApiError as error:
+            else:
                 log.warning("pod report refused", node=self._node, pod=report.name, why=str(error))
-            except Exception as error:  # noqa: BLE001 - one bad report must not stop the others
-                log.error("cannot write a pod report", error, node=self._node, pod=report.name)
-        return None
+        except Exception as error:  # noqa: BLE001 - one bad report must not stop the others
+            log.error("cannot write a pod report", error, node=self._node, pod=report.name)
+        finally:
+            self._without_turn()
+        return True
 
     async def _write(self, report: agent.PodReport) -> None:
         if report.HasField("manifest"):

@@ -1,9 +1,10 @@
 """Checks agents that register, and writes their Node objects."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Final
 
-from orchestra.base.errors import AlreadyExists, Invalid, NotFound
+from orchestra.base.errors import AlreadyExists, ApiError, Invalid, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, ApiObject
 from orchestra.objects.names import dns_subdomain, own_node_label
@@ -12,7 +13,8 @@ from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
-from orchestra.store.objects import ObjectStore
+from orchestra.store.objects import ObjectStore, authors
+from orchestra.store.objects.authors import writing_as
 
 log = get_logger("agents")
 
@@ -27,6 +29,8 @@ AGENT_CONDITIONS: Final = (
     POD_NETWORK, *REBOOT_CONDITIONS,
 )  # fmt: skip
 _INSTANCE_CHARS_MAX: Final = 128
+# How long webhooks may take for one write of a registration. They may run behind this very agent.
+PATIENCE_SECONDS: Final = 1.0
 REFUSED_RETRY_MS: Final = 1000
 DISPLACED_RETRY_MS: Final = 10_000
 
@@ -165,19 +169,32 @@ def refused_message(
 
 
 async def write_node(objects: ObjectStore, register: agent.Register) -> str:
-    """Creates or updates the agent's Node. Why the API refuses it, "" if it does not."""
+    """Creates or updates the agent's Node. Why the API refuses it, "" if it does not.
+
+    A webhook or a policy can keep a new node out by denying it, and not by failing. It cannot end a known one.
+    """
     name = register.name
-    try:
+
+    async def update(change: Callable[[ApiObject, agent.Register], bool], subresource: str = "") -> None:
         try:
-            await objects.mutate(NODE, "", name, lambda node: update_node(node, register))
-        except NotFound:
+            await objects.mutate(NODE, "", name, lambda node: change(node, register), subresource=subresource)
+        except ApiError as error:
+            if not error.is_from_review:
+                raise
+            log.warning("what an agent says of its node is refused", node=name, why=error)
+
+    try:
+        with writing_as(replace(authors.node(name), patience=PATIENCE_SECONDS)):
             try:
-                await objects.create(node_of(register))
-            except AlreadyExists:
-                await objects.mutate(NODE, "", name, lambda node: update_node(node, register))
-        await objects.mutate(
-            NODE, "", name, lambda node: update_node_status(node, register), subresource="status"
-        )
-    except Invalid as error:
+                await update(update_node)
+            except NotFound:
+                try:
+                    await objects.create(node_of(register))
+                except AlreadyExists:
+                    await update(update_node)
+            await update(update_node_status, "status")
+    except ApiError as error:
+        if not (isinstance(error, Invalid) or error.is_from_review):
+            raise
         return error.message
     return ""

@@ -23,6 +23,7 @@ from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import NoSpace, StoreUnavailable
 from orchestra.store.mvcc.model import Compare, Put, Range, Txn
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.authors import EXEMPT, writing_as
 
 log = get_logger("agents")
 
@@ -57,7 +58,8 @@ async def last_restore_ns(
     restored_ns = None
     if named:
         log.warning("the store was restored from a backup: asking the nodes what they run and hold")
-        await _doubt_pods(objects, informers)
+        with writing_as(EXEMPT):
+            await _doubt_pods(objects, informers)
         restored_ns = objects.clock.wall_ns()
     put = Put(_KEY, f"{cluster} {restored_ns or ''}".encode())
     # Agents are served also with a full disk. The next leader then does all this again.

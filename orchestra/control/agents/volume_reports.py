@@ -20,7 +20,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
 from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_NODE, Informers
-from orchestra.store.objects import ObjectStore
+from orchestra.store.objects import ObjectStore, authors
+from orchestra.store.objects.relief import run_workers, sleep_relieved
 
 log = get_logger("agents")
 
@@ -71,6 +72,9 @@ class VolumeReportWriter:
         self._recorder = recorder
         self._node = node
         self._waiting: dict[str, agent.VolumeReport] = {}
+        # The volumes whose report is being written, or waits to be tried again.
+        self._writing: set[str] = set()
+        self._backoff = Backoff(50, 2000, rng=objects.rng)
         self._wake = asyncio.Event()
 
     def take(self, report: agent.VolumeReport) -> None:
@@ -94,24 +98,30 @@ class VolumeReportWriter:
 
     async def run(self) -> None:
         """Writes until cancelled; retries what cannot be written."""
-        backoff = Backoff(50, 2000, rng=self._objects.rng)
-        while True:
-            await self._wake.wait()
+        await run_workers(self._step, 1, authors.node(self._node))
+
+    async def _step(self) -> None:
+        while (name := next((each for each in self._waiting if each not in self._writing), None)) is None:
             self._wake.clear()
-            while self._waiting:
-                report = self._waiting.pop(next(iter(self._waiting)))
-                try:
-                    await self._write(report)
-                except (NotFound, PreconditionFailed):
-                    continue
-                except (BadRequest, Invalid) as error:
-                    log.warning("a volume report is refused", node=self._node, volume=report.name, why=error)
-                except ApiError as error:
-                    log.debug("cannot write a volume report yet", node=self._node, why=error)
-                    self._waiting.setdefault(report.name, report)
-                    await asyncio.sleep(backoff.next_ms() / 1000)
-                else:
-                    backoff.reset()
+            await self._wake.wait()
+        report = self._waiting.pop(name)
+        self._writing.add(name)
+        try:
+            await self._write(report)
+        except (NotFound, PreconditionFailed):
+            log.debug("report ignored: its volume is gone", node=self._node, volume=name)
+        except ApiError as error:
+            if isinstance(error, BadRequest | Invalid) and not error.is_from_review:
+                log.warning("a volume report is refused", node=self._node, volume=name, why=error)
+            else:
+                log.debug("cannot write a volume report yet", node=self._node, why=error)
+                self._waiting.setdefault(name, report)
+                await sleep_relieved(self._backoff.next_ms() / 1000)
+        else:
+            self._backoff.reset()
+        finally:
+            self._writing.discard(name)
+            self._wake.set()
 
     async def _write(self, report: agent.VolumeReport) -> None:
         objects, name = self._objects, report.name

@@ -83,7 +83,7 @@ class ControllerGroup:
             Controller("endpointslice", EndpointsReconciler(context), workers),
             Controller("endpoints", MirroringReconciler(context), workers),
             Controller("cluster-ip", ClusterIpsReconciler(context), workers),
-            Controller("load-balancer", LoadBalancersReconciler(context), 1),
+            Controller("load-balancer", LoadBalancersReconciler(context), 2),
             Controller("daemonset", DaemonSetReconciler(context), workers),
             Controller("replicaset", ReplicasReconciler(context, REPLICA_SET), workers),
             Controller("replicationcontroller", ReplicasReconciler(context, REPLICATION_CONTROLLER), workers),
@@ -119,9 +119,9 @@ class ControllerGroup:
             )
         if authority is not None:
             self.controllers += (
-                Controller("certificate-signer", SigningReconciler(context, authority), 1),
+                Controller("certificate-signer", SigningReconciler(context, authority), 2),
                 Controller("root-ca-publisher", RootCaReconciler(context, authority), 2),
-                Controller("serviceaccount-token", TokenSecretsReconciler(context, authority), 1),
+                Controller("serviceaccount-token", TokenSecretsReconciler(context, authority), 2),
             )
         if api_endpoints is not None:
             self.controllers += (

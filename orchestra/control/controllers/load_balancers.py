@@ -3,20 +3,19 @@
 An address is taken while a Service has it in its status, so none can leak. The agents announce it.
 """
 
+from collections.abc import Sequence
 from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.errors import ApiError
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.plans.load_balancers import PoolObserved, ingress_of, is_ours, parsed, plan
-from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE, SERVICE_CIDR, ApiObject, name_of
 from orchestra.objects.network.ranges import KUBERNETES, Address, Span, parse_pool, ranges_of
 from orchestra.pb import core
 
 _BY_ADDRESS, _BY_WISH = "outer address", "wished address"
-# All writes are tracked under this one key, because each choice must see the writes for all Services.
-_POOL = "pool"
 _NO_POOL = "The cluster has no addresses for load balancers: start a master with --load-balancer-pool"
 
 
@@ -33,11 +32,13 @@ def _mentioned(service: core.Service | None) -> set[str]:
 
 
 class LoadBalancersReconciler:
-    """Assigns pool addresses to Services. It runs with one worker, so that no address is given twice."""
+    """Assigns pool addresses to Services. None is given twice, because a chosen one is held at once."""
 
     def __init__(self, context: ControllerContext) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
-        self._writes: OwnWrites[str] = OwnWrites(context.objects)
+        self._objects = context.objects
+        # The Service of each address that is chosen, until the cache shows the write or that has failed.
+        self._chosen: dict[Address, Key] = {}
         self._recorder = context.recorder("service-controller")
         self.informers = tuple(map(context.informers.of, (SERVICE, NODE, IP_ADDRESS, SERVICE_CIDR)))
         self._services, self._nodes, self._records, cidrs = self.informers
@@ -92,6 +93,8 @@ class LoadBalancersReconciler:
                 return f"service {name_of(other)}"
         if has_it:
             return ""
+        if (chosen_for := self._chosen.get(address, key_of(service))) != key_of(service):
+            return f"service {'/'.join(chosen_for)}"
         if nodes := self._nodes.by_index(_BY_ADDRESS, text):
             return f"node {name_of(nodes[0])}"
         return "an IPAddress object" if self._records.get("", text) is not None else ""
@@ -101,7 +104,6 @@ class LoadBalancersReconciler:
 
     async def reconcile(self, key: Key) -> Outcome:
         """Writes the Service's addresses to its status, or says why it has none."""
-        await self._writes.seen(_POOL, self._services)
         service = self._services.get(*key)
         if service is None or not is_ours(service) or not service.spec.ipFamilies:
             return DONE
@@ -116,12 +118,26 @@ class LoadBalancersReconciler:
             status.ClearField("loadBalancer")
             for address in addresses:
                 status.loadBalancer.ingress.add(ip=str(address), ipMode="VIP")
+            await self._write(service, status, [each for each in addresses if each not in held])
+        return DONE
+
+    async def _write(self, service: core.Service, status: core.ServiceStatus, new: Sequence[Address]) -> None:
+        self._chosen.update(dict.fromkeys(new, key_of(service)))
+        try:
             # The write carries the resourceVersion, because the Service may have another type by now.
-            await self._writes.update(_POOL, core.Service(metadata=service.metadata, status=status), "status")
-            for address in (each for each in addresses if each not in held):
+            wanted = core.Service(metadata=service.metadata, status=status)
+            written = await self._objects.update(wanted, subresource="status")
+            for address in new:
                 self._last[address.version] = address
                 self._recorder.record(service, "Normal", "IPAllocated", f"Assigned the address {address}")
-        return DONE
+            await self._services.wait_revision(int(written.metadata.resourceVersion))
+        except ApiError:
+            # Another Service may have been turned away from these addresses.
+            self._retry_pending()
+            raise
+        finally:
+            for address in new:
+                del self._chosen[address]
 
     def _explain(self, service: core.Service, why: str) -> None:
         key = key_of(service)

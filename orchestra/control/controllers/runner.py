@@ -9,6 +9,9 @@ from orchestra.base.errors import ApiError, Conflict, NotFound, PreconditionFail
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import Reconciler
+from orchestra.control.controllers.identities import author_of
+from orchestra.store.objects.authors import writing_as
+from orchestra.store.objects.relief import run_workers
 from orchestra.control.controllers.writes import is_namespace_terminating
 
 log = get_logger("controllers")
@@ -38,6 +41,7 @@ class Runnable(Protocol):
 class Controller(Generic[K]):
     """Runs `workers` tasks on the queue of a Reconciler.
 
+    A worker that waits for a webhook is relieved, unless it is the only one: its reconciles never overlap.
     The queue outlives a crash of the workers. Each start reconciles every key of all_keys().
     """
 
@@ -54,26 +58,28 @@ class Controller(Generic[K]):
             await informer.synced.wait()
         for key in self._reconciler.all_keys():
             self.queue.add(key)
-        async with asyncio.TaskGroup() as group:
-            for _ in range(self._workers):
-                group.create_task(self._work())
+        author = author_of(self.name)
+        try:
+            if self._workers > 1:
+                await run_workers(self._step, self._workers, author)
+            else:
+                with writing_as(author):
+                    while True:
+                        await self._step()
+        except* MailboxClosed:
+            log.debug("the queue is closed", controller=self.name)
 
-    async def _work(self) -> None:
-        while True:
-            try:
-                key = await self.queue.get()
-            except MailboxClosed:
-                return
-            cooldown_ns = 0
-            try:
-                cooldown_ns = await self._reconcile(key)
-            finally:
-                if cooldown_ns:
-                    asyncio.get_running_loop().call_later(cooldown_ns / NS_PER_SECOND, self.queue.done, key)
-                else:
-                    self.queue.done(key)
-            # A reconcile that never waits and always requeues must not starve the other tasks.
-            await asyncio.sleep(0)
+    async def _step(self) -> None:
+        key, cooldown_ns = await self.queue.get(), 0
+        try:
+            cooldown_ns = await self._reconcile(key)
+        finally:
+            if cooldown_ns:
+                asyncio.get_running_loop().call_later(cooldown_ns / NS_PER_SECOND, self.queue.done, key)
+            else:
+                self.queue.done(key)
+        # A reconcile that never waits and always requeues must not starve the other tasks.
+        await asyncio.sleep(0)
 
     async def _reconcile(self, key: K) -> int:
         """Reconciles a key and requeues it as the outcome demands. Returns the key's cooldown."""

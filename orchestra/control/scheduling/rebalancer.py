@@ -16,6 +16,7 @@ from orchestra.pb import core, meta
 from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.authors import controller, writing_as
 from orchestra.store.objects.evicting import BY_API
 
 log = get_logger("rebalancer")
@@ -65,7 +66,8 @@ class Rebalancer:
             self._steady = {name_of(node) for node in self._nodes.list() if is_ready(node)}
             await asyncio.sleep(self._interval_seconds() or _OFF_SECONDS)
             if self._interval_seconds() and self._finish_last() and (move := await self._plan()):
-                await self._evict(move)
+                with writing_as(controller("rebalancer")):
+                    await self._evict(move)
 
     def _workload(self, move: Move) -> Workload | None:
         its = move.owner.metadata

@@ -26,6 +26,8 @@ from orchestra.pb import core, storage
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.authors import SCHEDULER
+from orchestra.store.objects.relief import run_workers
 from orchestra.store.objects.evicting import BY_API
 from orchestra.store.volume_caches import VolumeCaches
 
@@ -65,6 +67,8 @@ class Scheduler:
         self._uids: dict[str, str] = {}
         # The uids of pods whose binding is being written, or is not in the cache yet.
         self._assumed: set[str] = set()
+        # The uids of pods that cannot be bound yet, while the writes for that are under way.
+        self._awaited: set[str] = set()
 
     def start(self, supervisor: Supervisor) -> None:
         """Starts the scheduler under a supervisor."""
@@ -108,11 +112,16 @@ class Scheduler:
             self._update_node(node.metadata.name)
         for pod in self._pods.list():
             self._update_pod(pod.metadata.namespace, pod.metadata.name)
-        while True:
-            self._wake.clear()
-            self._update()
-            if not await self._schedule():
-                await self._idle()
+        await run_workers(self._round, 1, SCHEDULER)
+
+    async def _round(self) -> None:
+        """The next round begins early if a write of this one waits for a webhook."""
+        self._wake.clear()
+        self._update()
+        if await self._schedule():
+            self._wake.set()
+        else:
+            await self._idle()
 
     async def _idle(self) -> None:
         due = self._queue.next_ns()
@@ -195,25 +204,36 @@ class Scheduler:
                 self._queue.remove(key)
                 continue
             node, needs, preemption = self._place(pod)
-            if preemption is not None:
-                self._queue.failed(key, now_ns, parked=True)
-                writes.append(partial(self._preempt, pod, preemption, needs.obstacle))
-                # The next plan has to know of these victims.
-                break
-            if node is None:
-                self._queue.failed(key, now_ns, parked=True)
-                writes.append(partial(self._report_unschedulable, pod, needs.obstacle))
-            elif needs.unbound:
-                # It keeps its room on the node while the binder works.
-                self._queue.failed(key, now_ns, parked=True)
-                writes += [partial(self._select_node, key, claim, node) for claim in needs.unbound]
-            else:
+            if node is not None and preemption is None and not needs.unbound:
                 self._assumed.add(pod.metadata.uid)
                 writes.append(partial(self._bind, pod, node))
+                continue
+            # With unbound claims it keeps its room on the node while the binder works.
+            self._queue.failed(key, now_ns, parked=True)
+            if pod.metadata.uid not in self._awaited:
+                self._awaited.add(pod.metadata.uid)
+                writes.append(partial(self._prepare, pod, node, needs, preemption))
+                if preemption is not None:
+                    # The next plan has to know of these victims.
+                    break
         async with asyncio.TaskGroup() as group:
             for write in writes:
                 group.create_task(write())
         return bool(writes)
+
+    async def _prepare(
+        self, pod: core.Pod, node: str | None, needs: VolumeNeeds, preemption: Preemption | None
+    ) -> None:
+        """Makes the writes for a pod that cannot be bound yet."""
+        try:
+            if preemption is not None:
+                await self._preempt(pod, preemption, needs.obstacle)
+            elif node is None:
+                await self._report_unschedulable(pod, needs.obstacle)
+            else:
+                await asyncio.gather(*(self._select_node(name_of(pod), each, node) for each in needs.unbound))
+        finally:
+            self._awaited.discard(pod.metadata.uid)
 
     def _place(self, pod: core.Pod) -> tuple[str | None, VolumeNeeds, Preemption | None]:
         """Puts a pod on a node of the view. Without a node, the needs' obstacle says why.
@@ -276,9 +296,12 @@ class Scheduler:
         except ApiError as error:
             log.warning("binding failed, retrying", pod=key, node=node, error=error)
             self._unassume(pod, key)
+            if error.is_from_review:
+                self._recorder.record(pod, "Warning", "FailedScheduling", f"Binding rejected: {error}")
         else:
             # Only now: if the binding crashes, the pod is still in the queue.
-            self._queue.remove(key)
+            if self._uids.get(key) == pod.metadata.uid:
+                self._queue.remove(key)
             message = f"Successfully assigned {key} to {node}"
             self._recorder.record(pod, "Normal", "Scheduled", message)
 

@@ -99,6 +99,9 @@ class WebContext:
         """Returns the request's connection."""
         return self._request.origin
 
+    def time_remaining(self) -> None:
+        """An HTTP request names no deadline to the Gate."""
+
     def trailing_metadata(self) -> Metadata:
         """Returns the warnings so far."""
         return self._trailing

@@ -36,6 +36,8 @@ class Cause:
     message: str
     # Whether the eviction goes ahead regardless of disruption budgets.
     overrides_budgets: bool = False
+    # Whether webhooks see a DELETE of the pod in the place of an Eviction.
+    is_delete: bool = False
 
 
 BY_API = Cause("EvictionByEvictionAPI", "Eviction API: evicting")
@@ -55,6 +57,7 @@ class Evictor:
     ) -> Delete:
         """The delete of a pod, with what it takes from budgets. Raises: TooManyRequests, BadRequest."""
         request = Delete(POD, copy_of(pod), pod, "eviction", is_dry_run(options), how, options)
+        request.is_reviewed = not cause.is_delete
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
             budgets.mark_disrupted(request.obj, cause.reason, cause.message, self._clock.wall_ns())
         if budgets.is_protected(pod) and not cause.overrides_budgets:

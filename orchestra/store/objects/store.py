@@ -21,7 +21,7 @@ from orchestra.store.objects.admission.namespaces import PERMANENT
 from orchestra.store.objects.admission.policy_plugins import PolicyReviewer
 from orchestra.store.objects.admission.reviewing import Reviewer, Reviewing
 from orchestra.store.objects.admission.webhooks.dispatching import Webhooks
-from orchestra.store.objects.applying import ApplyingWriter
+from orchestra.store.objects.pod_verbs import PodWriter
 from orchestra.store.objects.authors import AUTHOR, Author
 from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.encoding import Decoder
@@ -34,7 +34,7 @@ from orchestra.store.objects.remote import Remote
 from orchestra.store.objects.watch import ObjectWatch
 
 
-class ObjectStore(ApplyingWriter):
+class ObjectStore(PodWriter):
     """Typed objects: get, list and watch, and the verbs of `Writer`.
 
     Returned objects are shared: copy one before changing it. Their metadata.resourceVersion is the key's mod

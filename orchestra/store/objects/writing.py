@@ -351,20 +351,6 @@ class Writer:
             return await deleting.remove_unreadable(self._guarded_store, kind, kv), True
         return written.obj, written.removed
 
-    async def evict(
-        self,
-        namespace: str,
-        name: str,
-        options: meta.DeleteOptions | None = None,
-        cause: Cause = BY_API,
-        *,
-        how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> tuple[core.Pod, bool]:
-        """delete(), for a pod, within its disruption budgets. Raises: also TooManyRequests if one refuses."""
-        request = partial(self._evictor.request, options, cause, how)
-        written = await self._retrier.run(POD, namespace, name, request)
-        return written.obj, written.removed
-
     async def delete_collection(
         self,
         kind: Kind,
@@ -396,34 +382,6 @@ class Writer:
         if form is None or kind.is_built_in:
             return Filter(kind, namespace, labels, fields)
         return self._custom.reader.filter(form, namespace, labels, fields)
-
-    async def bind(
-        self,
-        namespace: str,
-        name: str,
-        uid: str,
-        node_name: str,
-        *,
-        annotations: Mapping[str, str] | None = None,
-        resource_version: str = "",
-        dry_run: bool = False,
-        how: WriteOptions = DEFAULT_OPTIONS,
-    ) -> None:
-        """Binds a pod to a node, and adds the annotations to it.
-
-        Raises: Conflict if it is bound, gated or being deleted, or has another uid or resourceVersion.
-        """
-
-        async def request(old: ApiObject) -> Bind:
-            if how.strict:
-                strict.check_uid(POD, namespace, name, uid, old.metadata.uid)
-            lifecycle.check_same_object(POD, old.metadata, uid, resource_version)
-            bound = lifecycle.prepare_binding(old, node_name, now_ns=self.clock.wall_ns())
-            if annotations:
-                strict.annotate(bound.metadata, annotations)
-            return Bind(POD, bound, old, "binding", dry_run, how)
-
-        await self._retrier.run(POD, namespace, name, request)
 
     async def allocate(
         self, kind: Kind, namespace: str, name: str, plan: Callable[[ApiObject], Awaitable[Claims]]

@@ -5,7 +5,7 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from typing import Final
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.api.requests.tokens import check_terms, signed_token
+from orchestra.api.requests.tokens import check_terms, reviewed_request, signed_token
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
@@ -21,6 +21,7 @@ from orchestra.objects.pods.service_accounts import (
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import MOVING
+from orchestra.pb import authentication
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.credentials import Credentials
 from orchestra.security.access.gate import Gate
@@ -100,8 +101,11 @@ class IdentityService:
             and not account.automountServiceAccountToken
         ):
             return pb.TokenResponse()
+        asked = _as_in_kubernetes(request, seconds, pod)
+        spec = (await reviewed_request(self._objects, namespace, name, asked)).spec
+        check_terms(spec.audiences, seconds := spec.expirationSeconds)
         token, _ = signed_token(
-            self._gate, account, request.audiences, seconds, bound=pod, node=await self._node_of(pod, node),
+            self._gate, account, spec.audiences, seconds, bound=pod, node=await self._node_of(pod, node),
             holder=caller.credential if node else "",
         )  # fmt: skip
         return pb.TokenResponse(token=token, expiration_seconds=seconds)
@@ -148,3 +152,12 @@ class IdentityService:
         # A new namespace's first pod may be faster than the controller.
         await create_default_account(self._objects.guarded(()), namespace)
         return await self._objects.get(SERVICE_ACCOUNT, namespace, name)
+
+
+def _as_in_kubernetes(request: pb.TokenRequest, seconds: int, pod: ApiObject) -> authentication.TokenRequest:
+    made = authentication.TokenRequest()
+    made.spec.audiences[:], made.spec.expirationSeconds = request.audiences, seconds
+    if pod is not None:
+        bound = made.spec.boundObjectRef
+        bound.apiVersion, bound.kind, bound.name, bound.uid = "v1", POD.kind, request.pod, pod.metadata.uid
+    return made

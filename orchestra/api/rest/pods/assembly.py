@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.rest.calls import ANY_VERB, Call, Route
 from orchestra.api.rest.pods.commands import Commands
+from orchestra.api.rest.pods.connecting import reviewed
 from orchestra.api.rest.pods.logs import Logs
 from orchestra.api.rest.pods.ports import Ports
 from orchestra.api.rest.pods.proxy import Proxy
@@ -24,13 +25,14 @@ def add_pod_streams(routes: Routes, objects: ObjectStore, pod_streams: PodStream
         ("pods/attach", "PodAttachOptions", commands.attach),
         ("pods/portforward", "PodPortForwardOptions", Ports(objects, pod_streams).forward),
     ):
-        handlers = {"create": handler, "get": handler}
+        handlers = dict.fromkeys(("create", "get"), reviewed(objects, handler))
         routes.add(Route("v1", name, kind, None, True, handlers, is_stream=True, rights=_to_create))
     for name, kind, passing in (
         ("pods/proxy", "PodProxyOptions", proxy.to_pod),
         ("services/proxy", "ServiceProxyOptions", proxy.to_service),
     ):
-        routes.add(Route("v1", name, kind, None, True, {ANY_VERB: passing}, is_stream=True, takes_rest=True))
+        handlers = {ANY_VERB: reviewed(objects, passing)}
+        routes.add(Route("v1", name, kind, None, True, handlers, is_stream=True, takes_rest=True))
 
 
 def _to_create(call: Call, asked: Attributes) -> Sequence[Attributes]:

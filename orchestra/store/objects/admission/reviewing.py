@@ -15,7 +15,7 @@ from typing import Final
 from orchestra.base.errors import ApiError, BadRequest
 from orchestra.objects.codec import served_json
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import NAMESPACE, ApiObject
+from orchestra.objects.kinds import NAMESPACE, ApiObject, Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import recording
@@ -175,7 +175,7 @@ class Reviewing:
         name, operation = (request.old or request.obj).metadata.name, request.operation.value
         attributes = self._attributes(
             operation,
-            request.how.view or self._kinds.named(kind.api_version, kind.kind) or Resource(kind),
+            request.how.view or self._form(kind, request.obj),
             "" if request.operation is DELETE else request.subresource,
             name if kind is NAMESPACE else request.namespace,
             name,
@@ -192,7 +192,7 @@ class Reviewing:
 
     async def review_part(
         self,
-        form: Resource,
+        resource: Kind | Resource,
         subresource: str,
         namespace: str,
         name: str,
@@ -212,6 +212,7 @@ class Reviewing:
         if trusts_copy and self.configurations.current.is_empty:
             return obj
         operation, author = CONNECT if isinstance(obj, dict) else CREATE.value, self._author()
+        form = resource if isinstance(resource, Resource) else self._form(resource)
         make = partial(self._attributes, operation, form, subresource, namespace, name, author, _Fresh())
         if author.is_exempt or (trusts_copy and not any(each.wants(make()) for each in self._reviewers)):
             return obj
@@ -228,6 +229,11 @@ class Reviewing:
             for each in wanting:
                 await each.validate(attributes)
         return attributes.obj
+
+    def _form(self, kind: Kind, obj: ApiObject = None) -> Resource:
+        """The form of a request that names none. A custom object has its version in itself."""
+        api_version = kind.api_version if kind.is_built_in else obj.apiVersion
+        return self._kinds.named(api_version, kind.kind) or Resource(kind, api_version)
 
     def _attributes(
         self,

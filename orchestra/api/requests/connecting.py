@@ -1,0 +1,47 @@
+"""Shows webhooks and admission policies the requests that open a stream: Kubernetes' operation CONNECT."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from orchestra.objects.kinds import BY_PLURAL, POD
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.security.access.calls import CALLER
+from orchestra.store.objects import ObjectStore, WriteOptions
+from orchestra.store.objects.admission.attributes import Part
+
+_OPTIONS: Final = {"exec": "Exec", "attach": "Attach", "portforward": "PortForward", "proxy": "Proxy"}
+
+
+async def review_connect(
+    objects: ObjectStore, plural: str, subresource: str, namespace: str, name: str, fields: Mapping[str, Any]
+) -> None:
+    """Raises an ApiError if the stream is refused. `fields` are those of its options, such as PodExecOptions.
+
+    As in Kubernetes, a webhook's patch of the options has no effect on the stream.
+    """
+    kind = BY_PLURAL[plural]
+    part = Part("v1", f"{kind.kind}{_OPTIONS[subresource]}Options")
+    options = {"kind": part.kind, "apiVersion": "v1", **{key: each for key, each in fields.items() if each}}
+    how = WriteOptions(warn=CALLER.get().warn)
+    await objects.reviewing.review_part(kind, subresource, namespace, name, part, options, how=how)
+
+
+async def review_stream(objects: ObjectStore, request: streams.StreamRequest) -> None:
+    """review_connect(), for a stream of the gRPC API."""
+    plural, name, port = POD.plural, request.pod, request.port
+    fields: dict[str, Any]
+    if port.node:
+        plural, name, subresource, fields = "nodes", f"{port.node}:{port.port}", "proxy", {}
+    elif request.HasField("port"):
+        subresource, fields = "portforward", {"ports": [port.port]}
+    else:
+        subresource, command = str(request.WhichOneof("what")), request.exec
+        fields = {
+            "stdin": command.stdin or request.attach.stdin,
+            "stdout": True,
+            "stderr": not command.tty,
+            "tty": command.tty,
+            "container": request.container,
+            "command": list(command.command),
+        }
+    await review_connect(objects, plural, subresource, "" if port.node else request.namespace, name, fields)

@@ -1,0 +1,40 @@
+"""Who each controller is to webhooks and admission policies: the user that it has in Kubernetes."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from orchestra.store.objects.authors import API_SERVER, CONTROLLER_MANAGER, EXEMPT, Author, controller
+
+_AUTHORS: Final[Mapping[str, Author]] = {
+    # A failover needs these. docs/webhooks.md lists them.
+    "node-lifecycle": EXEMPT,
+    "endpointslice": EXEMPT,
+    "endpoints": EXEMPT,
+    "api-service": EXEMPT,
+    "volume-copies": EXEMPT,
+    # In Kubernetes these are parts of the API server, or what an installer makes.
+    "cluster-ip": API_SERVER,
+    "crd-finalizer": API_SERVER,
+    "crd-naming": API_SERVER,
+    "dns-service": API_SERVER,
+    "storageclass": API_SERVER,
+    "system-objects": API_SERVER,
+    "serviceaccount-token": CONTROLLER_MANAGER,
+    "attributes-class": controller("volumeattributesclass-protection-controller"),
+    "certificate-signer": controller("certificate-controller"),
+    "clusterrole": controller("clusterrole-aggregation-controller"),
+    "daemonset": controller("daemon-set-controller"),
+    "garbage-collector": controller("generic-garbage-collector"),
+    "job-stray-pods": controller("job-controller"),
+    "load-balancer": controller("service-controller"),
+    "persistentvolume": controller("persistent-volume-binder"),
+    "pod-garbage-collector": controller("pod-garbage-collector"),
+    "replicationcontroller": controller("replication-controller"),
+    "root-ca-publisher": controller("root-ca-cert-publisher"),
+    "serviceaccount": controller("service-account-controller"),
+}
+
+
+def author_of(name: str) -> Author:
+    """The author of a controller's writes. Most are named as `replicaset` is: `replicaset-controller`."""
+    return _AUTHORS.get(name) or controller(f"{name}-controller")
