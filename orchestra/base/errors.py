@@ -63,7 +63,7 @@ class ApiError(OrchestraError):
     # Whether a webhook or an admission policy has caused it. The same write may pass later.
     is_from_review = False
     # Fields of Kubernetes' Status that REST sends as they are, because a webhook has chosen them.
-    status: dict[str, object] | None = None
+    given_status: dict[str, object] | None = None
 
     def __init__(
         self,

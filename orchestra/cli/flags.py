@@ -260,7 +260,9 @@ GLOBALS: tuple[Flag, ...] = (
     Flag("client-key", "A file with the key of that certificate."),
     Flag("as", "Act as this user, or as system:serviceaccount:NAMESPACE:NAME."),
     Flag("as-group", "With --as: a group of that user; may be repeated.", shape="array"),
-    Flag("request-timeout", "How long to wait for one answer (0: 10s, or 40s for a write).", shape="duration"),
+    Flag(
+        "request-timeout", "How long to wait for one answer (0: 10s, or 40s for a write).", shape="duration"
+    ),
     VERBOSITY,
     Flag("help", "Show this help.", "h", shape="bool"),
 )

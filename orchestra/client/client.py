@@ -8,7 +8,7 @@ from typing import Any, Self
 from orchestra.base.errors import BadRequest, Expired
 from orchestra.client.applying import WriteCalls
 from orchestra.client.backups import BackupCalls
-from orchestra.client.connection import RETRY_SECONDS_DEFAULT, UNARY_SECONDS_DEFAULT, Connection
+from orchestra.client.connection import RETRY_SECONDS_DEFAULT, Connection
 from orchestra.client.credentials import Credentials, find_credentials, find_server
 from orchestra.client.images import ImageCalls
 from orchestra.client.masters import MastersCalls

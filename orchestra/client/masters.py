@@ -26,6 +26,13 @@ class MastersCalls:
             lambda endpoint: endpoint.cluster.Status, request, write=False, timeout=timeout
         )
 
+    async def check_extensions(self, *, timeout: float | None = 30) -> api.CheckExtensionsResponse:
+        """Has a master call each webhook with a dry run. Returns the faults of webhooks and APIServices."""
+        request = api.CheckExtensionsRequest()
+        return await self._connection.unary(
+            lambda endpoint: endpoint.cluster.CheckExtensions, request, write=False, timeout=timeout
+        )
+
     async def members(self, *, timeout: float | None = None) -> api.MembersResponse:
         """The masters, and which one leads.
 

@@ -7,6 +7,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from orchestra import __version__
+from orchestra.aio.loading import load
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.supervisor import ActorStatus
 from orchestra.api.grpc.agent_service import AgentsService
@@ -103,6 +104,10 @@ class ClusterService:
             leader=info.name,
             leader_address=leader.address if leader is not None and leader.name == info.name else "",
         )
+
+    async def CheckExtensions(self, request: api.CheckExtensionsRequest, context: Context) -> Any:
+        checks = await load("orchestra.api.requests.extension_checks")
+        return api.CheckExtensionsResponse(faults=await checks.ExtensionChecks(self._objects).faults())
 
     @property
     def _members(self) -> Members:

@@ -8,7 +8,7 @@ from orchestra.aio.rpc.server import RpcServer
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.base.errors import DeadlineExceeded
 from orchestra.control.agents.hub import AgentHub
-from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, ApiObject, Kind
+from orchestra.objects.kinds import DEPLOYMENT, MUTATING_WEBHOOK_CONFIGURATION, NODE, POD, ApiObject, Kind
 from orchestra.objects.pods.phases import PHASES
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
@@ -43,9 +43,25 @@ async def master_metrics(
             await _add_states(figures, hub.informers, objects.store.revision)
         except (StoreUnavailable, DeadlineExceeded):
             figures.gauge("orchestra_store_unavailable", "Set while the store does not answer.", 1)
+    _add_webhooks(figures, objects)
     info.add_metrics(figures)
     add_process_metrics(figures)
     return figures
+
+
+def _add_webhooks(figures: Metrics, objects: ObjectStore) -> None:
+    """This master's calls of admission webhooks."""
+    for (kind, configuration, name), record in objects.webhooks.calls.records.items():
+        sort = "admit" if kind is MUTATING_WEBHOOK_CONFIGURATION else "validating"
+        labels = {"name": name, "configuration": configuration, "type": sort}
+        for (operation, outcome), count in sorted(record.outcomes.items()):
+            figures.counter(
+                "apiserver_admission_webhook_request_total", "Calls of a webhook, by outcome.", count, **labels,
+                operation=operation, outcome=outcome, rejected=str(outcome in ("denied", "failed")).lower(),
+            )  # fmt: skip
+        waited, failing = "Time that writes have waited for a webhook.", "Whether its last call has failed."
+        figures.counter("orchestra_webhook_seconds_total", waited, record.seconds, **labels)
+        figures.gauge("orchestra_webhook_failing", failing, int(record.failure is not None), **labels)
 
 
 async def _add_counts(figures: Metrics, objects: ObjectStore) -> None:

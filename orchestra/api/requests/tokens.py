@@ -8,11 +8,11 @@ from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, ApiObjec
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN
 from orchestra.pb import authentication
 from orchestra.security.access.calls import CALLER
+from orchestra.security.access.gate import Gate
+from orchestra.security.pki.web_tokens import DEFAULT_AUDIENCES, Claims, sign
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission.attributes import Part
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
-from orchestra.security.access.gate import Gate
-from orchestra.security.pki.web_tokens import DEFAULT_AUDIENCES, Claims, sign
 
 TOKEN_SECONDS_MAX: Final = 1 << 32
 # A token can end with an object of these kinds.

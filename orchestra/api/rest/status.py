@@ -68,8 +68,8 @@ def invalid_options(kind: str, field: str, message: str, reason: str) -> Invalid
 
 def failure(error: ApiError, group: str = "") -> Status:
     """Returns the Status of an error. `group` is that of the request's path, for an error that names none."""
-    if error.status is not None:
-        return Status(metadata=meta.ListMeta(), status="Failure", **cast("Any", error.status))
+    if error.given_status is not None:
+        return Status(metadata=meta.ListMeta(), status="Failure", **cast("Any", error.given_status))
     reason = _REASONS.get(type(error), error.reason)
     status = Status(
         status="Failure", message=_text(error.message), reason=reason, code=_CODES.get(reason, 500)

@@ -7,7 +7,13 @@ import contextlib
 from typing import Final
 
 from orchestra.aio.rpc.web import Reply, json_reply
-from orchestra.api.requests.tokens import BOUND_KINDS, TOKEN_SECONDS_MAX, check_terms, reviewed_request, signed_token
+from orchestra.api.requests.tokens import (
+    BOUND_KINDS,
+    TOKEN_SECONDS_MAX,
+    check_terms,
+    reviewed_request,
+    signed_token,
+)
 from orchestra.api.rest.calls import Call, Route
 from orchestra.api.rest.options import is_dry_run, write_options
 from orchestra.api.rest.routes import Routes

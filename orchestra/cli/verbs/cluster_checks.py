@@ -103,6 +103,8 @@ class ClusterChecks:
             self.findings += cluster.pod_findings(pods.items)
         if volumes := await self._ask("the volumes", client.list(PERSISTENT_VOLUME)):
             self.findings += volume_findings(volumes.items)
+        if extensions := await self._ask("webhooks and APIServices", client.check_extensions()):
+            self.findings += (Finding(each.problem, each.remedy, each.fatal) for each in extensions.faults)
         security = await self._ask("the cluster's security", client.security_status())
         if security and security.stage != SECURE:
             self.findings.append(_OPEN)

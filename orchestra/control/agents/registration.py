@@ -171,7 +171,7 @@ def refused_message(
 async def write_node(objects: ObjectStore, register: agent.Register) -> str:
     """Creates or updates the agent's Node. Why the API refuses it, "" if it does not.
 
-    A webhook or a policy can keep a new node out by denying it, and not by failing. It cannot end a known one.
+    A denial by a webhook or a policy keeps a new node out, but no known one. A failure keeps out none.
     """
     name = register.name
 

@@ -10,9 +10,9 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import Reconciler
 from orchestra.control.controllers.identities import author_of
+from orchestra.control.controllers.writes import is_namespace_terminating
 from orchestra.store.objects.authors import writing_as
 from orchestra.store.objects.relief import run_workers
-from orchestra.control.controllers.writes import is_namespace_terminating
 
 log = get_logger("controllers")
 

@@ -93,7 +93,9 @@ class Preemptor:
         victims = [each.pod for each in preemption.victims if not each.is_harmless]
         for pod in sorted(victims, key=lambda pod: pod.metadata.uid in preemption.beyond_budget):
             metadata = pod.metadata
-            cause = Cause("PreemptionByScheduler", message, metadata.uid in preemption.beyond_budget, is_delete=True)
+            cause = Cause(
+                "PreemptionByScheduler", message, metadata.uid in preemption.beyond_budget, is_delete=True
+            )
             options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))
             try:
                 last, _ = await self._objects.evict(metadata.namespace, metadata.name, options, cause)

@@ -27,8 +27,8 @@ from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import SCHEDULER
-from orchestra.store.objects.relief import run_workers
 from orchestra.store.objects.evicting import BY_API
+from orchestra.store.objects.relief import run_workers
 from orchestra.store.volume_caches import VolumeCaches
 
 log = get_logger("scheduler")

@@ -38,7 +38,9 @@ class PodWriter(ApplyingWriter):
         if not cause.is_delete:
             # Webhooks come before budgets: operators move a pod themselves when they hear of its eviction.
             metadata, dry_run = meta.ObjectMeta(namespace=namespace, name=name), is_dry_run(options)
-            asked = policy.Eviction(metadata=metadata, deleteOptions=options if options and options.ByteSize() else None)
+            asked = policy.Eviction(
+                metadata=metadata, deleteOptions=options if options and options.ByteSize() else None
+            )
             eviction = await self.reviewing.review_part(
                 POD, "eviction", namespace, name, _EVICTION, asked, dry_run=dry_run, how=how
             )
@@ -70,14 +72,19 @@ class PodWriter(ApplyingWriter):
 
         async def reviewed() -> core.Binding:
             metadata = meta.ObjectMeta(
-                namespace=namespace, name=name, uid=uid, resourceVersion=resource_version, annotations=annotations
+                namespace=namespace,
+                name=name,
+                uid=uid,
+                resourceVersion=resource_version,
+                annotations=annotations,
             )
             asked = core.Binding(metadata=metadata, target=core.ObjectReference(kind="Node", name=node_name))
-            named = (POD, "binding") if is_subresource else (_BINDINGS, "")
+            resource, part = POD if is_subresource else _BINDINGS, "binding" * is_subresource
             # The transaction of the binding finds out if the known configurations are outdated.
             binding: core.Binding = await self.reviewing.review_part(
-                *named, namespace, name, _BINDING, asked, dry_run=dry_run, how=how, trusts_copy=not dry_run
-            )
+                resource, part, namespace, name, _BINDING, asked,
+                dry_run=dry_run, how=how, trusts_copy=not dry_run,
+            )  # fmt: skip
             return binding
 
         async def request(old: ApiObject) -> Bind:

@@ -21,7 +21,6 @@ from orchestra.store.objects.admission.namespaces import PERMANENT
 from orchestra.store.objects.admission.policy_plugins import PolicyReviewer
 from orchestra.store.objects.admission.reviewing import Reviewer, Reviewing
 from orchestra.store.objects.admission.webhooks.dispatching import Webhooks
-from orchestra.store.objects.pod_verbs import PodWriter
 from orchestra.store.objects.authors import AUTHOR, Author
 from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.encoding import Decoder
@@ -30,6 +29,7 @@ from orchestra.store.objects.feeds import Feeds
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import Encoded, EncodedPage, Filter, Page, newest_revision
 from orchestra.store.objects.options import WriteOptions
+from orchestra.store.objects.pod_verbs import PodWriter
 from orchestra.store.objects.remote import Remote
 from orchestra.store.objects.watch import ObjectWatch
 
@@ -88,7 +88,9 @@ class ObjectStore(PodWriter):
             rng,
             plugins,
             self.kinds,
-            partial(Reviewing, (*reviewers, self.webhooks), configurations, author, self.kinds, self.converted),
+            partial(
+                Reviewing, (*reviewers, self.webhooks), configurations, author, self.kinds, self.converted
+            ),
             self.defined,
         )
         self._feeds = Feeds(store, self.decoder)

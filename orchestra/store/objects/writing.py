@@ -1,7 +1,7 @@
 """The verbs that write. Each makes a request of what it is given, and repeats it through the chain."""
 
 import random
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Literal
@@ -10,7 +10,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, InternalError, NotFound
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict
-from orchestra.objects.kinds import EVENT, POD, SERVICE, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import EVENT, SERVICE, ApiObject, Kind, kind_of
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import FieldSelector, Selector
@@ -27,12 +27,12 @@ from orchestra.store.objects.cluster_ips import ClusterIps
 from orchestra.store.objects.committing import Committer, modified
 from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.encoding import Decoder, UnreadableObject, stored
-from orchestra.store.objects.evicting import BY_API, Cause, Evictor
+from orchestra.store.objects.evicting import Evictor
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import Filter, Lister
 from orchestra.store.objects.managers import Managers
 from orchestra.store.objects.node_ports import NodePorts
-from orchestra.store.objects.operations import Allocate, Bind, Create, Delete, Update
+from orchestra.store.objects.operations import Allocate, Create, Delete, Update
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.remote import Remote
 from orchestra.store.objects.retrying import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Retrier

@@ -162,6 +162,7 @@ class Master(group.Node):
         try:
             async with Supervisor("master", rng=rng) as supervisor:
                 objects = ObjectStore(backend.store, clock=clock, rng=rng)
+                objects.remote.transport = world.transport
                 election = backend.election
                 forwarding = WireForwarding(world.wire, self.name, process, lambda: election.leader)
                 agents = AgentsService(self.name, lambda: election.leader, election.changed, forwarding)

@@ -19,9 +19,9 @@ from orchestra.objects.pods.service_accounts import (
     projected_tokens,
 )
 from orchestra.objects.pods.static_pods import mirrored
+from orchestra.pb import authentication
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import MOVING
-from orchestra.pb import authentication
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.credentials import Credentials
 from orchestra.security.access.gate import Gate

@@ -4,10 +4,24 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from orchestra.api.grpc.naming import RIGHTS, rule_of
+from orchestra.objects.kinds import (
+    API_SERVICE,
+    CUSTOM_RESOURCE_DEFINITION,
+    MUTATING_WEBHOOK_CONFIGURATION,
+    VALIDATING_WEBHOOK_CONFIGURATION,
+)
 from orchestra.objects.kinds.registry import Registry
 from orchestra.security.access.calls import Describe, always, any_user, needs
 from orchestra.security.auth.machines import CONNECT_AGENT, JOIN_AGENT, JOIN_MASTER
 from orchestra.security.auth.model import EVERYTHING, ORCHESTRA_GROUP, Attributes
+
+# The kinds that name servers which extend the API.
+_EXTENSIONS: Final = (
+    MUTATING_WEBHOOK_CONFIGURATION,
+    VALIDATING_WEBHOOK_CONFIGURATION,
+    CUSTOM_RESOURCE_DEFINITION,
+    API_SERVICE,
+)
 
 
 def _usage(resource: str) -> Describe:
@@ -72,6 +86,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
         "PromoteMember": _for_admins("update", "members", "member"),
         "MoveLeader": _for_admins("update", "members", "member"),
         "Snapshot": needs("get", "snapshots"),
+        "CheckExtensions": lambda request: [Attributes("list", it.group, it.plural) for it in _EXTENSIONS],
     },
     "backups.v1.Backups": {
         # A volume may hold anything, credentials too.

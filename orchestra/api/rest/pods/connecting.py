@@ -32,4 +32,8 @@ def _options(call: Call) -> dict[str, Any]:
         ports = (each for text in query.all("ports") for each in text.split(","))
         return {"ports": [int(each) for each in ports if each.isdecimal() and len(each) < 6]}
     command = list(query.all("command")) if subresource == "exec" else []
-    return {**{each: query.flag(each) for each in _FLAGS}, "container": query.text("container"), "command": command}
+    return {
+        **{each: query.flag(each) for each in _FLAGS},
+        "container": query.text("container"),
+        "command": command,
+    }

@@ -205,7 +205,7 @@ class Reviewing:
     ) -> ApiObject:
         """Reviews a request whose object is not stored, and returns the object as webhooks have left it.
 
-        It is a CONNECT if `obj` is the JSON of its options, and else the CREATE of a message such as an Eviction.
+        It is a CONNECT if `obj` is the JSON of its options, and else the CREATE of the message `obj`.
         trusts_copy: no read is made if the known configurations have no rule for the request.
         Raises: ApiError.
         """

@@ -11,6 +11,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version
 from orchestra.objects.custom.reviews import Review, WrongAnswer
 from orchestra.objects.kinds import ApiObject
+from orchestra.store.objects.authors import AUTHOR
 from orchestra.store.objects.remote import Remote, RemoteError, Why
 
 T = TypeVar("T")
@@ -65,7 +66,8 @@ class Converter:
         review = Review(webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version)
         try:
             body = review.request()
-            answer = await self._remote.post(webhook.clientConfig, body, seconds=WEBHOOK_SECONDS)
+            with AUTHOR.get().waiting():
+                answer = await self._remote.post(webhook.clientConfig, body, seconds=WEBHOOK_SECONDS)
             return await run(len(answer) > LONG_BYTES, partial(review.converted, answer))
         except RemoteError as error:
             why = f"failed: {error}. {_advice(form, error.why)}"

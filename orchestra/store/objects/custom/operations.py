@@ -66,6 +66,11 @@ class _Custom(Write):
                 self.how.warn(str(each.violation()))
         self._settled = obj.content
 
+    def default_again(self) -> None:
+        # A large object gets its defaults only in `prepare`, beside the loop.
+        if not self.is_large:
+            self.set_defaults()
+
     def _content_violations(self) -> list[Violation]:
         if self.is_verbatim:
             return []

@@ -15,7 +15,7 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.objects.admission.attributes import Attributes, Json
 from orchestra.store.objects.admission.webhooks import advice, reviews
-from orchestra.store.objects.admission.webhooks.hooks import Hook
+from orchestra.store.objects.admission.webhooks.hooks import Hook, Key
 from orchestra.store.objects.remote import Remote, RemoteError, Why
 
 log = get_logger("admission")
@@ -54,12 +54,12 @@ class Calls:
     """Makes the calls of one master. Bound: a Record for each configured webhook."""
 
     def __init__(self, remote: Remote, rng: random.Random) -> None:
-        self.records: dict[Hashable, Record] = {}
+        self.records: dict[Key, Record] = {}
         self.turns = Turns()
         self._remote = remote
         self._rng = rng
 
-    def keep_only(self, keys: Collection[Hashable]) -> None:
+    def keep_only(self, keys: Collection[Key]) -> None:
         """Forgets the webhooks that are no longer configured."""
         self.records = {key: record for key, record in self.records.items() if key in keys}
 
@@ -146,7 +146,7 @@ def internal(why: str) -> ApiError:
     """Kubernetes' error for what a webhook has caused without a denial."""
     error = InternalError(f"Internal error occurred: {why}")
     details = {"causes": [{"message": why}]}
-    error.status = {"message": error.message, "reason": error.reason, "code": 500, "details": details}
+    error.given_status = {"message": error.message, "reason": error.reason, "code": 500, "details": details}
     return error
 
 

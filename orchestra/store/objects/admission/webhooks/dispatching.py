@@ -38,7 +38,9 @@ class Webhooks(Reviewer):
         )
 
     async def mutate(self, attributes: Attributes, again: Callable[[], Awaitable[None]]) -> None:
-        hooks = [each for each in attributes.configured.derived(Hooks).covering(attributes) if each.is_mutating]
+        hooks = [
+            each for each in attributes.configured.derived(Hooks).covering(attributes) if each.is_mutating
+        ]
         # The webhooks that may be called twice: before and after the object has changed behind them.
         content: set[Hook] = set()
         due: set[Hook] = set()
@@ -74,10 +76,14 @@ class Webhooks(Reviewer):
                 if form.kind != "Secret":
                     attributes.annotate(annotation("patch", hook, round_), _text(shown), is_detail=True)
         finally:
-            attributes.annotate(annotation("mutation", hook, round_), _text({**about, "mutated": has_changed}))
+            attributes.annotate(
+                annotation("mutation", hook, round_), _text({**about, "mutated": has_changed})
+            )
         return has_changed
 
-    async def _patch(self, hook: Hook, attributes: Attributes, form: Resource, operations: list[Json]) -> bool:
+    async def _patch(
+        self, hook: Hook, attributes: Attributes, form: Resource, operations: list[Json]
+    ) -> bool:
         before, _ = await attributes.objects(form)
         if before is None:
             why = "attempted to modify the object, which is not supported for this operation"

@@ -17,6 +17,9 @@ from orchestra.store.objects.admission.matching import Rule, Selectors
 # For this many combinations of operation, resource and subresource, Hooks keeps which webhooks have a rule.
 _CHOICES_KEPT: Final = 512
 
+# The kind and the name of a configuration, and the name of one of its webhooks.
+Key = tuple[Kind, str, str]
+
 
 class Hook:
     """One webhook of a configuration. `index` counts the webhooks of all configurations of its kind."""
@@ -28,7 +31,7 @@ class Hook:
         self.index = index
         self.name: str = spec.name
         # It stays the same while the configuration changes.
-        self.key = kind, configuration, self.name
+        self.key: Key = kind, configuration, self.name
         self.is_mutating = kind is MUTATING_WEBHOOK_CONFIGURATION
         self.fails_open: bool = spec.failurePolicy == "Ignore"
         self.is_equivalent: bool = spec.matchPolicy == "Equivalent"

@@ -119,7 +119,9 @@ def _refusal(name: str, given: Json) -> ApiError:
     """The error of a denial. REST sends its Status, with whatever code and reason the webhook has chosen."""
     reason, code = _text(_field(given, "reason", str), 1024), _field(given, "code", int)
     why = _text(_field(given, "message", str)) or reason
-    message = f'admission webhook "{name}" denied the request' + (f": {why}" if why else " without explanation")
+    message = f'admission webhook "{name}" denied the request' + (
+        f": {why}" if why else " without explanation"
+    )
     status: Json = {"message": message, "reason": reason or None, "code": code if 400 <= code < 600 else 400}
     if details := _field(given, "details", dict):
         status["details"] = {
@@ -133,7 +135,7 @@ def _refusal(name: str, given: Json) -> ApiError:
         }
     # A drain tries again after 429. No other code may pass for a missing object or a conflict.
     error = (TooManyRequests if code == 429 else Forbidden)(message)
-    error.status = status
+    error.given_status = status
     return error
 
 

@@ -1,0 +1,189 @@
+"""Finds the servers that extend the API and do not work, for `orchestra doctor`.
+
+It calls each webhook as a write would, with a dry run that has nothing to store. It writes nothing.
+"""
+
+import asyncio
+import json
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from orchestra.base.errors import NotFound
+from orchestra.objects.kinds import API_SERVICE, NAMESPACE, POD, SERVICE, ApiObject
+from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.selectors import selector_from_map
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.admission.webhooks import advice, reviews
+from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
+from orchestra.store.objects.remote import RemoteError, Why, failure_of, webhook_server
+
+PROBE_SECONDS: Final = 5
+# A failed call of a write counts for this long, unless a later one has worked.
+REMEMBERED_SECONDS: Final = 60
+_PROBES_AT_ONCE: Final = 128
+_ANSWER_BYTES_MAX: Final = 1 << 20
+# With these a server says that no webhook is there. Any other answer to a made-up review is a sign of life.
+_ABSENT: Final = (404, 502, 503, 504)
+_NAMED_MAX: Final = 6
+_UID: Final = "00000000-0000-4000-8000-000000000000"
+_NAME: Final = "orchestra-doctor"
+
+Fault = api.ExtensionFault
+
+
+class ExtensionChecks:
+    """One examination."""
+
+    def __init__(self, objects: ObjectStore) -> None:
+        self._objects = objects
+        self._turns = asyncio.Semaphore(_PROBES_AT_ONCE)
+
+    async def faults(self) -> list[Fault]:
+        """Returns the faults of admission webhooks, conversion webhooks and APIServices."""
+        objects = self._objects
+        hooks = (await objects.reviewing.configurations.refresh()).derived(Hooks).all
+        definitions: list[Any] = [objects.kinds.definition(kind) for kind in objects.kinds.stored()]
+        found = await asyncio.gather(
+            *(self._admission(each) for each in hooks if each.rules),
+            *(self._conversion(each) for each in definitions if each and each.webhook is not None),
+        )
+        services = (await objects.list(API_SERVICE)).items
+        return [*filter(None, found), *(fault for each in services for fault in _unavailable(each))]
+
+    async def _admission(self, hook: Hook) -> Fault | None:
+        client, title = hook.spec.clientConfig, f'webhook "{hook.name}" of {hook.kind.kind} "{hook.configuration}"'
+        seconds = min(hook.spec.timeoutSeconds, PROBE_SECONDS)
+        error = await self._probe(client, self._review(hook), seconds) or self._remembered(hook)
+        own_pods = "" if hook.fails_open else await self._own_pods(hook)
+        if error is None:
+            if not own_pods:
+                return None
+            namespace = client.service.namespace
+            return Fault(
+                problem=f"{title} {own_pods}: once all of them are gone, no new one can be created",
+                remedy=f"leave the namespace {namespace} out with a namespaceSelector: `orchestra edit "
+                f"{hook.kind.singular} {shlex.quote(hook.configuration)}`",
+            )
+        effect = "lets these writes pass unchecked" if hook.fails_open else "blocks these writes"
+        problem = f"{title} does not work: {advice.cause(client, error.why)} ({error}). It {effect}: {_writes(hook)}"
+        if own_pods:
+            problem += f". It {own_pods}, so it cannot come back by itself"
+        remedy = advice.way_out(hook, error.why) if own_pods else advice.remedy(hook, error.why)
+        return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
+
+    async def _conversion(self, definition: Any) -> Fault | None:
+        client, versions = definition.webhook.clientConfig, definition.webhook.conversionReviewVersions
+        request = {"uid": _UID, "desiredAPIVersion": definition.storage.api_version, "objects": []}
+        version = f"apiextensions.k8s.io/{reviews.review_version(versions)}"
+        review = {"kind": "ConversionReview", "apiVersion": version, "request": request}
+        if (error := await self._probe(client, json.dumps(review).encode(), PROBE_SECONDS)) is None:
+            return None
+        see, patch = advice.way_in(client, error.why), '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
+        return Fault(
+            problem=f'the conversion webhook of CustomResourceDefinition "{definition.name}" does not work: '
+            f"{advice.cause(client, error.why)} ({error}). Its objects can be neither read nor written in another "
+            "version than they are stored in",
+            remedy=f"mend the webhook{f' (see `{see}`)' if see else ''}; if it is gone for good, serve objects "
+            f"unconverted with `orchestra patch crd {definition.name} --type merge -p '{patch}'`",
+        )
+
+    async def _probe(self, client: ApiObject, review: bytes, seconds: float) -> RemoteError | None:
+        """Returns why a server does not work, None if it does."""
+        send, headers = self._objects.remote.send, [("content-type", "application/json")]
+        bounds: dict[str, Any] = {"seconds": seconds, "limit": _ANSWER_BYTES_MAX}
+        async with self._turns:
+            try:
+                server, path = webhook_server(client)
+                try:
+                    answer = await send(server, "POST", path, headers, review, **bounds)
+                except RemoteError as error:
+                    if error.why is not Why.REFUSED:
+                        raise
+                    # A handler that the made-up review has upset may have closed the connection.
+                    await send(server, "GET", path, **bounds)
+                    return None
+            except RemoteError as error:
+                return error
+        return RemoteError(Why.BAD_ANSWER, failure_of(answer)) if answer.status in _ABSENT else None
+
+    def _remembered(self, hook: Hook) -> RemoteError | None:
+        """Returns the recent failure that only a real review brings about."""
+        record = self._objects.webhooks.calls.records.get(hook.key)
+        failure = record.failure if record else None
+        if failure is None or failure.why not in (Why.BAD_ANSWER, Why.TIMEOUT):
+            return None
+        age = asyncio.get_running_loop().time() - failure.at
+        return RemoteError(failure.why, f"{age:.0f} s ago: {failure.message}") if age < REMEMBERED_SECONDS else None
+
+    def _review(self, hook: Hook) -> bytes:
+        """The dry run of a create of an empty object that the webhook is for, or else of a pod."""
+        forms = (
+            form
+            for form in self._objects.kinds.resources()
+            if any(rule.serves(form) and rule.covers("CREATE", form.plural, "") for rule in hook.rules)
+        )
+        form = next(forms, Resource(POD))
+        place = {"name": _NAME, **({"namespace": "default"} if form.namespaced else {})}
+        kind = {"group": form.group, "version": form.version, "kind": form.kind}
+        resource = {"group": form.group, "version": form.version, "resource": form.plural}
+        request = {
+            **{"kind": kind, "requestKind": kind, "resource": resource, "requestResource": resource},
+            **{"operation": "CREATE", "userInfo": {"username": _NAME}, "dryRun": True, **place},
+        }
+        obj = {"apiVersion": form.api_version, "kind": form.kind, "metadata": place}
+        return reviews.review_of(reviews.review_version(hook.spec.admissionReviewVersions), _UID, request, obj, None)
+
+    async def _own_pods(self, hook: Hook) -> str:
+        """Says that the webhook is asked about the creation of the pods that serve it, if it is."""
+        pods, named = Resource(POD), hook.spec.clientConfig.service
+        if not named.name or not any(it.serves(pods) and it.covers("CREATE", POD.plural, "") for it in hook.rules):
+            return ""
+        with suppress(NotFound):
+            namespace = await self._objects.get(NAMESPACE, "", named.namespace)
+            selector = (await self._objects.get(SERVICE, named.namespace, named.name)).spec.selector
+            if selector and hook.selectors.namespaces.matches(namespace.metadata.labels):
+                found = await self._objects.list(POD, named.namespace, labels=selector_from_map(selector), limit=16)
+                labels: Sequence[Mapping[str, str]] = [it.metadata.labels for it in found.items] or [selector]
+                if all(map(hook.selectors.objects.matches, labels)):
+                    unless = ", unless its matchConditions leave them out" * bool(hook.spec.matchConditions)
+                    return f"has to admit its own pods{unless}"
+        return ""
+
+
+def _writes(hook: Hook) -> str:
+    """Words a webhook's rules, as in `create and update of pods, deployments.apps`."""
+    worded = []
+    for rule in hook.spec.rules:
+        operations = " and ".join("any write" if each == "*" else each.lower() for each in rule.operations)
+        resources = [_resource(group, each) for group in rule.rule.apiGroups for each in rule.rule.resources[:64]]
+        worded.append(f"{operations} of {_some(resources, ', ')}")
+    selectors = {"namespaces": hook.selectors.namespaces, "objects": hook.selectors.objects}
+    limits = [f"{name} with {each}" for name, each in selectors.items() if not each.everything]
+    return _some(worded, "; ") + (f" (only {' and '.join(limits)})" if limits else "")
+
+
+def _resource(group: str, resource: str) -> str:
+    if resource in ("*", "*/*"):
+        return "everything" if group == "*" else f"everything in {group or 'the core group'}"
+    plural, slash, part = resource.partition("/")
+    return resource if group in ("", "*") else f"{plural}.{group}{slash}{part}"
+
+
+def _some(texts: Sequence[str], between: str) -> str:
+    more = len(texts) - _NAMED_MAX
+    return between.join(texts[:_NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
+
+
+def _unavailable(service: ApiObject) -> Iterator[Fault]:
+    spec, name = service.spec, service.metadata.name
+    for each in service.status.conditions:
+        if (each.type, each.status) == ("Available", "False"):
+            yield Fault(
+                problem=f'APIService "{name}" is not available: {each.message or each.reason}. Requests for '
+                f"{spec.group}/{spec.version} fail, and tools that discover the API complain",
+                remedy=f"mend its server (see `orchestra get pods -n {shlex.quote(spec.service.namespace)}`), "
+                f"or remove it with `orchestra delete apiservice {name}`",
+            )

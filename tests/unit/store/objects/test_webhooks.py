@@ -1,0 +1,334 @@
+"""Admission webhooks in the chain: what they see, what they may do, and what their failures cost."""
+
+import asyncio
+import base64
+import json
+import random
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from orchestra.api.rest.status import failure
+from orchestra.base.errors import Forbidden, InternalError, NotFound, TooManyRequests
+from orchestra.objects.codec import served_json
+from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, VALIDATING_WEBHOOK_CONFIGURATION
+from orchestra.pb import core, meta
+from orchestra.store.objects import ObjectStore, WriteOptions, authors
+from orchestra.store.objects.admission.webhooks import reviews
+from orchestra.store.objects.encoding import public
+from orchestra.store.objects.remote import Answer
+from tests.unit.api.rest.asking import Rest
+from tests.unit.objects.custom import samples as custom
+from tests.unit.store import samples
+from tests.webhook_servers import Servers, add, configuration, dead, deny, hang, hook, patch, rule
+
+MAPS = "/api/v1/namespaces/default/configmaps"
+PODS = "/api/v1/namespaces/default/pods"
+MERGE = {"content_type": "application/merge-patch+json"}
+USER = WriteOptions("me", strict=True)
+
+
+@pytest.fixture
+def servers(objects):
+    objects.remote.transport = made = Servers()
+    return made
+
+
+def config_map(name="a", namespace="default", **labels):
+    return core.ConfigMap(metadata=samples.metadata(name, labels, namespace), data={"k": "v"})
+
+
+async def install(objects, servers, sort, handler, *rules, **more):
+    servers.handlers["h"] = handler
+    await objects.create(configuration(sort, hook("h", *rules, **more)))
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+async def test_a_review_has_kubernetes_fields(objects, servers):
+    await objects.create(configuration("Mutating", hook("m")))
+    await objects.create(configuration("Validating", hook("v")))
+    rest = Rest(objects)
+    await rest.ask("POST", f"{MAPS}?fieldManager=me&dryRun=All", {"metadata": {"generateName": "a-"}})
+    (before,), (after,) = servers.seen("m"), servers.seen("v")
+    kind = {"group": "", "version": "v1", "kind": "ConfigMap"}
+    resource = {"group": "", "version": "v1", "resource": "configmaps"}
+    assert before | {"uid": "", "object": None} == {
+        **{"uid": "", "kind": kind, "resource": resource, "requestKind": kind, "requestResource": resource},
+        **{"namespace": "default", "operation": "CREATE", "object": None, "oldObject": None, "dryRun": True},
+        "userInfo": {"username": "system:apiserver", "groups": ["system:authenticated", "system:masters"]},
+        "options": {"kind": "CreateOptions", "apiVersion": "meta.k8s.io/v1", "dryRun": ["All"], "fieldManager": "me"},
+    }
+    assert before["object"]["metadata"].keys() == {"generateName", "namespace", "managedFields"}
+    assert after["name"] == after["object"]["metadata"]["name"]
+    assert after["object"]["metadata"]["uid"]
+
+
+async def test_updates_and_deletes_have_the_old_object(objects, servers):
+    await objects.create(config_map())
+    await install(objects, servers, "Validating", lambda request: {})
+    rest = Rest(objects)
+    for value in ("w", "w"):
+        await rest.ask("PATCH", f"{MAPS}/a", {"data": {"k": value}}, **MERGE)
+    await rest.ask("DELETE", f"{MAPS}?propagationPolicy=Background")
+    changed, same, deleted = servers.seen("h")
+    assert (changed["oldObject"]["data"], changed["object"]["data"]) == ({"k": "v"}, {"k": "w"})
+    assert same["object"] == same["oldObject"]
+    assert (deleted["operation"], deleted["object"], deleted["oldObject"]["data"]) == ("DELETE", None, {"k": "w"})
+    assert deleted["options"]["propagationPolicy"] == "Background"
+
+
+@pytest.mark.parametrize(
+    ("more", "called"),
+    [
+        ({"rules": [rule("*")]}, {"a", "b", "other"}),
+        ({"rules": [rule("*", scope="Cluster")]}, {"other"}),
+        ({"rules": [rule("*", scope="Namespaced")]}, {"a", "b"}),
+        ({"rules": [rule("configmaps/*")]}, {"a", "b"}),
+        ({"rules": [rule("*/status"), rule("*", "UPDATE"), rule("*", apiGroups=["apps"])]}, set()),
+        ({"rules": [rule("*")], "namespaceSelector": {"matchLabels": {"team": "x"}}}, {"b", "other"}),
+        ({"rules": [rule("*")], "objectSelector": {"matchLabels": {"app": "a"}}}, {"a"}),
+    ],
+)
+async def test_rules_and_selectors_choose_the_writes(objects, servers, more, called):
+    await install(objects, servers, "Validating", lambda request: {}, **more)
+    await objects.create(core.Namespace(metadata=meta.ObjectMeta(name="other", labels={"team": "x"})))
+    await objects.create(config_map("a", app="a"))
+    await objects.create(config_map("b", "other"))
+    assert {each["name"] for each in servers.seen("h")} == called
+
+
+@pytest.mark.parametrize("policy", ["Equivalent", "Exact"])
+async def test_a_rule_for_another_version_gets_and_patches_that_version(objects, servers, policy):
+    definition = custom.definition(custom.version("v1"), custom.version("v2"))
+    objects.kinds.add(definition)
+    for_v2 = rule("widgets", apiVersions=["v2"])
+    await install(objects, servers, "Mutating", lambda _: patch(add("/more", 1)), for_v2, matchPolicy=policy)
+    made = await objects.create(custom.custom(definition.storage, "w", size=1))
+    assert (made.apiVersion, "more" in served_json(made)) == ("example.com/v1", policy == "Equivalent")
+    for request in servers.seen("h"):
+        assert (request["object"]["apiVersion"], request["requestKind"]["version"]) == ("example.com/v2", "v1")
+
+
+async def test_a_sidecar_gets_defaults_and_a_token_and_no_manager(objects, servers):
+    sidecar = add("/spec/containers/-", {"name": "side", "command": ["x"]})
+    await install(objects, servers, "Mutating", lambda _: patch(sidecar), rule("pods", "CREATE"))
+    made = await objects.create(samples.pod("p"), how=USER)
+    first, side = made.spec.containers
+    assert (side.terminationMessagePath, side.volumeMounts) == (first.terminationMessagePath, first.volumeMounts)
+    assert len(made.spec.volumes) == 1
+    assert not made.metadata.annotations
+    (entry,) = public(made).metadata.managedFields
+    assert (entry.manager, b"side" in entry.fieldsV1.Raw) == ("me", False)
+
+
+async def test_a_webhook_is_called_again_only_if_it_asks_and_a_later_one_changes_the_object(objects, servers):
+    again = {"reinvocationPolicy": "IfNeeded"}
+    await objects.create(configuration("Mutating", hook("last", **again), name="z"))
+    await objects.create(configuration("Mutating", hook("twice", **again), hook("once"), hook("sets"), name="a"))
+    servers.handlers["sets"] = lambda _: patch({"op": "replace", "path": "/data/new", "value": "1"})
+    assert (await objects.create(config_map())).data == {"k": "v", "new": "1"}
+    assert [name for name, _ in servers.calls] == ["twice", "once", "sets", "last", "twice"]
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "ending"),
+    [
+        ({}, 400, " without explanation"),
+        ({"reason": "Odd", "code": 200}, 400, ": Odd"),
+        ({"message": "no", "reason": "Invalid", "code": 422, "details": {"causes": [{"field": "f"}]}}, 422, ": no"),
+    ],
+)
+async def test_a_denial_keeps_its_status_and_its_warnings(objects, servers, status, code, ending):
+    response = {"allowed": False, "status": status, "warnings": ["mind", "a\nb"]}
+    await install(objects, servers, "Validating", lambda _: response, failurePolicy="Ignore")
+    answer = await Rest(objects).ask("POST", MAPS, {"metadata": {"name": "a"}})
+    assert (answer.status, answer.json["message"]) == (code, f'admission webhook "h.example.com" denied the request{ending}')
+    assert [answer.json.get(each) for each in ("reason", "details")] == [status.get("reason"), status.get("details")]
+    warnings = []
+    with pytest.raises(Forbidden):
+        await objects.create(config_map(), how=WriteOptions("me", warn=warnings.append))
+    assert warnings == ["mind"]
+
+
+async def test_a_dead_webhook_is_named_with_a_command_that_helps(objects, servers):
+    await install(objects, servers, "Validating", dead, rule("*/*"))
+    with pytest.raises(InternalError) as raised:
+        await objects.create(config_map())
+    message = raised.value.message
+    assert message.startswith('Internal error occurred: failed calling webhook "h.example.com": failed to call')
+    assert 'ValidatingWebhookConfiguration "checks", and its Service default/hooks has no ready pod' in message
+    command = message.partition("`orchestra patch validatingwebhookconfiguration checks -p '")[2]
+    await objects.patch(VALIDATING_WEBHOOK_CONFIGURATION, "", "checks", "strategic", command.split("'")[0].encode())
+    await objects.create(config_map())
+
+
+async def test_validating_webhooks_wait_together_and_others_writes_do_not(objects, servers):
+    slow = {"failurePolicy": "Ignore", "timeoutSeconds": 3}
+    servers.handlers |= {"a": hang, "b": hang}
+    await objects.create(configuration("Validating", hook("a", **slow), hook("b", **slow)))
+    began, waiting = now(), asyncio.create_task(objects.create(config_map()))
+    await asyncio.sleep(1)
+    await objects.create(samples.pod("p"))
+    assert now() - began == pytest.approx(1)
+    await waiting
+    assert now() - began == pytest.approx(3)
+
+
+async def test_a_short_deadline_names_the_webhook_and_does_not_get_past_it(objects, servers):
+    await install(objects, servers, "Validating", hang, failurePolicy="Ignore")
+    began = now()
+    hurried = replace(authors.API_SERVER, seconds_left=lambda: 2)
+    with authors.writing_as(hurried), pytest.raises(InternalError, match="does not answer in time"):
+        await objects.create(config_map())
+    assert now() - began < 2
+
+
+async def test_a_configuration_holds_at_once_at_every_master(objects, servers, store, clock):
+    def master():
+        return ObjectStore(store, clock=clock, rng=random.Random(1), remote=objects.remote)
+
+    masters = [master() for _ in range(4)]
+    for index, each in enumerate(masters):
+        await each.create(config_map(f"m{index}"))
+    await install(objects, servers, "Validating", deny, rule("configmaps pods/eviction"))
+    for write in (
+        masters[0].create(config_map()),
+        masters[1].create(config_map(), dry_run=True),
+        masters[2].patch(CONFIG_MAP, "default", "m2", "merge", b"{}", how=USER),
+        masters[3].evict("default", "p"),
+        master().delete(CONFIG_MAP, "default", "m0"),
+    ):
+        with pytest.raises(Forbidden, match="denied the request"):
+            await write
+    servers.calls.clear()
+    await objects.delete(VALIDATING_WEBHOOK_CONFIGURATION, "", "checks")
+    await masters[0].create(config_map())
+    assert not servers.calls
+
+
+async def test_a_changed_namespace_costs_no_second_call(objects, servers):
+    await install(objects, servers, "Mutating", lambda _: {})
+    await objects.create(config_map("a"))
+    await objects.patch(NAMESPACE, "", "default", "merge", b'{"metadata": {"labels": {"a": "b"}}}')
+    await objects.create(config_map("b"))
+    assert [each["name"] for each in servers.seen("h")] == ["a", "b"]
+
+
+async def test_concurrent_patches_show_only_stored_objects(objects, servers):
+    await objects.create(config_map())
+    await install(objects, servers, "Validating", lambda _: asyncio.sleep(0.01, {}))
+    patches = (json.dumps({"data": {key: "1"}}).encode() for key in "abcd")
+    await asyncio.gather(*(objects.patch(CONFIG_MAP, "default", "a", "merge", each) for each in patches))
+    assert len((await objects.get(CONFIG_MAP, "default", "a")).data) == 5
+    assert all(int(each["oldObject"]["metadata"]["resourceVersion"]) > 0 for each in servers.seen("h"))
+
+
+async def test_subresources_send_their_own_objects(objects, servers):
+    await objects.create(samples.deployment("d"))
+    await objects.create(samples.pod("p"))
+    changes = {"Scale": patch(add("/spec/replicas", 7)), "Binding": patch(add("/target/name", "n2"))}
+    await install(objects, servers, "Mutating", lambda it: changes.get(it["kind"]["kind"], {}), rule("*/*"))
+    rest, scale = Rest(objects), "/apis/apps/v1/namespaces/default/deployments/d/scale"
+    await rest.ask("PATCH", scale, {"spec": {"replicas": 2}}, **MERGE)
+    await rest.ask("POST", f"{PODS}/p/binding", {"metadata": {"name": "p"}, "target": {"name": "n1"}})
+    assert (await objects.get(DEPLOYMENT, "default", "d")).spec.replicas == 7
+    assert (await objects.get(POD, "default", "p")).spec.nodeName == "n2"
+    await rest.ask("PATCH", f"{PODS}/p/status", {"status": {"message": "m"}}, **MERGE)
+    await rest.ask("POST", f"{PODS}/p/eviction", {"metadata": {"name": "p"}})
+    await rest.ask("POST", f"{PODS}/p/exec?command=ls&stdout=true")
+    await rest.ask("GET", "/api/v1/namespaces/default/services/s:80/proxy/a")
+    assert [(it["operation"], it["subResource"], it["object"]["kind"]) for it in servers.seen("h")] == [
+        ("UPDATE", "scale", "Scale"),
+        ("CREATE", "binding", "Binding"),
+        ("UPDATE", "status", "Pod"),
+        ("CREATE", "eviction", "Eviction"),
+        ("CONNECT", "exec", "PodExecOptions"),
+        ("CONNECT", "proxy", "ServiceProxyOptions"),
+    ]
+    assert servers.seen("h")[4]["object"]["command"] == ["ls"]
+
+
+async def test_a_webhook_can_put_off_an_eviction(objects, servers):
+    await objects.create(samples.pod("p"))
+    later = {"allowed": False, "status": {"code": 429}}
+    await install(objects, servers, "Validating", lambda _: later, rule("pods/eviction"))
+    with pytest.raises(TooManyRequests):
+        await objects.evict("default", "p")
+
+
+async def test_a_denied_write_uses_no_quota(objects, servers):
+    quota = core.ResourceQuota(metadata=samples.metadata("q"))
+    quota.spec.hard["configmaps"].string = "1"
+    await objects.create(quota)
+    await install(objects, servers, "Validating", lambda it: deny(it) if it["name"] == "a" else {})
+    with pytest.raises(Forbidden, match="denied"):
+        await objects.create(config_map("a"))
+    await objects.create(config_map("b"))
+
+
+def _patch_text(text):
+    return {"patchType": "JSONPatch", "patch": base64.b64encode(text).decode()}
+
+
+_DOUBLING = [add("/x", [[]] * 8), *({"op": "copy", "from": "/x", "path": "/x/-"} for _ in range(60))]
+_NESTING = [add("/y", {}), {"op": "move", "from": "/x", "path": "/y/x"}, {"op": "move", "from": "/y", "path": "/x"}]
+_BAD = {
+    "no JSON": (Answer(200, b"<html>"), "cannot read the answer"),
+    "deep": (Answer(200, b"[" * 100_000), "nested too deeply"),
+    "many values": (Answer(200, b"[" + b"[]," * 900_000), "more than 300000 values"),
+    "no response": (Answer(200, b"{}"), "response was absent"),
+    "another uid": ({"uid": "x"}, "expected response.uid="),
+    "wrong type": ({"allowed": "yes"}, "wrong type"),
+    "no patch type": ({"patch": "W10="}, "but not response.patchType"),
+    "no base64": ({"patch": "[]", "patchType": "JSONPatch"}, "not base64"),
+    "deep patch": (_patch_text(b"[" * 100_000), "undecodable patch"),
+    "doubling": (patch(*_DOUBLING), "does not apply"),
+    "nesting": (patch(add("/x", {}), *_NESTING * 2000), "levels deep"),
+    "missing path": (patch(add("/no/where", 1)), "does not apply"),
+    "wrong value": (patch(add("/data", [1])), "does not apply: data"),
+    "other kind": (patch(add("/kind", "Secret")), "apiVersion or kind"),
+    "other namespace": (patch(add("/metadata/namespace", "kube-system")), "namespace"),
+}
+
+
+@pytest.mark.parametrize("case", _BAD)
+async def test_a_bad_answer_refuses_the_write(objects, servers, case):
+    answer, said = _BAD[case]
+    await install(objects, servers, "Mutating", lambda _: answer)
+    with pytest.raises(InternalError, match=said) as raised:
+        await objects.create(config_map())
+    assert '"checks"' in raised.value.message
+    with pytest.raises(NotFound):
+        await objects.get(CONFIG_MAP, "default", "a")
+
+
+async def test_the_older_review_needs_no_uid_and_no_patch_type(objects, servers):
+    response = patch(add("/data/k", "w")) | {"uid": None, "patchType": None}
+    await install(objects, servers, "Mutating", lambda _: response, admissionReviewVersions=["v9", "v1beta1"])
+    assert (await objects.create(config_map())).data == {"k": "w"}
+
+
+_KEYS = st.sampled_from(
+    "allowed status patch patchType warnings auditAnnotations code message reason details causes field".split()  # noqa: SIM905
+)
+_VALUES = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.text(st.characters(), max_size=4),
+    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(_KEYS, inner, max_size=4),
+    max_leaves=12,
+)
+
+
+@given(st.dictionaries(_KEYS, _VALUES, max_size=5))
+def test_any_response_is_a_verdict_or_a_bad_answer(response):
+    try:
+        verdict = reviews.verdict_of(json.dumps({"response": response}).encode(), "h", "v1beta1", "", is_mutating=True)
+    except reviews.BadAnswer:
+        return
+    assert (verdict.refusal is None) == (response.get("allowed") is True)
+    if verdict.refusal is not None:
+        assert 400 <= failure(verdict.refusal).code < 600
