@@ -56,8 +56,9 @@ def _add_webhooks(figures: Metrics, objects: ObjectStore) -> None:
         labels = {"name": name, "configuration": configuration, "type": sort}
         for (operation, outcome), count in sorted(record.outcomes.items()):
             figures.counter(
-                "apiserver_admission_webhook_request_total", "Calls of a webhook, by outcome.", count, **labels,
-                operation=operation, outcome=outcome, rejected=str(outcome in ("denied", "failed")).lower(),
+                "apiserver_admission_webhook_request_total", "Calls of a webhook, by outcome.", count,
+                **labels, operation=operation, outcome=outcome,
+                rejected=str(outcome in ("denied", "failed")).lower(),
             )  # fmt: skip
         waited, failing = "Time that writes have waited for a webhook.", "Whether its last call has failed."
         figures.counter("orchestra_webhook_seconds_total", waited, record.seconds, **labels)

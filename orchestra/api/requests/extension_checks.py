@@ -30,6 +30,7 @@ _ABSENT: Final = (404, 502, 503, 504)
 _NAMED_MAX: Final = 6
 _UID: Final = "00000000-0000-4000-8000-000000000000"
 _NAME: Final = "orchestra-doctor"
+_UNCONVERTED: Final = '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
 
 Fault = api.ExtensionFault
 
@@ -54,7 +55,8 @@ class ExtensionChecks:
         return [*filter(None, found), *(fault for each in services for fault in _unavailable(each))]
 
     async def _admission(self, hook: Hook) -> Fault | None:
-        client, title = hook.spec.clientConfig, f'webhook "{hook.name}" of {hook.kind.kind} "{hook.configuration}"'
+        client = hook.spec.clientConfig
+        title = f'webhook "{hook.name}" of {hook.kind.kind} "{hook.configuration}"'
         seconds = min(hook.spec.timeoutSeconds, PROBE_SECONDS)
         error = await self._probe(client, self._review(hook), seconds) or self._remembered(hook)
         own_pods = "" if hook.fails_open else await self._own_pods(hook)
@@ -68,7 +70,7 @@ class ExtensionChecks:
                 f"{hook.kind.singular} {shlex.quote(hook.configuration)}`",
             )
         effect = "lets these writes pass unchecked" if hook.fails_open else "blocks these writes"
-        problem = f"{title} does not work: {advice.cause(client, error.why)} ({error}). It {effect}: {_writes(hook)}"
+        problem = f"{title} {_broken(client, error)}. It {effect}: {_writes(hook)}"
         if own_pods:
             problem += f". It {own_pods}, so it cannot come back by itself"
         remedy = advice.way_out(hook, error.why) if own_pods else advice.remedy(hook, error.why)
@@ -81,13 +83,11 @@ class ExtensionChecks:
         review = {"kind": "ConversionReview", "apiVersion": version, "request": request}
         if (error := await self._probe(client, json.dumps(review).encode(), PROBE_SECONDS)) is None:
             return None
-        see, patch = advice.way_in(client, error.why), '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
         return Fault(
-            problem=f'the conversion webhook of CustomResourceDefinition "{definition.name}" does not work: '
-            f"{advice.cause(client, error.why)} ({error}). Its objects can be neither read nor written in another "
-            "version than they are stored in",
-            remedy=f"mend the webhook{f' (see `{see}`)' if see else ''}; if it is gone for good, serve objects "
-            f"unconverted with `orchestra patch crd {definition.name} --type merge -p '{patch}'`",
+            problem=f'the conversion webhook of CustomResourceDefinition "{definition.name}" '
+            f"{_broken(client, error)}. Requests that need its objects in another version fail",
+            remedy=f"{advice.mend(client, error.why)}; if it is gone for good, serve objects unconverted "
+            f"with `orchestra patch crd {definition.name} --type merge -p '{_UNCONVERTED}'`",
         )
 
     async def _probe(self, client: ApiObject, review: bytes, seconds: float) -> RemoteError | None:
@@ -116,7 +116,11 @@ class ExtensionChecks:
         if failure is None or failure.why not in (Why.BAD_ANSWER, Why.TIMEOUT):
             return None
         age = asyncio.get_running_loop().time() - failure.at
-        return RemoteError(failure.why, f"{age:.0f} s ago: {failure.message}") if age < REMEMBERED_SECONDS else None
+        return (
+            RemoteError(failure.why, f"{age:.0f} s ago: {failure.message}")
+            if age < REMEMBERED_SECONDS
+            else None
+        )
 
     def _review(self, hook: Hook) -> bytes:
         """The dry run of a create of an empty object that the webhook is for, or else of a pod."""
@@ -130,22 +134,34 @@ class ExtensionChecks:
         kind = {"group": form.group, "version": form.version, "kind": form.kind}
         resource = {"group": form.group, "version": form.version, "resource": form.plural}
         request = {
-            **{"kind": kind, "requestKind": kind, "resource": resource, "requestResource": resource},
-            **{"operation": "CREATE", "userInfo": {"username": _NAME}, "dryRun": True, **place},
+            "kind": kind,
+            "requestKind": kind,
+            "resource": resource,
+            "requestResource": resource,
+            "operation": "CREATE",
+            "userInfo": {"username": _NAME},
+            "dryRun": True,
+            **place,
         }
         obj = {"apiVersion": form.api_version, "kind": form.kind, "metadata": place}
-        return reviews.review_of(reviews.review_version(hook.spec.admissionReviewVersions), _UID, request, obj, None)
+        return reviews.review_of(
+            reviews.review_version(hook.spec.admissionReviewVersions), _UID, request, obj, None
+        )
 
     async def _own_pods(self, hook: Hook) -> str:
         """Says that the webhook is asked about the creation of the pods that serve it, if it is."""
         pods, named = Resource(POD), hook.spec.clientConfig.service
-        if not named.name or not any(it.serves(pods) and it.covers("CREATE", POD.plural, "") for it in hook.rules):
+        if not named.name or not any(
+            it.serves(pods) and it.covers("CREATE", POD.plural, "") for it in hook.rules
+        ):
             return ""
         with suppress(NotFound):
             namespace = await self._objects.get(NAMESPACE, "", named.namespace)
             selector = (await self._objects.get(SERVICE, named.namespace, named.name)).spec.selector
             if selector and hook.selectors.namespaces.matches(namespace.metadata.labels):
-                found = await self._objects.list(POD, named.namespace, labels=selector_from_map(selector), limit=16)
+                found = await self._objects.list(
+                    POD, named.namespace, labels=selector_from_map(selector), limit=16
+                )
                 labels: Sequence[Mapping[str, str]] = [it.metadata.labels for it in found.items] or [selector]
                 if all(map(hook.selectors.objects.matches, labels)):
                     unless = ", unless its matchConditions leave them out" * bool(hook.spec.matchConditions)
@@ -153,12 +169,18 @@ class ExtensionChecks:
         return ""
 
 
+def _broken(client: ApiObject, error: RemoteError) -> str:
+    return f"does not work: {advice.cause(client, error.why)} ({error})"
+
+
 def _writes(hook: Hook) -> str:
     """Words a webhook's rules, as in `create and update of pods, deployments.apps`."""
     worded = []
     for rule in hook.spec.rules:
         operations = " and ".join("any write" if each == "*" else each.lower() for each in rule.operations)
-        resources = [_resource(group, each) for group in rule.rule.apiGroups for each in rule.rule.resources[:64]]
+        resources = [
+            _resource(group, each) for group in rule.rule.apiGroups for each in rule.rule.resources[:64]
+        ]
         worded.append(f"{operations} of {_some(resources, ', ')}")
     selectors = {"namespaces": hook.selectors.namespaces, "objects": hook.selectors.objects}
     limits = [f"{name} with {each}" for name, each in selectors.items() if not each.everything]
@@ -179,11 +201,12 @@ def _some(texts: Sequence[str], between: str) -> str:
 
 def _unavailable(service: ApiObject) -> Iterator[Fault]:
     spec, name = service.spec, service.metadata.name
+    namespace = shlex.quote(spec.service.namespace)
     for each in service.status.conditions:
         if (each.type, each.status) == ("Available", "False"):
             yield Fault(
                 problem=f'APIService "{name}" is not available: {each.message or each.reason}. Requests for '
                 f"{spec.group}/{spec.version} fail, and tools that discover the API complain",
-                remedy=f"mend its server (see `orchestra get pods -n {shlex.quote(spec.service.namespace)}`), "
+                remedy=f"mend its server (see `orchestra get pods -n {namespace}`), "
                 f"or remove it with `orchestra delete apiservice {name}`",
             )

@@ -35,6 +35,7 @@ from tests.simulation.group import world as group
 from tests.simulation.processes import Process, Timeline
 from tests.unit.store.samples import default_cidr
 from tests.virtual_loop import WALL_START_NS
+from tests.webhook_servers import Servers
 
 SETTINGS = MemberSettings(
     segment_bytes=128 * 1024,
@@ -230,6 +231,8 @@ class Masters(group.World):
         # Only stories about it start it: its random draws would change what every seed shows.
         self.maintenance: Callable[..., None] = lambda backend, plane, supervisor: None
         self.controller_settings = settings
+        # Answers the masters' calls of webhooks.
+        self.transport = Servers()
         super().__init__(seed, number)
         self.watchers.clear()
         self.network.usual_delay = self.network.delay = self.chance("delay").choice((0.002, 0.002, 0.02))

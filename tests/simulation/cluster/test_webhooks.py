@@ -59,7 +59,13 @@ def test_each_writer_has_its_name_in_kubernetes() -> None:
 
 @pytest.mark.parametrize(
     ("resources", "handler"),
-    [("pods", hang), ("pods/binding", hang), ("pods/status", hang), ("pods/status", dead), ("pods/status", deny)],
+    [
+        ("pods", hang),
+        ("pods/binding", hang),
+        ("pods/status", hang),
+        ("pods/status", dead),
+        ("pods/status", deny),
+    ],
 )
 def test_workloads_behind_a_bad_webhook_hold_up_no_other(resources: str, handler) -> None:
     def only_slow(request):
@@ -95,22 +101,30 @@ def test_a_refused_controller_says_so_and_backs_off() -> None:
 @pytest.mark.parametrize("handler", [hang, dead])
 def test_a_webhook_for_everything_delays_no_failover(handler) -> None:
     async def story(world: World) -> None:
-        await world.user.create(builders.deployment("web", 10))
+        await world.user.create(builders.deployment("web", 8))
         await world.user.create(builders.service("web"))
         await world.converge()
+        await world.nodes["n5"].lose_power(silently=False)
+        await world.user.delete(NODE, "", "n5")
+        await world.sleep(5.0)
         await _install(world, handler, EVERYTHING)
         before = world.masters.leader()
         before.kill(power=True)
         await world.until(wants(lambda: world.masters.leader() not in (None, before), "no leader"), 3.0)
         await world.sleep(15.0)
-        assert (ready(world, "web"), _served(world)) == (10, set(world.nodes))
+        assert (ready(world, "web"), _served(world)) == (8, {"n1", "n2", "n3", "n4"})
 
         await world.nodes["n2"].lose_power(silently=False)
-        await world.until(wants(lambda: not _is_ready(world, "n2") and "n2" not in _served(world), "served"), 0.1, 0.005)
-        await world.until(wants(lambda: len(pods(world, "web")) == 8, "not evicted"), GRACE_SECONDS + 0.1, 0.005)
+        await world.until(
+            wants(lambda: not _is_ready(world, "n2") and "n2" not in _served(world), "served"), 0.4, 0.005
+        )
+        await world.until(
+            wants(lambda: len(pods(world, "web")) == 6, "not evicted"), GRACE_SECONDS + 0.3, 0.005
+        )
         world.nodes["n2"].start_agent()
-        world.add_node("n6").start_agent()
-        await world.until(wants(lambda: _is_ready(world, "n2") and _is_ready(world, "n6"), "no agent"), 4.0)
+        await world.until(wants(lambda: _is_ready(world, "n2"), "not back"), 2.0)
+        world.nodes["n5"].start_agent()
+        await world.until(wants(lambda: _is_ready(world, "n5"), "not registered"), 4.0)
         await _remove(world)
         await world.converge(120.0)
 

@@ -47,7 +47,11 @@ async def test_a_webhook_that_fails_only_real_reviews_is_found_after_one(objects
 
 async def test_a_webhook_that_has_to_admit_its_own_pods_is_noticed(objects):
     others = {"matchExpressions": [{"key": "app", "operator": "NotIn", "values": ["hooks"]}]}
-    hooks = hook("dead", rule("pods")), hook("well", rule("*")), hook("wise", rule("pods"), objectSelector=others)
+    hooks = (
+        hook("dead", rule("pods")),
+        hook("well", rule("*")),
+        hook("wise", rule("pods"), objectSelector=others),
+    )
     await objects.create(configuration("Mutating", *hooks))
     locked, risky = await ExtensionChecks(objects).faults()
     assert locked.problem.endswith("has to admit its own pods, so it cannot come back by itself")

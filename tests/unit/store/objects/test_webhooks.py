@@ -31,7 +31,12 @@ USER = WriteOptions("me", strict=True)
 
 
 @pytest.fixture
-def servers(objects):
+def rest(objects):
+    return Rest(objects)
+
+
+@pytest.fixture
+def servers(objects, rest):
     objects.remote.transport = made = Servers()
     return made
 
@@ -49,36 +54,51 @@ def now():
     return asyncio.get_running_loop().time()
 
 
-async def test_a_review_has_kubernetes_fields(objects, servers):
+async def test_a_review_has_kubernetes_fields(objects, servers, rest):
     await objects.create(configuration("Mutating", hook("m")))
     await objects.create(configuration("Validating", hook("v")))
-    rest = Rest(objects)
     await rest.ask("POST", f"{MAPS}?fieldManager=me&dryRun=All", {"metadata": {"generateName": "a-"}})
     (before,), (after,) = servers.seen("m"), servers.seen("v")
     kind = {"group": "", "version": "v1", "kind": "ConfigMap"}
     resource = {"group": "", "version": "v1", "resource": "configmaps"}
     assert before | {"uid": "", "object": None} == {
-        **{"uid": "", "kind": kind, "resource": resource, "requestKind": kind, "requestResource": resource},
-        **{"namespace": "default", "operation": "CREATE", "object": None, "oldObject": None, "dryRun": True},
+        "uid": "",
+        "kind": kind,
+        "resource": resource,
+        "requestKind": kind,
+        "requestResource": resource,
+        "namespace": "default",
+        "operation": "CREATE",
+        "object": None,
+        "oldObject": None,
+        "dryRun": True,
         "userInfo": {"username": "system:apiserver", "groups": ["system:authenticated", "system:masters"]},
-        "options": {"kind": "CreateOptions", "apiVersion": "meta.k8s.io/v1", "dryRun": ["All"], "fieldManager": "me"},
+        "options": {
+            "kind": "CreateOptions",
+            "apiVersion": "meta.k8s.io/v1",
+            "dryRun": ["All"],
+            "fieldManager": "me",
+        },
     }
     assert before["object"]["metadata"].keys() == {"generateName", "namespace", "managedFields"}
     assert after["name"] == after["object"]["metadata"]["name"]
     assert after["object"]["metadata"]["uid"]
 
 
-async def test_updates_and_deletes_have_the_old_object(objects, servers):
+async def test_updates_and_deletes_have_the_old_object(objects, servers, rest):
     await objects.create(config_map())
     await install(objects, servers, "Validating", lambda request: {})
-    rest = Rest(objects)
     for value in ("w", "w"):
         await rest.ask("PATCH", f"{MAPS}/a", {"data": {"k": value}}, **MERGE)
     await rest.ask("DELETE", f"{MAPS}?propagationPolicy=Background")
     changed, same, deleted = servers.seen("h")
     assert (changed["oldObject"]["data"], changed["object"]["data"]) == ({"k": "v"}, {"k": "w"})
     assert same["object"] == same["oldObject"]
-    assert (deleted["operation"], deleted["object"], deleted["oldObject"]["data"]) == ("DELETE", None, {"k": "w"})
+    assert (deleted["operation"], deleted["object"], deleted["oldObject"]["data"]) == (
+        "DELETE",
+        None,
+        {"k": "w"},
+    )
     assert deleted["options"]["propagationPolicy"] == "Background"
 
 
@@ -111,7 +131,10 @@ async def test_a_rule_for_another_version_gets_and_patches_that_version(objects,
     made = await objects.create(custom.custom(definition.storage, "w", size=1))
     assert (made.apiVersion, "more" in served_json(made)) == ("example.com/v1", policy == "Equivalent")
     for request in servers.seen("h"):
-        assert (request["object"]["apiVersion"], request["requestKind"]["version"]) == ("example.com/v2", "v1")
+        assert (request["object"]["apiVersion"], request["requestKind"]["version"]) == (
+            "example.com/v2",
+            "v1",
+        )
 
 
 async def test_a_sidecar_gets_defaults_and_a_token_and_no_manager(objects, servers):
@@ -119,7 +142,10 @@ async def test_a_sidecar_gets_defaults_and_a_token_and_no_manager(objects, serve
     await install(objects, servers, "Mutating", lambda _: patch(sidecar), rule("pods", "CREATE"))
     made = await objects.create(samples.pod("p"), how=USER)
     first, side = made.spec.containers
-    assert (side.terminationMessagePath, side.volumeMounts) == (first.terminationMessagePath, first.volumeMounts)
+    assert (side.terminationMessagePath, side.volumeMounts) == (
+        first.terminationMessagePath,
+        first.volumeMounts,
+    )
     assert len(made.spec.volumes) == 1
     assert not made.metadata.annotations
     (entry,) = public(made).metadata.managedFields
@@ -129,7 +155,9 @@ async def test_a_sidecar_gets_defaults_and_a_token_and_no_manager(objects, serve
 async def test_a_webhook_is_called_again_only_if_it_asks_and_a_later_one_changes_the_object(objects, servers):
     again = {"reinvocationPolicy": "IfNeeded"}
     await objects.create(configuration("Mutating", hook("last", **again), name="z"))
-    await objects.create(configuration("Mutating", hook("twice", **again), hook("once"), hook("sets"), name="a"))
+    await objects.create(
+        configuration("Mutating", hook("twice", **again), hook("once"), hook("sets"), name="a")
+    )
     servers.handlers["sets"] = lambda _: patch({"op": "replace", "path": "/data/new", "value": "1"})
     assert (await objects.create(config_map())).data == {"k": "v", "new": "1"}
     assert [name for name, _ in servers.calls] == ["twice", "once", "sets", "last", "twice"]
@@ -140,15 +168,25 @@ async def test_a_webhook_is_called_again_only_if_it_asks_and_a_later_one_changes
     [
         ({}, 400, " without explanation"),
         ({"reason": "Odd", "code": 200}, 400, ": Odd"),
-        ({"message": "no", "reason": "Invalid", "code": 422, "details": {"causes": [{"field": "f"}]}}, 422, ": no"),
+        (
+            {"message": "no", "reason": "Invalid", "code": 422, "details": {"causes": [{"field": "f"}]}},
+            422,
+            ": no",
+        ),
     ],
 )
-async def test_a_denial_keeps_its_status_and_its_warnings(objects, servers, status, code, ending):
+async def test_a_denial_keeps_its_status_and_its_warnings(objects, servers, rest, status, code, ending):
     response = {"allowed": False, "status": status, "warnings": ["mind", "a\nb"]}
     await install(objects, servers, "Validating", lambda _: response, failurePolicy="Ignore")
-    answer = await Rest(objects).ask("POST", MAPS, {"metadata": {"name": "a"}})
-    assert (answer.status, answer.json["message"]) == (code, f'admission webhook "h.example.com" denied the request{ending}')
-    assert [answer.json.get(each) for each in ("reason", "details")] == [status.get("reason"), status.get("details")]
+    answer = await rest.ask("POST", MAPS, {"metadata": {"name": "a"}})
+    assert (answer.status, answer.json["message"]) == (
+        code,
+        f'admission webhook "h.example.com" denied the request{ending}',
+    )
+    assert [answer.json.get(each) for each in ("reason", "details")] == [
+        status.get("reason"),
+        status.get("details"),
+    ]
     warnings = []
     with pytest.raises(Forbidden):
         await objects.create(config_map(), how=WriteOptions("me", warn=warnings.append))
@@ -160,10 +198,16 @@ async def test_a_dead_webhook_is_named_with_a_command_that_helps(objects, server
     with pytest.raises(InternalError) as raised:
         await objects.create(config_map())
     message = raised.value.message
-    assert message.startswith('Internal error occurred: failed calling webhook "h.example.com": failed to call')
-    assert 'ValidatingWebhookConfiguration "checks", and its Service default/hooks has no ready pod' in message
+    assert message.startswith(
+        'Internal error occurred: failed calling webhook "h.example.com": failed to call'
+    )
+    assert (
+        'ValidatingWebhookConfiguration "checks", and its Service default/hooks has no ready pod' in message
+    )
     command = message.partition("`orchestra patch validatingwebhookconfiguration checks -p '")[2]
-    await objects.patch(VALIDATING_WEBHOOK_CONFIGURATION, "", "checks", "strategic", command.split("'")[0].encode())
+    await objects.patch(
+        VALIDATING_WEBHOOK_CONFIGURATION, "", "checks", "strategic", command.split("'")[0].encode()
+    )
     await objects.create(config_map())
 
 
@@ -228,12 +272,12 @@ async def test_concurrent_patches_show_only_stored_objects(objects, servers):
     assert all(int(each["oldObject"]["metadata"]["resourceVersion"]) > 0 for each in servers.seen("h"))
 
 
-async def test_subresources_send_their_own_objects(objects, servers):
+async def test_subresources_send_their_own_objects(objects, servers, rest):
     await objects.create(samples.deployment("d"))
     await objects.create(samples.pod("p"))
     changes = {"Scale": patch(add("/spec/replicas", 7)), "Binding": patch(add("/target/name", "n2"))}
     await install(objects, servers, "Mutating", lambda it: changes.get(it["kind"]["kind"], {}), rule("*/*"))
-    rest, scale = Rest(objects), "/apis/apps/v1/namespaces/default/deployments/d/scale"
+    scale = "/apis/apps/v1/namespaces/default/deployments/d/scale"
     await rest.ask("PATCH", scale, {"spec": {"replicas": 2}}, **MERGE)
     await rest.ask("POST", f"{PODS}/p/binding", {"metadata": {"name": "p"}, "target": {"name": "n1"}})
     assert (await objects.get(DEPLOYMENT, "default", "d")).spec.replicas == 7
@@ -276,7 +320,11 @@ def _patch_text(text):
 
 
 _DOUBLING = [add("/x", [[]] * 8), *({"op": "copy", "from": "/x", "path": "/x/-"} for _ in range(60))]
-_NESTING = [add("/y", {}), {"op": "move", "from": "/x", "path": "/y/x"}, {"op": "move", "from": "/y", "path": "/x"}]
+_NESTING = [
+    add("/y", {}),
+    {"op": "move", "from": "/x", "path": "/y/x"},
+    {"op": "move", "from": "/y", "path": "/x"},
+]
 _BAD = {
     "no JSON": (Answer(200, b"<html>"), "cannot read the answer"),
     "deep": (Answer(200, b"[" * 100_000), "nested too deeply"),
@@ -326,7 +374,9 @@ _VALUES = st.recursive(
 @given(st.dictionaries(_KEYS, _VALUES, max_size=5))
 def test_any_response_is_a_verdict_or_a_bad_answer(response):
     try:
-        verdict = reviews.verdict_of(json.dumps({"response": response}).encode(), "h", "v1beta1", "", is_mutating=True)
+        verdict = reviews.verdict_of(
+            json.dumps({"response": response}).encode(), "h", "v1beta1", "", is_mutating=True
+        )
     except reviews.BadAnswer:
         return
     assert (verdict.refusal is None) == (response.get("allowed") is True)

@@ -26,14 +26,13 @@ def cause(client: ApiObject, why: Why) -> str:
     }[why]
 
 
-def way_in(client: ApiObject, why: Why) -> str:
-    """The command that shows more of the fault, "" if the cluster has none."""
-    if not client.HasField("service"):
-        return ""
-    where = f"-n {shlex.quote(client.service.namespace)}"
-    if why is Why.NO_SERVICE:
-        return f"orchestra get services {where}"
-    return "orchestra get nodes" if why is Why.NO_AGENT else f"orchestra get pods {where}"
+def mend(client: ApiObject, why: Why) -> str:
+    """The advice to mend a webhook, with the command that shows more of the fault if the cluster has one."""
+    if not client.HasField("service") or why is Why.CERTIFICATE:
+        return "mend the webhook"
+    shown = "services" if why is Why.NO_SERVICE else "pods"
+    what = "nodes" if why is Why.NO_AGENT else f"{shown} -n {shlex.quote(client.service.namespace)}"
+    return f"mend the webhook (see `orchestra get {what}`)"
 
 
 def way_out(hook: Hook, why: Why) -> str:
@@ -52,5 +51,4 @@ def way_out(hook: Hook, why: Why) -> str:
 
 def remedy(hook: Hook, why: Why) -> str:
     """What to do about a dead webhook, beginning in lower case."""
-    see = way_in(hook.spec.clientConfig, why)
-    return f"mend the webhook{f' (see `{see}`)' if see else ''}, or {way_out(hook, why)}"
+    return f"{mend(hook.spec.clientConfig, why)}, or {way_out(hook, why)}"

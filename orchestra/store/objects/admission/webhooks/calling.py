@@ -3,12 +3,12 @@
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Collection, Hashable
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from orchestra.aio.turns import Turns
+from orchestra.aio.turns import ACCOUNT, Turns
 from orchestra.base.errors import ApiError, InternalError
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds.resources import Resource
@@ -110,6 +110,7 @@ class Calls:
         ends = _now() + seconds
         uid = str(UUID(int=self._rng.getrandbits(128), version=4))
         version = reviews.review_version(hook.spec.admissionReviewVersions)
+        ACCOUNT.get().stand_aside()
         try:
             async with asyncio.timeout(seconds):
                 await record.turns.acquire()

@@ -6,6 +6,7 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from orchestra.aio.loading import load
 from orchestra.base.errors import ApiError, BadRequest, Invalid
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.patches import json_patch
@@ -136,7 +137,14 @@ async def _matching(hook: Hook, attributes: Attributes) -> Resource | None:
     form = matching_form(hook.rules, hook.is_equivalent, attributes)
     if form is None or not await hook.selectors.select(attributes):
         return None
-    return form
+    if not hook.spec.matchConditions:
+        return form
+    expressions = await load("orchestra.store.objects.admission.expressions")
+    with attributes.author.waiting():
+        held = await expressions.conditions_hold(hook.spec.matchConditions, attributes, form)
+    if isinstance(held, str) and not hook.fails_open and attributes.author.patience is None:
+        raise attributes.forbidden(held)
+    return form if held is True else None
 
 
 def _text(value: Any) -> str:
