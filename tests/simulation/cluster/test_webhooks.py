@@ -111,6 +111,7 @@ def test_a_webhook_for_everything_delays_no_failover(handler) -> None:
         before = world.masters.leader()
         before.kill(power=True)
         await world.until(wants(lambda: world.masters.leader() not in (None, before), "no leader"), 3.0)
+        before.boot()
         await world.sleep(15.0)
         assert (ready(world, "web"), _served(world)) == (8, {"n1", "n2", "n3", "n4"})
 
