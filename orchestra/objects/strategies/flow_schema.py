@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from orchestra.objects import names
-from orchestra.objects.codec.zeros import same
 from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
 from orchestra.objects.policies.flow_defaults import MANDATORY, SCHEMAS
 from orchestra.objects.printers.ages import age
@@ -29,6 +28,8 @@ class FlowSchemaStrategy(Strategy[flowcontrol.FlowSchema]):
         obj.spec.matchingPrecedence = obj.spec.matchingPrecedence or 1000
 
     def validate(self, found: Findings, obj: flowcontrol.FlowSchema) -> None:
+        from orchestra.objects.codec.zeros import same
+
         spec, path = obj.spec, "spec.matchingPrecedence"
         if spec.matchingPrecedence <= 0:
             found.invalid(path, spec.matchingPrecedence, "must be a positive value")

@@ -3,7 +3,6 @@
 import math
 from typing import Any
 
-from orchestra.objects.codec.zeros import same
 from orchestra.objects.defaults import default_number
 from orchestra.objects.docs.flow_control import FLOW_CONTROL_DOCS
 from orchestra.objects.policies.flow_defaults import CATCH_ALL, LEVELS
@@ -40,6 +39,8 @@ class PriorityLevelStrategy(Strategy[Level]):
                 setattr(response.queuing, field, getattr(response.queuing, field) or value)
 
     def validate(self, found: Findings, obj: Level) -> None:
+        from orchestra.objects.codec.zeros import same
+
         spec = obj.spec
         if (obj.metadata.name == "exempt") != (spec.type == "Exempt"):
             found.invalid("spec.type", spec.type, "must be 'Exempt' if and only if `name` is 'exempt'")
