@@ -11,16 +11,20 @@ from orchestra.objects.codec import decode, render_path
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.wire import count_values, from_wire
 from orchestra.objects.codec.zeros import clear_zeros
+from orchestra.objects.generic.strict import wrong_kind
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership.recording import with_visible_reset
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.json_values import NotJson, check_tree, load_json
-from orchestra.objects.syntax.tree import TreePath, Unreadable
+from orchestra.objects.syntax.tree import TreePath, TreeProblem, Unreadable
 from orchestra.pb.rest_v1_pb2 import Unknown
 
 _REMARKS_MAX: Final = 100
 _BODY: Final = "the request's body"
+
+# An unknown or a repeated field, and what is said of it.
+_Remark = tuple[TreePath, str]
 
 
 def media_type(header: str) -> str:
@@ -29,9 +33,12 @@ def media_type(header: str) -> str:
 
 
 def read_tree(media: str, body: bytes, values_max: int) -> tuple[Any, list[str]]:
-    """Parses JSON or YAML. Returns the value, and a remark for each repeated key. Raises: BadRequest."""
+    """Parses the body of an apply. Returns it, and a remark for each repeated key. Raises: BadRequest."""
     value, repeated = _parsed(media, body, values_max)
-    return value, [f'duplicate field "{render_path(path)}"' for path in repeated]
+    if repeated and body.lstrip()[:1] == b"{":
+        # Kubernetes reads this JSON as YAML, so its remarks have lines.
+        value, repeated = _parsed_yaml(body, values_max)
+    return value, [remark for _, remark in repeated]
 
 
 def check_json(media: str, body: bytes, values_max: int) -> None:
@@ -40,21 +47,33 @@ def check_json(media: str, body: bytes, values_max: int) -> None:
     load_json(body, "the patch", max(values_max, 50_000) if "json-patch" in media else values_max)
 
 
-def _parsed(media: str, body: bytes, values_max: int) -> tuple[Any, list[TreePath]]:
+def _parsed(media: str, body: bytes, values_max: int) -> tuple[Any, list[_Remark]]:
     if media == JSON or body.lstrip()[:1] == b"{":
         try:
-            return load_json(body, _BODY, values_max)
+            value, repeated = load_json(body, _BODY, values_max)
         except NotJson:
             # YAML has braces too.
             if media == JSON:
                 raise
-    repeated: list[TreePath] = []
+        else:
+            return value, _remarks("duplicate", repeated)
+    return _parsed_yaml(body, values_max)
+
+
+def _parsed_yaml(body: bytes, values_max: int) -> tuple[Any, list[_Remark]]:
+    repeated: list[TreeProblem] = []
     try:
         value = read_value(body, repeated)
     except Unreadable as error:
         raise BadRequest(f"error decoding YAML: line {error.line}: {error}") from None
     check_tree(value, _BODY, values_max)
-    return value, repeated
+    return value, [
+        (each.path, f'line {each.line}: key "{each.path[-1]}" already set in map') for each in repeated
+    ]
+
+
+def _remarks(word: str, paths: list[TreePath]) -> list[_Remark]:
+    return [(path, f'{word} field "{render_path(path)}"') for path in paths]
 
 
 def decode_object(
@@ -69,14 +88,16 @@ def decode_object(
         obj = _from_protobuf(body, type_, values_max)
     elif media in (JSON, YAML):
         tree, repeated = _parsed(media, body, values_max)
+        if form is not None and isinstance(tree, dict):
+            _check_custom_type(tree, type_)
         obj, unknown = _from_tree(tree, type_)
-        found = [*((path, "unknown") for path in unknown), *((path, "duplicate") for path in repeated)]
         if form is not None:
-            found.sort(key=lambda each: each[1] == "unknown")
-            found += ((path, "unknown") for path in _pruned(form, obj, type_))
-        elif unknown and repeated:
-            found.sort(key=lambda each: _place(tree, each[0]))
-        remarks = [f'{word} field "{render_path(path)}"' for path, word in found]
+            found = repeated + _remarks("unknown", unknown + _pruned(form, obj, type_))
+        else:
+            found = _remarks("unknown", unknown) + repeated
+            if unknown and repeated:
+                found.sort(key=lambda each: _place(tree, each[0]))
+        remarks = [remark for _, remark in found]
     else:
         raise unsupported(media, (JSON, YAML, PROTOBUF) if form is None else (JSON, YAML))
     clear_zeros(obj)
@@ -91,7 +112,8 @@ def _pruned(form: Any, obj: ApiObject, type_: Type) -> list[TreePath]:
         obj.content, obj.schemaHash = sent, 0
     if wrong := [each for each in problems if each.reason != UNKNOWN]:
         raise unhandled(type_, "; ".join(str(each.violation()) for each in wrong[:10]))
-    return sorted((each.path for each in problems), key=render_path)[:_REMARKS_MAX]
+    paths = sorted((each.path for each in problems), key=lambda path: ("metadata" in path, render_path(path)))
+    return paths[:_REMARKS_MAX]
 
 
 def unsupported(media: str, accepted: tuple[str, ...]) -> UnsupportedMediaType:
@@ -145,6 +167,19 @@ def _from_protobuf(body: bytes, type_: Type, values_max: int) -> ApiObject:
         return from_wire(type_.message, raw)
     except (DecodeError, ValueError) as error:
         raise unhandled(type_, f"the body is not valid protobuf: {error}") from None
+
+
+def _check_custom_type(tree: dict[str, Any], type_: Type) -> None:
+    """Refuses a custom object that does not state its type, or states another kind."""
+    for field in ("kind", "apiVersion"):
+        if not tree.get(field):
+            word = "Kind" if field == "kind" else field
+            why = f"Object '{word}' is missing"
+            raise BadRequest(f"the object provided is unrecognized (must be of type {type_.kind}): {why}")
+    if tree["kind"] != type_.kind and tree["apiVersion"] == type_.api_version:
+        metadata = tree.get("metadata")
+        name = metadata.get("name") if isinstance(metadata, dict) else None
+        raise wrong_kind(tree["kind"], type_.kind, str(name or "")[:253])
 
 
 def _check_type(api_version: Any, kind: Any, type_: Type) -> None:

@@ -28,6 +28,7 @@ from orchestra.base.errors import (
     Unavailable,
 )
 from orchestra.base.log import get_logger
+from orchestra.objects.kinds import Kind
 from orchestra.security.access.gate import Gate
 from orchestra.security.access.web import WebContext, is_from_browser
 from orchestra.security.auth.flows.classes import FlowClass
@@ -67,6 +68,7 @@ class RestApi:
         self._is_stopping = False
         # Requests by verb, group, version, resource, subresource and code. Bound: routes times codes.
         self._handled: Counter[tuple[str, str, str, str, str, int]] = Counter()
+        routes.kinds.follow(self._forget_counts)
 
     async def answer(self, request: Request) -> Reply | None:
         """Answers a request, also one that fails."""
@@ -206,9 +208,19 @@ class RestApi:
             request.abort()
         return None
 
+    def _forget_counts(self, kind: Kind) -> None:
+        """Drops the counts of a custom kind's versions that are no longer served."""
+        for key in [key for key in self._handled if (key[1], key[3]) == (kind.group, kind.plural)]:
+            if self._routes.kinds.find(*key[1:4]) is None:
+                del self._handled[key]
+
     def _count(self, call: Call, code: int) -> None:
         target = call.target
-        if hasattr(call, "route") and target.verb in call.route.handlers:
+        # A watch outlasts the definition of its kind.
+        is_gone = (
+            hasattr(call, "route") and call.route.is_custom and call.resource.stored not in self._routes.kinds
+        )
+        if hasattr(call, "route") and target.verb in call.route.handlers and not is_gone:
             self._handled[
                 target.verb, target.group, target.version, target.plural, target.subresource, code
             ] += 1

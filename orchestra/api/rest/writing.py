@@ -28,6 +28,7 @@ PATCH_TYPES: Final = {
     "application/strategic-merge-patch+json": "strategic",
 }
 _CUSTOM_PATCHES: Final = (*(media for media, word in PATCH_TYPES.items() if word != "strategic"), APPLY)
+_STRICT_YAML: Final = "error strict decoding YAML: error converting YAML to JSON: yaml: unmarshal errors:"
 # A delete of these answers with the object, and one of the others with a Status. Typed clients rely on it.
 RETURNED_BY_DELETE: Final = frozenset(
     "CSIDriver CSINode CustomResourceDefinition DeviceClass DeviceTaintRule Namespace PersistentVolume "  # noqa: SIM905
@@ -101,7 +102,7 @@ class Writing:
         if not isinstance(tree, dict):
             raise BadRequest("the body of an apply is no object")
         if remarks and how.unknown_fields == "Strict":
-            raise BadRequest(f"error strict decoding YAML: {', '.join(remarks)}")
+            raise BadRequest("\n  ".join((_STRICT_YAML, *remarks)))
         for remark in remarks if how.unknown_fields == "Warn" else ():
             call.warn(remark)
         return await self._objects.server_apply(

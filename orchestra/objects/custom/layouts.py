@@ -3,8 +3,11 @@
 Source: k8s.io/kube-openapi/pkg/schemaconv.
 """
 
-from typing import Final
+from collections.abc import Iterator
+from typing import Any, Final
 
+from orchestra.base.errors import Violation
+from orchestra.objects.codec.problems import TYPE_INVALID
 from orchestra.objects.ownership.layouts import BOOLEAN, DEDUCED, NUMBER, SCALAR, STRING, Layout, layout_of
 from orchestra.objects.schemas import Node
 from orchestra.pb import meta
@@ -44,3 +47,26 @@ def layout_of_schema(root: Node) -> Layout:
         return Layout(types, expected, node.map_type == "atomic" and node is not root, fields, others)
 
     return of_object(root, root.preserves)
+
+
+def stated_nulls(node: Node, stated: Any, merged: Any, path: str) -> Iterator[Violation]:
+    """Finds the nulls that a configuration has stated and the schema does not allow.
+
+    A merge also leaves a null where it has emptied an object. That one is pruned.
+    """
+    if isinstance(merged, list) and node.items is not None:
+        layout = Layout((list,), "list", keys=dict.fromkeys(node.list_keys))
+        by_key = {layout.step(item): item for item in stated} if node.list_keys and stated else {}
+        for index, item in enumerate(merged):
+            own = by_key.get(layout.step(item)) if node.list_keys else item
+            yield from stated_nulls(node.items, own, item, f"{path}[{index}]")
+    elif isinstance(merged, dict) and isinstance(stated, dict):
+        for name, value in stated.items():
+            child, at = node.child(name), f"{path}.{name}".removeprefix(".")
+            if child is None or name not in merged:
+                continue
+            if merged[name] is not None:
+                yield from stated_nulls(child, value, merged[name], at)
+            elif value is None and child.type and not child.nullable and child.default is None:
+                why = f'Invalid value: "null": {at} in body must be of type {child.type}: "null"'
+                yield Violation(at, why, TYPE_INVALID)

@@ -58,7 +58,9 @@ class Review:
             try:
                 found.append(self._converted(obj, document))
             except BadRequest as error:
-                raise WrongAnswer(f"returned invalid object at index {index}: {error}") from None
+                raise WrongAnswer(
+                    f"returned invalid object{f' at index {index}' * (len(documents) > 1)}: {error}"
+                ) from None
         return found
 
     def _documents(self, answer: bytes) -> list[Any]:

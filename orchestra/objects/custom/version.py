@@ -1,17 +1,18 @@
 """One version of a custom kind: its names, its schema and its subresources."""
 
+from collections.abc import Mapping
 from functools import cached_property
 from hashlib import blake2b
-from itertools import count
+from itertools import count, islice
 from typing import Any, Final
 
-from orchestra.base.errors import BadRequest
+from orchestra.base.errors import BadRequest, invalid
 from orchestra.base.varint import read_varint
 from orchestra.objects.codec import FieldProblem
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom.columns import Columns
-from orchestra.objects.custom.layouts import layout_of_schema
+from orchestra.objects.custom.layouts import layout_of_schema, stated_nulls
 from orchestra.objects.custom.scale import ScalePaths
 from orchestra.objects.kinds import AddedKind, ApiObject
 from orchestra.objects.kinds.resources import Resource
@@ -23,6 +24,7 @@ from orchestra.pb import apiextensions, custom
 
 # Compiling a larger schema is a long step.
 _LARGE_SCHEMA_BYTES: Final = 32 << 10
+_NULLS_NAMED_MAX: Final = 100
 _serials: Final = count()
 
 
@@ -122,6 +124,20 @@ class Version(Resource, CustomForm):
         self.schema.default(content)
         obj.content, obj.schemaHash = encoded_content(content), self.schema_hash
         return problems
+
+    def check_applied(self, obj: ApiObject, config: Mapping[str, object], subresource: str) -> None:
+        """Kubernetes drops the nulls of an update, and refuses those of an apply."""
+        if b"null" not in obj.content:
+            return
+        stated = {
+            name: value
+            for name, value in config.items()
+            if not self.has_status or (name == "status") == (subresource == "status")
+        }
+        if found := list(
+            islice(stated_nulls(self.schema.root, stated, content_of(obj), ""), _NULLS_NAMED_MAX)
+        ):
+            raise invalid(self.kind, obj.metadata.name, found)
 
     def read(self, obj: ApiObject) -> ApiObject:
         """A stored object of this version, settled. It is copied only if the schema is not the same."""

@@ -7,7 +7,7 @@ were written for. Source: k8s.io/apiserver/pkg/registry.
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from orchestra.base.errors import BadRequest, Conflict, Violation, invalid
+from orchestra.base.errors import BadRequest, Conflict, Invalid, Violation, invalid
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.deletion import FINALIZER_FOREGROUND, FINALIZER_ORPHAN
@@ -31,6 +31,12 @@ def check_version_given(obj: ApiObject) -> None:
     if not obj.metadata.resourceVersion and strategy_of(kind).update_needs_version:
         violation = Violation("metadata.resourceVersion", "Invalid value: 0: must be specified for an update")
         raise invalid(kind.resource, obj.metadata.name, [violation])
+
+
+def wrong_kind(stated: object, kind: str, name: str) -> Invalid:
+    """The error for a custom object that states another kind than its path has."""
+    other = str(stated)[:100]
+    return invalid(other, name, [Violation("kind", f'Invalid value: "{other}": must be {kind}')])
 
 
 def check_uid(kind: Kind, namespace: str, name: str, demanded: str, found: str) -> None:

@@ -111,6 +111,9 @@ class Resource:
         """Returns a newly decoded `message`, which knows its kind afterwards. Only a custom one does not."""
         return obj
 
+    def check_applied(self, obj: ApiObject, config: Mapping[str, object], subresource: str) -> None:
+        """Raises Invalid for what a server-side apply may not have put into an object, and an update may."""
+
     def from_stored(self, obj: ApiObject) -> ApiObject:
         """A stored object in this form; `obj` itself unless this is a view."""
         return obj if self.view is None else self.view.from_stored(obj)

@@ -9,7 +9,7 @@ from typing import Any
 
 from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.json_reader import looks_like_json, read_json
-from orchestra.objects.syntax.tree import Budget, Document, TreePath, Unreadable
+from orchestra.objects.syntax.tree import Budget, Document, TreeProblem, Unreadable
 from orchestra.objects.syntax.yaml_reader import read_yaml
 
 BYTES_MAX = 16 * 1024 * 1024
@@ -42,10 +42,10 @@ def read_documents(data: bytes, budget: Budget) -> Iterator[Document]:
         yield from documents
 
 
-def read_value(data: bytes, repeated: list[TreePath] | None = None) -> Any:
+def read_value(data: bytes, repeated: list[TreeProblem] | None = None) -> Any:
     """The value of a text with one document, such as a patch; None if it is empty.
 
-    With `repeated`, a repeated key is no problem, and its path is added there.
+    With `repeated`, a repeated key is no problem, and is added there.
     Raises: Unreadable with the first problem.
     """
     documents = list(read_documents(data, Budget()))
@@ -53,7 +53,7 @@ def read_value(data: bytes, repeated: list[TreePath] | None = None) -> Any:
         for problem in document.problems:
             if repeated is None or not problem.is_duplicate:
                 raise Unreadable(problem.line, problem.message)
-            repeated.append(problem.path)
+            repeated.append(problem)
     roots = [document.root for document in documents if document.root is not None]
     if len(roots) > 1:
         raise Unreadable(roots[1].line, "a second document begins here: only one is allowed")

@@ -1,29 +1,66 @@
-"""Server-side apply as a verb of the store."""
+"""Client-side and server-side apply as verbs of the store."""
 
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, NotFound
 from orchestra.objects.generic import lifecycle
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.applies import configuration
 from orchestra.objects.ownership.scales import SCALE
 from orchestra.objects.ownership.scopes import Scope
 from orchestra.objects.patches.values import PATCH_BYTES_MAX, json_size
-from orchestra.store.objects import scaling
+from orchestra.store.objects import patching, scaling
 from orchestra.store.objects.committing import modified
 from orchestra.store.objects.operations import Create, Update
-from orchestra.store.objects.options import WriteOptions
+from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.retrying import WRITE_TRIES_AT_ONCE
-from orchestra.store.objects.writing import Writer
+from orchestra.store.objects.writing import Writer, namespaced_name
+
+Outcome = Literal["created", "configured", "unchanged"]
 
 
 class ApplyingWriter(Writer):
-    """The Writer with one more verb."""
+    """The Writer with two more verbs."""
+
+    async def apply(
+        self, obj: ApiObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
+    ) -> tuple[ApiObject, Outcome]:
+        """Creates the object, or merges the changes since the last apply into the stored one.
+
+        Raises: BadRequest, Invalid, Conflict, and what create() raises.
+        """
+        kind = kind_of(obj)
+        namespace, name = namespaced_name(kind, obj)
+        if not name:
+            raise BadRequest("apply needs metadata.name: a generateName works with create only")
+        how = self._in_version(kind, how, obj)
+        manifest, old = patching.applied_manifest(obj, how.view), None
+
+        def make(found: ApiObject, how: WriteOptions) -> ApiObject | None:
+            nonlocal old
+            old = found
+            new = patching.merged(kind, found, manifest, how.view)
+            if new is not None and obj.metadata.resourceVersion:
+                new.metadata.resourceVersion = obj.metadata.resourceVersion
+            return new
+
+        for _ in range(WRITE_TRIES_AT_ONCE):
+            try:
+                new = await self._rewrite(kind, namespace, name, make, "", dry_run, how=how)
+            except NotFound:
+                with suppress(AlreadyExists):
+                    first = patching.first_applied(obj, manifest)
+                    return await self.create(first, dry_run=dry_run, how=how), "created"
+                continue
+            if new.metadata.HasField("deletionTimestamp"):
+                how.warn(f'{kind.singular} "{name}" is being deleted: apply it again when it is gone')
+            return new, "unchanged" if new == old else "configured"
+        raise modified(kind, name)
 
     async def server_apply(
         self,
@@ -98,7 +135,10 @@ def _applied(
     scope: Scope, old: ApiObject | None, config: dict[str, Any], force: bool, view: Resource | None
 ) -> tuple[ApiObject, bytes]:
     if scope.subresource != "scale":
-        return recording.applied(scope, old, config, force=force)
+        new, managers = recording.applied(scope, old, config, force=force)
+        if view is not None:
+            view.check_applied(new, config, scope.subresource)
+        return new, managers
     scale, managers = recording.applied_to_scale(scope, old, scaling.scale_of(old, view), config, force=force)
     new = scaling.scaled(old, scale, None, view)
     new.metadata.name, new.metadata.namespace = scale.metadata.name, scale.metadata.namespace

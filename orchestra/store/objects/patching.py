@@ -20,6 +20,7 @@ from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.zeros import clear_zeros
 from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.strict import wrong_kind
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.kinds.resources import Resource
@@ -136,7 +137,10 @@ def _patched(
         raise BadRequest(f'unknown patch type "{patch_type}": use one of {", ".join(PATCH_TYPES)}')
     if isinstance(body, dict):
         body = dict(with_visible_reset(body))
-        if (body.pop("apiVersion", None) or type_[0], body.pop("kind", None) or type_[1]) != type_:
+        stated = body.pop("apiVersion", None) or type_[0], body.pop("kind", None) or type_[1]
+        if stated[1] != type_[1] and schema_of(type(old)).is_custom:
+            raise wrong_kind(stated[1], type_[1], old.metadata.name)
+        if stated != type_:
             why = f"a patch must not change apiVersion or kind of a {type_[1]}"
             raise (
                 invalid(type_[1], old.metadata.name, [Violation("patch", why)])

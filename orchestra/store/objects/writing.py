@@ -4,10 +4,10 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 
 from orchestra.base.clock import Clock
-from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, InternalError, NotFound
+from orchestra.base.errors import AlreadyExists, Forbidden, InternalError, NotFound
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.kinds import EVENT, SERVICE, ApiObject, Kind, kind_of
@@ -40,7 +40,6 @@ from orchestra.store.objects.retrying import CREATE_TRIES, WRITE_TRIES_AT_ONCE, 
 if TYPE_CHECKING:
     from orchestra.store.objects.custom.objects import CustomObjects
 
-Outcome = Literal["created", "configured", "unchanged"]
 # Makes a private, wanted object from the stored one and the attempt's options; None: nothing to write.
 Make = Callable[[ApiObject, WriteOptions], ApiObject | None]
 
@@ -264,41 +263,6 @@ class Writer:
             kind, namespace, name, make, subresource, dry_run, pipelined=pipelined, how=how, size=len(patch)
         )
 
-    async def apply(
-        self, obj: ApiObject, *, dry_run: bool = False, how: WriteOptions = DEFAULT_OPTIONS
-    ) -> tuple[ApiObject, Outcome]:
-        """Creates the object, or merges the changes since the last apply into the stored one.
-
-        Raises: BadRequest, Invalid, Conflict, and what create() raises.
-        """
-        kind = kind_of(obj)
-        namespace, name = namespaced_name(kind, obj)
-        if not name:
-            raise BadRequest("apply needs metadata.name: a generateName works with create only")
-        how = self._in_version(kind, how, obj)
-        manifest, old = patching.applied_manifest(obj, how.view), None
-
-        def make(found: ApiObject, how: WriteOptions) -> ApiObject | None:
-            nonlocal old
-            old = found
-            new = patching.merged(kind, found, manifest, how.view)
-            if new is not None and obj.metadata.resourceVersion:
-                new.metadata.resourceVersion = obj.metadata.resourceVersion
-            return new
-
-        for _ in range(WRITE_TRIES_AT_ONCE):
-            try:
-                new = await self._rewrite(kind, namespace, name, make, "", dry_run, how=how)
-            except NotFound:
-                with suppress(AlreadyExists):
-                    first = patching.first_applied(obj, manifest)
-                    return await self.create(first, dry_run=dry_run, how=how), "created"
-                continue
-            if new.metadata.HasField("deletionTimestamp"):
-                how.warn(f'{kind.singular} "{name}" is being deleted: apply it again when it is gone')
-            return new, "unchanged" if new == old else "configured"
-        raise modified(kind, name)
-
     async def update_scale(
         self,
         kind: Kind,
@@ -340,7 +304,8 @@ class Writer:
         dry_run = deleting.is_dry_run(options)
 
         async def request(old: ApiObject) -> Delete:
-            return Delete(kind, copy_of(old), old, "", dry_run, how, options)
+            its = how if kind.is_built_in else self._custom.writer.as_stored(kind, how, old)
+            return Delete(kind, copy_of(old), old, "", dry_run, its, options)
 
         try:
             written = await self._retrier.run(kind, namespace, name, request)

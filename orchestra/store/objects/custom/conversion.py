@@ -21,6 +21,8 @@ WEBHOOK_SECONDS: Final = 30.0
 # One call has at most this many objects, and no further one after this many bytes.
 BATCH_OBJECTS: Final = 500
 BATCH_BYTES: Final = 512 << 10
+# An answer may have twice the bytes of its request, and this many more.
+_GROWTH_BYTES: Final = 3 << 20
 # Work on more bytes of JSON than this would hold up the loop.
 LONG_BYTES: Final = 32 << 10
 
@@ -67,7 +69,9 @@ class Converter:
         try:
             body = review.request()
             with AUTHOR.get().waiting():
-                answer = await self._remote.post(webhook.clientConfig, body, seconds=WEBHOOK_SECONDS)
+                answer = await self._remote.post(
+                    webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES
+                )
             return await run(len(answer) > LONG_BYTES, partial(review.converted, answer))
         except RemoteError as error:
             why = f"failed: {error}. {_advice(form, error.why)}"

@@ -44,6 +44,13 @@ class CustomWriter:
             raise NotFound(f'{kind.resource} have no version "{api_version.rpartition("/")[2][:64]}"')
         return how if form is how.view else replace(how, view=form)
 
+    def as_stored(self, kind: Kind, how: WriteOptions, stored: ApiObject) -> WriteOptions:
+        """For a write that has no view and converts nothing, the options with the stored object's version."""
+        definition = self._kinds.definition(kind)
+        if how.view is not None or definition is None:
+            return how
+        return replace(how, view=definition.versions.get(stored.apiVersion, definition.storage))
+
     async def pure(self, how: WriteOptions, size: int, step: Callable[[], T]) -> T:
         """Runs a step that converts nothing, and works on about `size` bytes in the version `how.view`."""
         return await run(size > LONG_BYTES or cast("Version", how.view).is_slow_to_load, step)
@@ -81,10 +88,8 @@ class CustomWriter:
         size: about how many bytes `make` works on beside the old object.
         Raises: NotFound for a subresource that the version lacks; InternalError if a conversion fails.
         """
-        old, is_unconverted, how = stored, how.view is None, self.in_version(kind, how)
-        if is_unconverted:
-            storage = cast("Version", how.view)
-            how = replace(how, view=storage.definition.versions.get(stored.apiVersion, storage))
+        old, is_unconverted = stored, how.view is None
+        how = self.in_version(kind, self.as_stored(kind, how, stored))
         form, name = cast("Version", how.view), stored.metadata.name
         if not {"": True, "status": form.has_status, "scale": form.scalable}.get(subresource):
             raise NotFound(
