@@ -8,8 +8,9 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from orchestra.base.clock import SystemClock
-from orchestra.base.errors import ApiError, Conflict, NotFound, Unavailable
-from orchestra.objects.kinds import EVENT, POD, ApiObject
+from orchestra.base.errors import ApiError, Conflict, Forbidden, NotFound, Unavailable
+from orchestra.control.controllers.plans.definitions import settled
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, POD, ApiObject
 from orchestra.objects.selectors import parse_field_selector
 from orchestra.pb import core
 from orchestra.store.events import EventRecorder
@@ -20,6 +21,7 @@ from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
 from orchestra.store.objects import ObjectEvent, ObjectStore, ObjectWatch
 from tests.integration.cuttable import Cuttable
 from tests.integration.etcd_server import EtcdServer
+from tests.unit.objects.custom.samples import crd, custom, definition
 from tests.waiting import DEADLINE_SECONDS, until, until_read
 
 
@@ -56,6 +58,27 @@ def pod(name: str) -> core.Pod:
 
 def label(obj: ApiObject, value: str) -> None:
     obj.metadata.labels["n"] = value
+
+
+async def test_masters_follow_definitions(objects: ObjectStore) -> None:
+    def establish(live: ApiObject) -> None:
+        live.status.CopyFrom(settled(live, lambda claim: False, 0).status)
+
+    widget, lagging = definition().kind, ObjectStore(objects.store, clock=SystemClock())
+    following = asyncio.create_task(objects.defined.run())
+    try:
+        name = (await objects.create(crd())).metadata.name
+        await objects.mutate(CUSTOM_RESOURCE_DEFINITION, "", name, establish, subresource="status")
+        await lagging.defined.catch_up()
+        form = lagging.kinds.named("example.com/v1", "Widget")
+        await until(lambda: widget in objects.kinds)
+        await objects.delete(CUSTOM_RESOURCE_DEFINITION, "", name)
+        with pytest.raises(Forbidden, match="terminating"):
+            await lagging.create(custom(form, "late"))
+        await objects.patch(CUSTOM_RESOURCE_DEFINITION, "", name, "merge", b'{"metadata":{"finalizers":null}}')
+        await until(lambda: widget not in objects.kinds)
+    finally:
+        following.cancel()
 
 
 async def test_the_verbs(objects: ObjectStore) -> None:

@@ -10,11 +10,13 @@ from orchestra.control.controllers.contract import (
     key_of,
     until,
 )
+from orchestra.control.controllers.writes import unless_gone
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, ApiObject
+from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, ApiObject, kind_of
 from orchestra.objects.policies import budgets
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
+from orchestra.store.objects.evicting import custom_replicas
 
 
 class BudgetsReconciler:
@@ -35,6 +37,7 @@ class BudgetsReconciler:
         self._pods.subscribe(self._pod_changed)
         for owners in self._owners.values():
             owners.subscribe(self._owner_changed)
+        context.informers.of_all(lambda kind: not kind.is_built_in, self._owner_changed)
         self.informers = (self._budgets, self._pods, *self._owners.values())
 
     def all_keys(self) -> list[Key]:
@@ -60,11 +63,14 @@ class BudgetsReconciler:
         # An eviction writes the budget and the pod at one revision.
         await self._pods.wait_revision(int(budget.metadata.resourceVersion))
         pods, now_ns = self._pods.list(key[0]), self._clock.wall_ns()
+        selected = budgets.selected(budget, pods)
+        custom = await custom_replicas(
+            selected if budgets.needs_replicas(budget) else (),
+            self._objects.kinds,
+            lambda *named: unless_gone(self._objects.get(*named)),
+        )
         status = budgets.status_of(
-            budget,
-            budgets.selected(budget, pods),
-            lambda kind, name: self._owners[kind].get(key[0], name),
-            now_ns,
+            budget, selected, lambda kind, name: self._owners[kind].get(key[0], name), now_ns, custom
         )
         if status != budget.status:
             counted = copy_of(budget)
@@ -77,4 +83,6 @@ class BudgetsReconciler:
 
 
 def _counted(owner: ApiObject) -> object:
+    if not kind_of(owner).is_built_in:
+        return owner.metadata.generation
     return owner.spec.replicas, budgets.scalable_controller(owner)

@@ -24,6 +24,7 @@ from orchestra.objects.definition_status import (
     set_condition,
 )
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind, kind_of
+from orchestra.store.objects.authors import EXEMPT, writing_as
 
 _BY_NAME: Final = "name"
 _BY_CONFLICT: Final = "conflict"
@@ -166,7 +167,9 @@ class CleanupReconciler:
     async def _delete_objects(self, definition: ApiObject, kind: Kind) -> bool:
         """Returns whether all are gone."""
         try:
-            await self._objects.delete_collection(kind)
+            # As in Kubernetes. The operator behind a webhook is often uninstalled before its definitions.
+            with writing_as(EXEMPT):
+                await self._objects.delete_collection(kind)
         except ApiError as error:
             why = f"could not issue all deletes: {error.message}"
             await self._report(definition, Condition(TERMINATING, True, "InstanceDeletionFailed", why))

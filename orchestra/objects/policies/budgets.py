@@ -3,7 +3,7 @@
 Source: Kubernetes, "Specifying a Disruption Budget for your Application".
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 from orchestra.objects import intstr
@@ -62,7 +62,7 @@ def scalable_controller(obj: ApiObject) -> tuple[Kind, str] | None:
     return None
 
 
-def _replicas(pods: Iterable[core.Pod], lookup: Lookup) -> int:
+def _replicas(pods: Iterable[core.Pod], lookup: Lookup, custom: Mapping[str, int]) -> int:
     """Sums the replicas that the pods' controllers want. A Deployment stands for all its ReplicaSets."""
     replicas: dict[str, int] = {}
     for pod in pods:
@@ -71,6 +71,10 @@ def _replicas(pods: Iterable[core.Pod], lookup: Lookup) -> int:
             if (above := scalable_controller(owner)) is not None and above[0] is DEPLOYMENT:
                 owner = lookup(*above) or owner
             replicas[owner.metadata.uid] = owner.spec.replicas
+        elif uids := [
+            each.uid for each in pod.metadata.ownerReferences if each.controller and each.uid in custom
+        ]:
+            replicas[uids[0]] = custom[uids[0]]
         elif is_protected(pod):
             raise _Uncountable(
                 f"pod {pod.metadata.name} has no controller with replicas: set minAvailable to a number"
@@ -79,10 +83,10 @@ def _replicas(pods: Iterable[core.Pod], lookup: Lookup) -> int:
 
 
 def _expected_and_desired(
-    budget: policy.PodDisruptionBudget, pods: Sequence[core.Pod], lookup: Lookup
+    budget: policy.PodDisruptionBudget, pods: Sequence[core.Pod], lookup: Lookup, custom: Mapping[str, int]
 ) -> tuple[int, int]:
     spec = budget.spec
-    expected = _replicas(pods, lookup) if needs_replicas(budget) else len(pods)
+    expected = _replicas(pods, lookup, custom) if needs_replicas(budget) else len(pods)
     if spec.HasField("maxUnavailable"):
         return expected, max(0, expected - intstr.resolve(spec.maxUnavailable, expected, round_up=True))
     if not spec.HasField("minAvailable"):
@@ -91,9 +95,16 @@ def _expected_and_desired(
 
 
 def status_of(
-    budget: policy.PodDisruptionBudget, pods: Sequence[core.Pod], lookup: Lookup, now_ns: int
+    budget: policy.PodDisruptionBudget,
+    pods: Sequence[core.Pod],
+    lookup: Lookup,
+    now_ns: int,
+    custom: Mapping[str, int],
 ) -> policy.PodDisruptionBudgetStatus:
-    """Computes the budget's status from the pods that it selects."""
+    """Computes the budget's status from the pods that it selects.
+
+    custom: the replicas of the custom objects that control pods, by uid.
+    """
     status = policy.PodDisruptionBudgetStatus(observedGeneration=budget.metadata.generation, currentHealthy=0)
     for pod in filter(is_protected, pods):
         since = budget.status.disruptedPods.get(pod.metadata.name)
@@ -102,7 +113,7 @@ def status_of(
         else:
             status.currentHealthy += is_healthy(pod)
     try:
-        status.expectedPods, status.desiredHealthy = _expected_and_desired(budget, pods, lookup)
+        status.expectedPods, status.desiredHealthy = _expected_and_desired(budget, pods, lookup, custom)
     except _Uncountable as error:
         status.disruptionsAllowed = 0
         reason, message = _SYNC_FAILED, str(error)

@@ -82,7 +82,9 @@ class ResourceQuotaStrategy(Strategy[core.ResourceQuota]):
 
     def warnings(self, obj: core.ResourceQuota) -> Iterable[Violation]:
         for name in sorted(obj.spec.hard):
-            if "/" in name and kind_using(name) is None:
+            # The group of a custom kind has a dot, and the kind need not be defined yet.
+            may_be_custom = name.startswith("count/") and name.count(".") > 1
+            if "/" in name and kind_using(name) is None and not may_be_custom:
                 yield Violation(f"spec.hard[{name}]", f"bounds nothing: resources are named like {_EXAMPLES}")
 
     def row(self, obj: ApiObject, now_ns: int) -> list[str]:

@@ -4,13 +4,15 @@ The pods are counted in the store, since a budget's status may lag. The transact
 writes each budget's status, so of two evictions that have counted the same pods only one succeeds.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING, cast
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import TooManyRequests, Violation
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, ApiObject, Kind
+from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies import budgets
 from orchestra.pb import core, meta, policy
@@ -21,6 +23,9 @@ from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import Filter, Lister
 from orchestra.store.objects.operations import Delete
 from orchestra.store.objects.options import WriteOptions
+
+if TYPE_CHECKING:
+    from orchestra.objects.custom import Version
 
 RETRY_AFTER_MS = 1000
 _REFUSED = "Cannot evict pod as it would violate the pod's disruption budget"
@@ -46,7 +51,8 @@ BY_API = Cause("EvictionByEvictionAPI", "Eviction API: evicting")
 class Evictor:
     """Makes the requests that evict pods."""
 
-    def __init__(self, store: GuardedStore, decoder: Decoder, clock: Clock) -> None:
+    def __init__(self, store: GuardedStore, decoder: Decoder, clock: Clock, kinds: Registry) -> None:
+        self._kinds = kinds
         self._store = store
         self._decoder = decoder
         self._lister = Lister(store, decoder)
@@ -86,14 +92,18 @@ class Evictor:
             # count.
             _check(budget, budget.status, pod)
         pods, _ = await self._lister.current(Filter(POD, pod.metadata.namespace, budgets.selector_of(budget)))
-        lookup = await self._controllers(pods if budgets.needs_replicas(budget) else ())
+        counted = pods if budgets.needs_replicas(budget) else ()
+        lookup, custom = (
+            await self._controllers(counted),
+            await custom_replicas(counted, self._kinds, self._read),
+        )
         now_ns = self._clock.wall_ns()
-        _check(budget, budgets.status_of(budget, pods, lookup, now_ns), pod)
+        _check(budget, budgets.status_of(budget, pods, lookup, now_ns, custom), pod)
         leaving = copy_of(pod)
         leaving.metadata.deletionTimestamp.SetInParent()
         others = [each for each in pods if each.metadata.uid != pod.metadata.uid]
         spent = copy_of(budget)
-        spent.status.CopyFrom(budgets.status_of(budget, [*others, leaving], lookup, now_ns))
+        spent.status.CopyFrom(budgets.status_of(budget, [*others, leaving], lookup, now_ns, custom))
         staying = [each for each in others if budgets.is_healthy(each)][: spent.status.desiredHealthy]
         return Claims([rewriting(spent)], unchanged=[unchanged(each) for each in staying])
 
@@ -105,12 +115,37 @@ class Evictor:
             obj = waiting.pop()
             if (named := budgets.scalable_controller(obj)) is None or named in found:
                 continue
-            kind, name = named
-            found[named] = None
-            if kv := await self._store.get(kind.key(obj.metadata.namespace, name).encode()):
-                found[named] = self._decoder.decode(kind, kv)
+            found[named] = await self._read(named[0], obj.metadata.namespace, named[1])
+            if found[named] is not None:
                 waiting.append(found[named])
         return lambda kind, name: found.get((kind, name))
+
+    async def _read(self, kind: Kind, namespace: str, name: str) -> ApiObject | None:
+        kv = await self._store.get(kind.key(namespace, name).encode())
+        return kv and self._decoder.decode(kind, kv)
+
+
+async def custom_replicas(
+    pods: Sequence[core.Pod], kinds: Registry, read: Callable[[Kind, str, str], Awaitable[ApiObject | None]]
+) -> dict[str, int]:
+    """Returns the replicas of the custom objects that control pods and have a scale, by their uids."""
+    named = {
+        (form, pod.metadata.namespace, owner.name): None
+        for pod in pods
+        for owner in pod.metadata.ownerReferences
+        if owner.controller
+        and (form := kinds.named(owner.apiVersion, owner.kind))
+        and form.scalable
+        and not form.stored.is_built_in
+    }
+    found = {}
+    for form, namespace, name in named:
+        if (obj := await read(form.stored, namespace, name)) is not None:
+            # The paths of the stored version need no conversion, so no webhook can hold up an eviction.
+            stored = kinds.named(obj.apiVersion, obj.kind)
+            version = cast("Version", stored if stored and stored.scalable else form)
+            found[obj.metadata.uid] = version.replicas(obj)
+    return found
 
 
 def _check(

@@ -89,7 +89,7 @@ class Writer:
             defined,
         )
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
-        self._evictor = Evictor(store, decoder, clock)
+        self._evictor = Evictor(store, decoder, clock, kinds)
 
     @cached_property
     def _custom(self) -> "CustomObjects":

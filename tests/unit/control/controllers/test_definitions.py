@@ -1,16 +1,26 @@
 """The life of a CustomResourceDefinition, at the leader and at a master that has not heard of it."""
 
 import asyncio
+import json
 
 import pytest
 
-from orchestra.base.errors import Forbidden, NotFound
+from orchestra.base.errors import Forbidden, InternalError, Invalid, NotFound, TooManyRequests
+from orchestra.objects.codec import from_json
 from orchestra.objects.definition_status import CLEANUP, ESTABLISHED, holds
-from orchestra.objects.kinds import CONFIG_MAP, NAMESPACE, added_kind
+from orchestra.objects.kinds import (
+    CONFIG_MAP,
+    NAMESPACE,
+    POD_DISRUPTION_BUDGET,
+    VALIDATING_WEBHOOK_CONFIGURATION,
+    added_kind,
+)
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION as CRD
 from orchestra.pb import meta
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
+from tests.conformance.place import message, pod
+from tests.conformance.policies import budget
 from tests.unit.api.rest.asking import Rest
 from tests.unit.objects.custom.samples import crd, custom, version
 from tests.unit.store import samples
@@ -151,7 +161,7 @@ async def test_a_master_that_lags_creates_nothing_for_a_deleted_definition(world
     assert (await conditions(world))["Terminating"][:2] == ("True", "InstanceDeletionInProgress")
     verbs = (await Rest(lagging).ask("GET", "/apis/example.com/v1")).json["resources"][0]["verbs"]
     assert verbs == ["delete", "deletecollection", "get", "list", "watch"]
-    await lagging.mutate(WIDGET, "default", "held", lambda live: live.metadata.ClearField("finalizers"))
+    await lagging.patch(WIDGET, "default", "held", "merge", RELEASE)
     await world.gone(CRD, "", NAME)
     with pytest.raises(NotFound):
         await later.create(custom(form, "later"))
@@ -209,6 +219,53 @@ async def test_a_namespace_takes_along_the_objects_of_a_kind_that_the_leader_has
     await other.delete(NAMESPACE, "", "shop")
     await world.gone(NAMESPACE, "", "shop")
     assert (await other.list(WIDGET)).items == []
+
+
+async def test_a_budget_counts_the_replicas_of_a_custom_controller(world):
+    scale = {"specReplicasPath": ".spec.n", "statusReplicasPath": ".status.n"}
+    form = await established(world, crd(version(subresources={"scale": scale})))
+    owner = await world.objects.create(custom(form, "web", spec={"n": 3}))
+    for name in "abc":
+        made = owned(message(pod(name, labels={"app": "web"})), owner)
+        made.metadata.ownerReferences[0].controller = True
+        await world.objects.create(made)
+    await world.objects.create(message(budget("web", maxUnavailable=1)))
+    await world.until(POD_DISRUPTION_BUDGET, "default", "web", lambda now: now.status.disruptionsAllowed == 1)
+    await world.objects.evict("default", "a")
+    with pytest.raises(TooManyRequests):
+        await world.objects.evict("default", "b")
+    await world.settle()
+    await world.objects.patch(WIDGET, "default", "web", "merge", b'{"spec":{"n":2}}')
+    await world.until(POD_DISRUPTION_BUDGET, "default", "web", lambda now: now.status.expectedPods == 2)
+
+
+async def test_a_dead_webhook_does_not_hold_up_the_deletion_of_a_definition(world):
+    await world.objects.create(custom(await established(world), "a"))
+    rule = {"apiGroups": ["example.com"], "apiVersions": ["*"], "resources": ["*"], "operations": ["DELETE"]}
+    webhook = {
+        "name": "a.example.com",
+        "rules": [rule],
+        "sideEffects": "None",
+        "admissionReviewVersions": ["v1"],
+    }
+    webhook["clientConfig"] = {"service": {"namespace": "default", "name": "gone"}}
+    body = {"metadata": {"name": "dead"}, "webhooks": [webhook]}
+    await world.objects.create(from_json(VALIDATING_WEBHOOK_CONFIGURATION.message, body)[0])
+    with pytest.raises(InternalError, match="failed calling webhook"):
+        await world.objects.delete(WIDGET, "default", "a")
+    await world.objects.delete(CRD, "", NAME)
+    await world.gone(CRD, "", NAME)
+
+
+async def test_a_master_that_lags_writes_by_the_newest_schema(world):
+    form, lagging = await established(world), other_master(world)
+    await lagging.defined.catch_up()
+    schema = {"type": "object", "properties": {"size": {"type": "integer", "maximum": 1}}}
+    await world.objects.patch(
+        CRD, "", NAME, "merge", json.dumps({"spec": {"versions": [version(schema=schema)]}}).encode()
+    )
+    with pytest.raises(Invalid, match="less than or equal to 1"):
+        await lagging.create(custom(form, "a", size=2))
 
 
 async def test_the_caches_hold_no_schema_and_no_content(world):
