@@ -75,7 +75,9 @@ async def test_masters_follow_definitions(objects: ObjectStore) -> None:
         await objects.delete(CUSTOM_RESOURCE_DEFINITION, "", name)
         with pytest.raises(Forbidden, match="terminating"):
             await lagging.create(custom(form, "late"))
-        await objects.patch(CUSTOM_RESOURCE_DEFINITION, "", name, "merge", b'{"metadata":{"finalizers":null}}')
+        await objects.patch(
+            CUSTOM_RESOURCE_DEFINITION, "", name, "merge", b'{"metadata":{"finalizers":null}}'
+        )
         await until(lambda: widget not in objects.kinds)
     finally:
         following.cancel()

@@ -1,6 +1,7 @@
 """Secrets and keys on disks and in backups, and etcdctl with credentials."""
 
 import asyncio
+import json
 import os
 
 import pytest
@@ -13,6 +14,7 @@ from orchestra.security.access.sealed_store import key_number
 from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.integration.access.secure_master import files_with, secure_master, typed
 from tests.needs import needs
+from tests.unit.objects.custom.samples import manifest
 from tests.waiting import until
 
 CREATE = "create secret generic s --from-literal=k=correct-horse"
@@ -76,6 +78,34 @@ async def test_a_backup_whose_keys_are_lost_gives_back_everything_but_secrets(tm
     with pytest.raises(OrchestraError, match="keys of an earlier cluster"):
         async with secure_master(tmp_path / "third", f"--key-file={tmp_path}/m1/master.keys"):
             pass
+
+
+async def test_further_resources_are_encrypted_and_come_back_from_a_backup(tmp_path):
+    (tmp_path / "crd.json").write_text(json.dumps(manifest()))
+    async with secure_master(tmp_path / "m1", "--audit-level=request") as master:
+        await master.good(f"apply -f {tmp_path}/crd.json")
+        await master.good("wait crd/widgets.example.com --for condition=Established")
+        await master.good("create configmap c --from-literal=k=correct-horse")
+        widget = {"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "w"}}
+        (file := tmp_path / "widget.json").write_text(json.dumps(widget | {"spec": "audited"}))
+        await master.good(f"apply -f {file}")
+        assert "not the full name" in (await master.run("cluster encrypt widgets"))[2]
+        await master.good("cluster encrypt cm *.example.com")
+        assert "configmaps, *.example.com" in await master.good("cluster status")
+        file.write_text(json.dumps(widget | {"spec": "battery-staple"}))
+        await master.good(f"apply -f {file}")
+        file.unlink()
+        await master.good("cluster rotate-secret-key")
+        assert "1 custom kind with 1 object" in await master.good(f"snapshot save {tmp_path}/backup")
+    assert not files_with(tmp_path, b"battery-staple")
+    assert "audit.log" in files_with(tmp_path, b'"spec":"audited"')
+    assert b"correct-horse" not in (tmp_path / "backup").read_bytes()
+    restore = f"snapshot restore {tmp_path}/backup --data-dir {tmp_path}"
+    assert "configmaps, *.example.com are left out" in (await typed(f"{restore}/bare --no-keys"))[2]
+    assert (await typed(f"{restore}/new"))[0] == 0
+    async with secure_master(tmp_path / "new") as master:
+        assert "battery-staple" in await master.good("get widget w -o yaml")
+        assert "correct-horse" in await master.good("get configmap c -o yaml")
 
 
 async def test_a_master_without_its_keys_does_not_open_up(tmp_path):

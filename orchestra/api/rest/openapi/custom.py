@@ -15,6 +15,7 @@ Json: TypeAlias = dict[str, Any]
 Steps: TypeAlias = Generator[None, None, Any]
 
 _NODES_PER_STEP: Final = 25
+ITEMS_PER_STEP: Final = 256
 _JUNCTORS: Final = ("allOf", "anyOf", "oneOf")
 _UNPUBLISHED: Final = frozenset(
     ("id", "schema", "ref", "example", "externalDocs", "patternProperties", "dependencies", "additionalItems",
@@ -31,7 +32,7 @@ class Publisher:
     encode: gives each inner schema its final form, so that no large one is left to encode in one step.
     """
 
-    def __init__(self, major: int, object_fields: Json, encode: Callable[[Json], Any]) -> None:
+    def __init__(self, major: int, object_fields: Json, encode: Callable[[Json], Steps]) -> None:
         self._is_v2 = major == 2
         self._object_fields = object_fields
         self._encode = encode
@@ -46,7 +47,7 @@ class Publisher:
         return made
 
     def _inner(self, schema: JSONSchemaProps) -> Steps:
-        return self._encode((yield from self._node(schema)))
+        return (yield from self._encode((yield from self._node(schema))))
 
     def _node(self, schema: JSONSchemaProps) -> Steps:
         self._nodes += 1
@@ -87,7 +88,20 @@ class Publisher:
             return (yield from self._inner(value))
         if field.name in ("items", "additionalProperties") and value.HasField("schema"):
             return (yield from self._inner(value.schema))
-        return field_to_json(field, value)
+        if not field.is_repeated:
+            return field_to_json(field, value)
+        items = []
+        for at in range(0, len(value), ITEMS_PER_STEP):
+            if at:
+                yield
+            items += field_to_json(field, value[at : at + ITEMS_PER_STEP])
+        return items
+
+
+def as_it_is(schema: Json) -> Steps:
+    """The `encode` of a document in JSON."""
+    yield from ()
+    return schema
 
 
 def _loosen(made: Json, schema: JSONSchemaProps) -> None:

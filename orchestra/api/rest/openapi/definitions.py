@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from orchestra.api.rest.formats import Type
-from orchestra.api.rest.openapi.custom import Json, Publisher
+from orchestra.api.rest.openapi.custom import Json, Publisher, Steps, as_it_is
 from orchestra.objects.codec import Field, Schema, Shape, schema_of, type_meta
 from orchestra.objects.codec.encode import served_zero
 from orchestra.objects.custom import Version
@@ -83,10 +83,10 @@ def _custom_name(form: Version, kind: str) -> str:
 class Definitions:
     """Gathers the definitions that one document refers to. `major` is the version of OpenAPI, 2 or 3.
 
-    encode: gives each inner schema of a custom kind its final form.
+    encode: gives each schema of a custom kind its final form.
     """
 
-    def __init__(self, major: int, encode: Callable[[Json], Any] = lambda schema: schema) -> None:
+    def __init__(self, major: int, encode: Callable[[Json], Steps] = as_it_is) -> None:
         self.major = major
         self._encode = encode
         self._custom: dict[Version, None] = {}
@@ -147,7 +147,7 @@ class Definitions:
             paths = [{"fieldPath": each.jsonPath.removeprefix(".")} for each in form.spec.selectableFields]
             more = _without_empty(("x-kubernetes-selectable-fields", paths))
             named = {TYPE_KEY: [type_key(form.api_version, form.kind)]}
-            yield _custom_name(form, form.kind), schema | named | more
+            yield _custom_name(form, form.kind), (yield from self._encode(schema | named | more))
             listed = self._list(Type(form.api_version, form.kind, form.message), form, form.list_kind)
             yield _custom_name(form, form.list_kind), listed | more
 

@@ -8,7 +8,7 @@ import struct
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, TypeAlias
 
-from orchestra.api.rest.openapi.custom import Json
+from orchestra.api.rest.openapi.custom import ITEMS_PER_STEP, Json, Steps
 from orchestra.api.rest.openapi.definitions import Definitions
 from orchestra.api.rest.openapi.documents import INFO, Members, V2Json
 from orchestra.base.varint import varint
@@ -21,7 +21,7 @@ class V2Protobuf(V2Json):
     """The same parts in protobuf."""
 
     def definitions(self) -> Definitions:
-        return Definitions(2, _schema)
+        return Definitions(2, _schema_in_steps)
 
     def of_paths(self, members: Members, is_first: bool) -> Iterator[bytes]:
         return (_field(2, _named(each[0], _path_item(each[1]))) if each else b"" for each in members)
@@ -92,6 +92,24 @@ def _message(fields: Mapping[str, _Encode], extensions: int) -> _Encode:
 
 def _schema(value: Json | bytes) -> bytes:
     return value if isinstance(value, bytes) else _SCHEMA(value)
+
+
+def _schema_in_steps(value: Json) -> Steps:
+    """Encodes a schema whose inner ones are encoded. Its long lists take several steps."""
+    parts = []
+    for key, inner in value.items():
+        if key not in ("enum", "required", "properties"):
+            parts.append(_SCHEMA({key: inner}))
+            continue
+        is_named, encoded = key == "properties", []
+        items = list(inner.items()) if is_named else inner
+        for at in range(0, len(items), ITEMS_PER_STEP):
+            if at:
+                yield
+            some = items[at : at + ITEMS_PER_STEP]
+            encoded.append(_by_name(_schema)(dict(some)) if is_named else _SCHEMA({key: some}))
+        parts.append(_field(25, b"".join(encoded)) if is_named else b"".join(encoded))
+    return b"".join(parts)
 
 
 def _schema_or_flag(value: Json | bytes | bool) -> bytes:
