@@ -72,7 +72,7 @@ class ExtensionChecks:
         effect = "lets these writes pass unchecked" if hook.fails_open else "blocks these writes"
         problem = f"{title} {_broken(client, error)}. It {effect}: {_writes(hook)}"
         if own_pods:
-            problem += f". It {own_pods}, so it cannot come back by itself"
+            problem += f". It cannot come back by itself, because it {own_pods}"
         remedy = advice.way_out(hook, error.why) if own_pods else advice.remedy(hook, error.why)
         return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
 

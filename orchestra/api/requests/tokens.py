@@ -39,6 +39,8 @@ async def reviewed_request(
     how: WriteOptions = DEFAULT_OPTIONS,
 ) -> authentication.TokenRequest:
     """Returns a request for an account's token as webhooks have left it. Raises: ApiError."""
+    metadata = request.metadata
+    metadata.namespace, metadata.name = metadata.namespace or namespace, metadata.name or account
     # A node asks its leader, whose copy is as new as the binding of the pod.
     is_node = bool(CALLER.get().user.node)
     reviewed: authentication.TokenRequest = await objects.reviewing.review_part(

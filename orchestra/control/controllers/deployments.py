@@ -4,6 +4,8 @@ from collections.abc import Callable
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, ApiError, Conflict
+from dataclasses import replace
+from orchestra.store.objects.authors import AUTHOR, writing_as
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of, until
 from orchestra.control.controllers.plans import deployments, revisions, rolling, rollout_status
@@ -73,7 +75,9 @@ class DeploymentReconciler:
         for event in plan.events:
             self._recorder.record(deployment, event.type, event.reason, event.message)
         if plan.revision is not None:
-            await self._writes.mutate(key, deployment, _set_revision(plan.revision))
+            # Kubernetes writes it with the status, so webhooks for Deployments themselves do not expect it.
+            with writing_as(replace(AUTHOR.get(), subresource="status")):
+                await self._writes.mutate(key, deployment, _set_revision(plan.revision))
         if plan.status is not None:
             await self._writes.write_status(key, deployment, plan.status)
         return until(plan.requeue_at_ns, self._clock.wall_ns())

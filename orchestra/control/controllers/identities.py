@@ -17,6 +17,8 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "crd-finalizer": API_SERVER,
     "crd-naming": API_SERVER,
     "dns-service": API_SERVER,
+    "flow-control": API_SERVER,
+    "local-apiservice": API_SERVER,
     "storageclass": API_SERVER,
     "system-objects": API_SERVER,
     "serviceaccount-token": CONTROLLER_MANAGER,

@@ -23,18 +23,24 @@ _OF_LOST_NODES: Final = _DEFAULTS[1]
 
 
 def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
-    """Adds the default tolerations that the pod has no own ones for. An update gets only those of `old`."""
-    tolerations = pod.spec.tolerations
-    given, before = tolerations[:], [] if old is None else old.spec.tolerations[:]
+    """Notes whether the pod's author has written a default toleration, and adds the missing ones."""
+    given = pod.spec.tolerations[:]
     if old is None:
         # A copy of another pod comes with all that admission gave to that one.
         is_written = _OF_LOST_NODES in given and token_volume.named(pod.spec) is None
     else:
         is_written = WRITTEN in old.metadata.annotations or (
-            _OF_LOST_NODES in given and _OF_LOST_NODES not in before
+            _OF_LOST_NODES in given and _OF_LOST_NODES not in old.spec.tolerations[:]
         )
     if is_written:
         pod.metadata.annotations[WRITTEN] = UNREACHABLE_TAINT
+    add_missing(pod, old)
+
+
+def add_missing(pod: core.Pod, old: core.Pod | None) -> None:
+    """Adds the default tolerations that the pod has no own ones for. An update gets only those of `old`."""
+    tolerations = pod.spec.tolerations
+    given, before = tolerations[:], [] if old is None else old.spec.tolerations[:]
     for default in _DEFAULTS:
         is_covered = any(each.key in ("", default.key) and each.effect in ("", "NoExecute") for each in given)
         if not is_covered and (old is None or default in before):

@@ -31,6 +31,8 @@ class Author:
     seconds_left: Callable[[], float | None] = lambda: None
     # No webhook and no policy sees the write. docs/webhooks.md lists these writes.
     is_exempt: bool = False
+    # Its updates of a whole object are shown as updates of this subresource.
+    subresource: str = ""
     # If set, webhooks have this many seconds together, and one that fails is ignored.
     patience: float | None = None
     # The write is inside this context while it waits for a webhook.

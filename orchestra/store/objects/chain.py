@@ -143,8 +143,7 @@ class Chain:
 
 async def _mutate_again(plugins: Sequence[Plugin], request: Write) -> None:
     for plugin in plugins:
-        if plugin.is_repeated:
-            await plugin.mutate(request)
+        await plugin.mutate_again(request)
 
 
 def _check_values(request: Write) -> None:

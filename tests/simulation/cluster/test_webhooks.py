@@ -50,6 +50,8 @@ def test_each_writer_has_its_name_in_kubernetes() -> None:
             ("system:kube-scheduler", "CREATE", "Binding", "binding"),
             (f"system:node:{pods(world, 'web')[0].spec.nodeName}", "UPDATE", "Pod", "status"),
         }
+        # A webhook that changes each update of a Deployment would otherwise cause rollouts without end.
+        assert not [it for it in seen if it[1:] == ("UPDATE", "Deployment", None)]
         servers.calls.clear()
         await world.stay_quiet(60.0)
         assert not servers.calls

@@ -99,8 +99,6 @@ class Plugin:
     operations: ClassVar[Collection[Operation]] = (CREATE,)
     # Whether the rule is about the API's caller. Orchestra's own writes have none.
     needs_caller: ClassVar[bool] = False
-    # Whether `mutate` runs once more after a webhook has changed the object.
-    is_repeated: ClassVar[bool] = True
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         """Whether the plugin sees such writes. The chain asks once and keeps the answer."""
@@ -112,6 +110,10 @@ class Plugin:
 
     async def mutate(self, request: Request) -> None:
         """Completes the object before it is validated. A new one has no uid yet, and perhaps no name."""
+
+    async def mutate_again(self, request: Request) -> None:
+        """Completes the object once more, after a webhook has changed it."""
+        await self.mutate(request)
 
     async def admit(self, request: Request) -> None:
         """Checks the valid object as it will be stored, and adds what it claims."""

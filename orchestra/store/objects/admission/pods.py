@@ -18,11 +18,13 @@ class DefaultTolerations(Plugin):
 
     kinds = (POD,)
     operations = (CREATE, UPDATE)
-    # It would take the tolerations that it has added for the author's.
-    is_repeated = False
 
     async def mutate(self, request: Request) -> None:
         tolerations.add_defaults(request.obj, request.old)
+
+    async def mutate_again(self, request: Request) -> None:
+        # The default tolerations that the pod has by now are not its author's.
+        tolerations.add_missing(request.obj, request.old)
 
 
 class PodAccount(InformedPlugin):

@@ -176,7 +176,7 @@ class Reviewing:
         attributes = self._attributes(
             operation,
             request.how.view or self._form(kind, request.obj),
-            "" if request.operation is DELETE else request.subresource,
+            "" if request.operation is DELETE else request.subresource or author.subresource,
             name if kind is NAMESPACE else request.namespace,
             name,
             author,

@@ -4,6 +4,7 @@ import asyncio
 import base64
 import json
 import random
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -19,7 +20,12 @@ from orchestra.store.objects import ObjectStore, WriteOptions, authors
 from orchestra.store.objects.admission.webhooks import reviews
 from orchestra.store.objects.encoding import public
 from orchestra.store.objects.remote import Answer
-from tests.unit.api.rest.asking import Rest
+from tests.unit.api.rest.asking import Exchange, Rest
+from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.streams import StreamsService
+from orchestra.security.access.web import WebContext
+from orchestra.pb import streams_v1_pb2 as streams
 from tests.unit.objects.custom import samples as custom
 from tests.unit.store import samples
 from tests.webhook_servers import Servers, add, configuration, dead, deny, hang, hook, patch, rule
@@ -382,3 +388,51 @@ def test_any_response_is_a_verdict_or_a_bad_answer(response):
     assert (verdict.refusal is None) == (response.get("allowed") is True)
     if verdict.refusal is not None:
         assert 400 <= failure(verdict.refusal).code < 600
+
+
+@pytest.mark.parametrize("policy", ["Fail", "Ignore"])
+async def test_match_conditions_choose_the_writes_and_their_errors_follow_the_policy(objects, servers, policy):
+    conditions = [{"name": "c", "expression": "request.name != 'broken' ? request.name == 'a' : object.no == 1"}]
+    await install(objects, servers, "Validating", lambda _: {}, matchConditions=conditions, failurePolicy=policy)
+    await objects.create(config_map("a"))
+    await objects.create(config_map("b"))
+    with pytest.raises(Forbidden, match="no such key") if policy == "Fail" else nullcontext():
+        await objects.create(config_map("broken"))
+    assert [each["name"] for each in servers.seen("h")] == ["a"]
+
+
+async def test_the_audit_log_hears_of_mutations_and_ignored_failures(objects, servers):
+    servers.handlers |= {"m": lambda _: patch(add("/data/k", "w")) | {"auditAnnotations": {"why": "so"}}, "v": dead}
+    await objects.create(configuration("Mutating", hook("m")))
+    await objects.create(configuration("Validating", hook("v", failurePolicy="Ignore")))
+    noted = {}
+    with authors.writing_as(replace(authors.API_SERVER, annotate=lambda key, value, _: noted.update({key: value}))):
+        await objects.create(config_map())
+    call = ".webhook.admission.k8s.io/round_0_index_0"
+    assert json.loads(noted.pop(f"mutation{call}"))["mutated"] is True
+    assert json.loads(noted.pop(f"patch{call}"))["patch"] == [add("/data/k", "w")]
+    assert noted == {"m.example.com/why": "so", f"failed-open.validating{call}": "v.example.com"}
+
+
+async def test_a_pod_gets_the_default_tolerations_again_after_a_patch(objects, servers):
+    await install(objects, servers, "Mutating", lambda _: patch(add("/spec/tolerations", [])), rule("pods"))
+    pod = samples.pod("p")
+    pod.spec.automountServiceAccountToken = False
+    made = await objects.create(pod)
+    assert (len(made.spec.tolerations), made.metadata.annotations) == (2, {})
+
+
+async def test_a_stream_of_the_grpc_api_is_a_connect(objects, servers):
+    await install(objects, servers, "Validating", deny, rule("pods/exec", "CONNECT"))
+    asked = streams.StreamRequest(namespace="default", pod="p", exec={"command": ["ls"], "tty": True})
+
+    async def inputs():
+        yield streams.StreamInput(open=asked).SerializeToString()
+
+    service = StreamsService(objects, ApiServer(objects, MasterInfo("m1")).pod_streams)
+    objects.remote.transport = servers
+    with pytest.raises(Forbidden, match="denied the request"):
+        await anext(service.Open(inputs(), WebContext(Exchange("POST", "/", b"", {}))))
+    (request,) = servers.seen("h")
+    options = {"kind": "PodExecOptions", "apiVersion": "v1", "stdout": True, "tty": True, "command": ["ls"]}
+    assert (request["object"], request["options"]) == (options, None)

@@ -20,8 +20,8 @@ from orchestra.store.objects.remote import Remote, RemoteError, Why
 
 log = get_logger("admission")
 
-# Further calls of one webhook wait, within their time-out.
-CALLS_AT_ONCE: Final = 256
+# Further calls of one webhook wait. The transport allows a server more, so its other webhooks have room.
+CALLS_AT_ONCE: Final = 96
 # Reading a longer answer is a long step.
 LARGE_BYTES: Final = 16 << 10
 # A call ends this long before its caller's deadline, so that the caller learns which webhook was slow.
