@@ -1,11 +1,10 @@
 """The Deployment controller: carries out a rollout step by step."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import AlreadyExists, ApiError, Conflict
-from dataclasses import replace
-from orchestra.store.objects.authors import AUTHOR, writing_as
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of, until
 from orchestra.control.controllers.plans import deployments, revisions, rolling, rollout_status
@@ -18,6 +17,7 @@ from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
 from orchestra.store.informer import BY_CONTROLLER
+from orchestra.store.objects.authors import AUTHOR, writing_as
 
 log = get_logger("controllers.deployment")
 

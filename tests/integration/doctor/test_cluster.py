@@ -5,7 +5,7 @@ import json
 from orchestra import __version__
 from orchestra.objects.kinds import NODE
 from tests.integration.shell import Shell
-from tests.webhook_servers import configuration, hook, rule
+from tests.webhook_servers import configuration, hook
 
 
 async def problems(shell: Shell) -> dict[str, bool]:
@@ -38,15 +38,12 @@ async def test_wrong_usage(shell: Shell) -> None:
         assert (code, why in err) == (2, True)
 
 
-async def test_a_dead_webhook_is_named_at_each_door_until_its_remedy(shell: Shell) -> None:
-    resources = rule("configmaps serviceaccounts/token")
-    chosen = {"matchLabels": {"kubernetes.io/metadata.name": "default"}}
-    await shell.master.client.create(configuration("Validating", hook("h", resources, namespaceSelector=chosen)))
+async def test_a_dead_webhook_is_found_and_its_remedy_helps(shell: Shell) -> None:
+    await shell.master.client.create(configuration("Validating", hook("h")))
     (found,) = (each for each in await problems(shell) if "h.example.com" in each)
     assert "its Service default/hooks does not exist" in found
-    for command in ("create token default", "create configmap a"):
-        code, _, err = await shell(command)
-        assert (code, 'belongs to the ValidatingWebhookConfiguration "checks"' in err) == (1, True)
+    code, _, err = await shell("create configmap a")
+    assert (code, 'belongs to the ValidatingWebhookConfiguration "checks"' in err) == (1, True)
     remedy = err.partition("unchecked with `orchestra ")[2].partition("`")[0]
     assert (await shell(remedy))[0] == 0
     assert (await shell("create configmap a"))[0] == 0

@@ -11,21 +11,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.streams import StreamsService
 from orchestra.api.rest.status import failure
 from orchestra.base.errors import Forbidden, InternalError, NotFound, TooManyRequests
 from orchestra.objects.codec import served_json
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, VALIDATING_WEBHOOK_CONFIGURATION
 from orchestra.pb import core, meta
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.security.access.web import WebContext
 from orchestra.store.objects import ObjectStore, WriteOptions, authors
 from orchestra.store.objects.admission.webhooks import reviews
 from orchestra.store.objects.encoding import public
 from orchestra.store.objects.remote import Answer
 from tests.unit.api.rest.asking import Exchange, Rest
-from orchestra.api.grpc.cluster_info import MasterInfo
-from orchestra.api.grpc.server import ApiServer
-from orchestra.api.grpc.streams import StreamsService
-from orchestra.security.access.web import WebContext
-from orchestra.pb import streams_v1_pb2 as streams
 from tests.unit.objects.custom import samples as custom
 from tests.unit.store import samples
 from tests.webhook_servers import Servers, add, configuration, dead, deny, hang, hook, patch, rule
@@ -391,9 +391,15 @@ def test_any_response_is_a_verdict_or_a_bad_answer(response):
 
 
 @pytest.mark.parametrize("policy", ["Fail", "Ignore"])
-async def test_match_conditions_choose_the_writes_and_their_errors_follow_the_policy(objects, servers, policy):
-    conditions = [{"name": "c", "expression": "request.name != 'broken' ? request.name == 'a' : object.no == 1"}]
-    await install(objects, servers, "Validating", lambda _: {}, matchConditions=conditions, failurePolicy=policy)
+async def test_match_conditions_choose_the_writes_and_their_errors_follow_the_policy(
+    objects, servers, policy
+):
+    conditions = [
+        {"name": "c", "expression": "request.name != 'broken' ? request.name == 'a' : object.no == 1"}
+    ]
+    await install(
+        objects, servers, "Validating", lambda _: {}, matchConditions=conditions, failurePolicy=policy
+    )
     await objects.create(config_map("a"))
     await objects.create(config_map("b"))
     with pytest.raises(Forbidden, match="no such key") if policy == "Fail" else nullcontext():
@@ -402,11 +408,16 @@ async def test_match_conditions_choose_the_writes_and_their_errors_follow_the_po
 
 
 async def test_the_audit_log_hears_of_mutations_and_ignored_failures(objects, servers):
-    servers.handlers |= {"m": lambda _: patch(add("/data/k", "w")) | {"auditAnnotations": {"why": "so"}}, "v": dead}
+    servers.handlers |= {
+        "m": lambda _: patch(add("/data/k", "w")) | {"auditAnnotations": {"why": "so"}},
+        "v": dead,
+    }
     await objects.create(configuration("Mutating", hook("m")))
     await objects.create(configuration("Validating", hook("v", failurePolicy="Ignore")))
     noted = {}
-    with authors.writing_as(replace(authors.API_SERVER, annotate=lambda key, value, _: noted.update({key: value}))):
+    with authors.writing_as(
+        replace(authors.API_SERVER, annotate=lambda key, value, _: noted.update({key: value}))
+    ):
         await objects.create(config_map())
     call = ".webhook.admission.k8s.io/round_0_index_0"
     assert json.loads(noted.pop(f"mutation{call}"))["mutated"] is True
