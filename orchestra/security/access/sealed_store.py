@@ -92,7 +92,7 @@ class SealedStore:
         return await self._opened_all(result) if _has_sealed(result) else result
 
     async def txn(self, request: Txn) -> TxnResult:
-        """Runs a transaction. It encrypts the objects that are to be, and decrypts those that it reads."""
+        """Runs a transaction. It seals the objects of encrypted resources, and opens what it reads."""
         prefixes = self._prefixes()
         if any(isinstance(op, Put) and op.key.startswith(prefixes) for op in request.success):
             success = [await self.sealed(op) if isinstance(op, Put) else op for op in request.success]

@@ -195,7 +195,7 @@ class DefinedKinds:
 
 
 def _read(kv: KeyValue, before: "Definition | None") -> Known:
-    """Raises: UnreadableObject, BadRequest."""
+    """Reads a definition, and keeps `before` if it still fits. Raises: UnreadableObject, BadRequest."""
     from orchestra.objects.custom import Definition
     from orchestra.objects.definition_status import ESTABLISHED, holds
 

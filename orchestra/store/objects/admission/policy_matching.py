@@ -15,11 +15,14 @@ from orchestra.objects.selectors import Selector
 from orchestra.store.objects.admission.attributes import Attributes
 from orchestra.store.objects.admission.configurations import Configured
 from orchestra.store.objects.admission.matching import Rule, Selectors, matching_form
+from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.listing import Page
 
 
 class Parameters(Protocol):
     """What policies need of an ObjectStore."""
+
+    defined: DefinedKinds
 
     async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
         """Reads one object. Raises: NotFound."""

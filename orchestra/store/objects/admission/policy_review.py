@@ -46,6 +46,9 @@ class Review:
     async def apply(self, policy: Policy, form: Resource) -> None:
         """Evaluates a policy that matches the request in a form. Raises: ApiError."""
         attributes, wanted = self._attributes, policy.spec.paramKind
+        if wanted.kind and attributes.kinds.named(wanted.apiVersion, wanted.kind) is None:
+            # A master that has just started may not know the kind yet.
+            await self._objects.defined.catch_up()
         params_form = attributes.kinds.named(wanted.apiVersion, wanted.kind)
         if policy.spec.HasField("paramKind") and params_form is None:
             kind = f"{'' if '/' in wanted.apiVersion else '/'}{wanted.apiVersion}, Kind={wanted.kind}"
