@@ -125,7 +125,7 @@ MOVED = {
 # `from orchestra.machine import notify` looks for the module below the package's new path. So a module that
 # has left a moved package gets a second row, which starts with that path.
 # Newer modules in a package whose earlier modules have moved.
-_NEWER = ("objects.kinds.added", "objects.kinds.registry", "objects.kinds.resources")
+_NEWER = ("objects.kinds.added", "objects.kinds.registry", "objects.kinds.resources", "objects.kinds.served")
 _ROWS = MOVED | {
     f"{MOVED[package]}.{module}": new
     for old, new in MOVED.items()

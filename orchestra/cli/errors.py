@@ -10,6 +10,8 @@ from orchestra.base.errors import (
     UsageError,
 )
 
+_ESCAPES = {code: f"\\x{code:02x}" for code in (*range(9), *range(11, 32), *range(127, 160))}
+
 
 def as_typed(error: Exception) -> Exception:
     """A UsageError instead of an encoding error, if an argument is not UTF-8. Other errors stay."""
@@ -26,7 +28,11 @@ def is_unreached(error: Exception) -> bool:
 
 
 def sentences(error: Exception) -> list[str]:
-    """The lines to print on standard error."""
+    """The lines to print on standard error. A webhook's text in them cannot control the terminal."""
+    return [line.translate(_ESCAPES) for line in _sentences(error)]
+
+
+def _sentences(error: Exception) -> list[str]:
     if isinstance(error, Reported):
         return error.lines
     if isinstance(error, Invalid):

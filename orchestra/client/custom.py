@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import BadRequest, NotFound, NotSupported
@@ -20,20 +20,12 @@ OLD_MASTER: Final = "the master is too old to serve custom kinds: upgrade the ma
 _NOT_UNDERSTOOD: Final = ("the request names no kind", "the request has no object")
 
 
-class _Written(NamedTuple):
-    """A definition as this client has written it."""
-
-    name: str
-    generation: int
-    served_versions: frozenset[str]
-
-
 class KindCalls:
     """Tells which kinds are served, and carries the calls about objects."""
 
     _connection: Connection
-    # The definitions that this client has written and has not seen served yet, by group and kind.
-    _definitions: dict[tuple[str, str], _Written]
+    # The names of the definitions that this client has written and not seen served, by apiVersion and kind.
+    _definitions: dict[tuple[str, str], str]
 
     async def kinds(self, *, only_custom: bool = False, timeout: float | None = None) -> list[api.ServedKind]:
         """Every served version of every kind, with its names, its scope and its columns.
@@ -76,37 +68,40 @@ class KindCalls:
     def _note(self, written: ApiObject, dry_run: bool) -> ApiObject:
         """Remembers a definition that this client has written. Returns its argument."""
         if type(written).__name__ == CUSTOM_RESOURCE_DEFINITION.kind and not dry_run:
-            spec, metadata = written.spec, written.metadata
-            versions = frozenset(version.name for version in spec.versions if version.served)
-            self._definitions[spec.group, spec.names.kind] = _Written(
-                metadata.name, metadata.generation, versions
-            )
+            spec = written.spec
+            for version in spec.versions:
+                if version.served:
+                    self._definitions[f"{spec.group}/{version.name}", spec.names.kind] = written.metadata.name
         return written
 
     async def _await_definition(self, api_version: str, kind: str) -> None:
-        """Waits until the master follows what this client has written of a kind's definition.
+        """Waits until a kind is served, if this client has just written its definition.
 
         So a definition and its objects can be written one after the other.
         Raises: NotFound if the definition's names are taken, or after DEFINITION_SECONDS.
         """
-        group, _, version = api_version.partition("/")
-        name, generation, versions = self._definitions.get((group, kind), ("", 0, ()))
-        if version not in versions:
+        name = self._definitions.get((api_version, kind))
+        if name is None:
             return
+        group, _, version = api_version.partition("/")
         backoff, now = Backoff(10, 500), asyncio.get_running_loop().time
-        deadline, why = now() + DEFINITION_SECONDS, f"it is not served after {DEFINITION_SECONDS:g} s"
-        while now() < deadline:
+        deadline, why = now() + DEFINITION_SECONDS, ""
+        while not why:
             try:
-                if (await self.kind(f"{kind}.{version}.{group}")).generation >= generation:
-                    self._definitions.pop((group, kind), None)
-                    return
+                # The master catches up with the definitions before it answers.
+                await self.kind(f"{kind}.{version}.{group}")
+                break
             except NotFound:
-                if obstacle := await self._obstacle(name):
-                    why = obstacle
-                    break
-            await asyncio.sleep(backoff.next_ms() / 1000)
-        self._definitions.pop((group, kind), None)
-        raise NotFound(f'the definition "{name}" is not established: {why}', kind=name)
+                is_late = now() > deadline
+                why = (
+                    f"it is not served after {DEFINITION_SECONDS:g} s"
+                    if is_late
+                    else await self._obstacle(name)
+                )
+                await asyncio.sleep(backoff.next_ms() / 1000)
+        self._definitions.pop((api_version, kind), None)
+        if why:
+            raise NotFound(f'the definition "{name}" is not established: {why}', kind=name)
 
     async def _obstacle(self, name: str) -> str:
         """Why a definition is not going to be served; "" if nothing says so."""

@@ -44,6 +44,7 @@ def requests() -> dict[str, Any]:
         "Patch": api.PatchRequest(
             type=api.PatchRequest.MERGE, patch=b'{"metadata":{"labels":{"a":"b"}}}', **named
         ),
+        "Kinds": api.KindsRequest(),
         "Apply": api.ApplyRequest(object=obj),
         "GetScale": api.GetRequest(**scaled),
         "UpdateScale": api.UpdateScaleRequest(kind=api.DEPLOYMENT, scale=scale),

@@ -51,7 +51,6 @@ def _served(form: Any) -> api.ServedKind:
         number=form.stored.number,
     )
     if not form.stored.is_built_in:
-        served.generation = form.definition.generation
         served.subresources.extend(["status"] * form.has_status + ["scale"] * form.scalable)
         for each in form.spec.additionalPrinterColumns:
             served.columns.add(

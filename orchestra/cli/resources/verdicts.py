@@ -9,7 +9,16 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
-from orchestra.base.errors import ApiError, Invalid, Reported, Violation, invalid
+from orchestra.base.errors import (
+    ApiError,
+    Forbidden,
+    InternalError,
+    Invalid,
+    Reported,
+    TooManyRequests,
+    Violation,
+    invalid,
+)
 from orchestra.cli.resources.custom import DefinedKind
 from orchestra.cli.resources.files import Loaded
 from orchestra.cli.session import Session
@@ -49,6 +58,11 @@ async def judged(
         if found.node is None or not error.violations:
             raise
         violations = list(error.violations)
+    except (Forbidden, InternalError, TooManyRequests) as error:
+        if error.name or " webhook " not in error.message:
+            raise
+        # A webhook's refusal does not say which object it is about.
+        raise type(error)(f"{found.source}:{found.line}: {error.message}") from None
     unknown = [each for each in violations if each.reason == UNKNOWN]
     if unknown and isinstance(obj, ParsedObject) and _drop_unknown(obj, found.node, unknown):
         # The master has stopped at these fields, and the user wants to hear of all mistakes at once.

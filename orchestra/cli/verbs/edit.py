@@ -34,7 +34,7 @@ from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.kinds.served import CustomKind
 from orchestra.objects.manifests import ManifestObject, load_documents
-from orchestra.objects.patches import three_way
+from orchestra.objects.patches import three_way, three_way_merge
 from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
@@ -132,7 +132,7 @@ def _parse(body: str, obj: ApiObject, where: str) -> tuple[ManifestObject | None
 def patch_between(before: dict[str, Any], edited: ApiObject) -> dict[str, Any]:
     """The patch from the shown object to the edited one: a strategic one, or for plain JSON a merge patch."""
     if isinstance(edited, dict):
-        return three_way(None, before, edited, before)
+        return three_way_merge(before, edited, before)
     shown = {key: value for key, value in before.items() if key not in ("apiVersion", "kind")}
     return three_way(type(edited), shown, to_json(edited), shown)
 

@@ -31,7 +31,6 @@ class Definition(Defined):
             raise BadRequest(f'the CustomResourceDefinition "{self.name}" has no valid group and names')
         if sum(each.storage for each in spec.versions) != 1:
             raise BadRequest(f'the CustomResourceDefinition "{self.name}" needs exactly one storage version')
-        self.generation = crd.metadata.generation
         self._state = _state(crd)
         self.kind = added_kind(spec.group, names.kind, names.plural, spec.scope == "Namespaced")
         # None for the strategy None, under which versions differ only in their apiVersion and their schema.

@@ -5,7 +5,7 @@ How lists merge comes from the fields' options; the codec and validation check t
 """
 
 from orchestra.objects.patches.diff import three_way
-from orchestra.objects.patches.merge import merge_patch
+from orchestra.objects.patches.merge import merge_patch, three_way_merge
 from orchestra.objects.patches.operations import OPERATIONS_MAX, json_patch
 from orchestra.objects.patches.strategic import strategic_merge
 from orchestra.objects.patches.values import DEPTH_MAX, PATCH_BYTES_MAX, clone, load_patch, same
@@ -21,4 +21,5 @@ __all__ = [
     "same",
     "strategic_merge",
     "three_way",
+    "three_way_merge",
 ]

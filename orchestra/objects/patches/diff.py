@@ -14,19 +14,17 @@ from orchestra.objects.patches.strategic import DELETE_FROM, PATCH, RETAIN_KEYS,
 from orchestra.objects.patches.values import check_size, clone, identity, same
 
 
-def three_way(
-    message_type: type[Message] | None, original: Any, modified: Any, current: Any
-) -> dict[str, Any]:
+def three_way(message_type: type[Message], original: Any, modified: Any, current: Any) -> dict[str, Any]:
     """The strategic merge patch that turns `current` into `modified`; {} if nothing differs.
 
     It deletes fields that `original` has and `modified` lacks, and those that are null in `modified`; it
-    keeps fields that only `current` has. Without a message type, it is a JSON merge patch.
+    keeps fields that only `current` has.
     Raises: BadRequest for values beyond the bounds of patches.
     """
     for value in (original, modified, current):
         check_size(value)
     return _diff_objects(
-        schema_of(message_type) if message_type else None,
+        schema_of(message_type),
         _object(original),
         _object(modified),
         _object(current),

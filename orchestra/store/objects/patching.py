@@ -26,7 +26,14 @@ from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.ownership.recording import with_visible_reset
-from orchestra.objects.patches import json_patch, load_patch, merge_patch, strategic_merge, three_way
+from orchestra.objects.patches import (
+    json_patch,
+    load_patch,
+    merge_patch,
+    strategic_merge,
+    three_way,
+    three_way_merge,
+)
 from orchestra.objects.strategies.secret import fold_string_data
 from orchestra.objects.workloads.templates import forget_copied_requests
 from orchestra.pb import core
@@ -267,10 +274,14 @@ def merged(
     if not isinstance(original, dict):
         original = {}
     present = to_manifest(current, fill_required=False)
-    patch = three_way(kind.message, original, dict(manifest), present)
+    if kind.is_built_in:
+        patch = three_way(kind.message, original, dict(manifest), present)
+    else:
+        patch = three_way_merge(original, dict(manifest), present)
     if not patch:
         return None
-    new = _object(kind, current.metadata.name, strategic_merge(kind.message, present, patch))
+    body = strategic_merge(kind.message, present, patch) if kind.is_built_in else merge_patch(present, patch)
+    new = _object(kind, current.metadata.name, body)
     if form is not None:
         form.adopt(new)
     _forget_copied_requests(new, current, manifest)

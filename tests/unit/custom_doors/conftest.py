@@ -12,15 +12,28 @@ from orchestra.client import Client
 from orchestra.control.controllers.settings import ControllerSettings
 from tests.contract.doors.grpc_door import grpc_door
 from tests.unit.control.controllers.cluster import World
+from tests.webhook_servers import Servers
 
 
 @pytest.fixture
-async def client():
-    world = World(ControllerSettings())
-    await world.start()
+def servers():
+    return Servers()
+
+
+@pytest.fixture
+async def world():
+    made = World(ControllerSettings())
+    await made.start()
+    yield made
+    await made.stop()
+
+
+@pytest.fixture
+async def client(world, servers):
     async with grpc_door(world.objects) as door:
+        # The server has set the real one.
+        world.objects.remote.transport = servers
         yield door
-    await world.stop()
 
 
 @dataclass

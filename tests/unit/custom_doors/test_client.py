@@ -169,3 +169,12 @@ async def test_content_that_is_no_object_is_refused(client, content, said):
     sent = {"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "a"}, "json": content}
     with pytest.raises(BadRequest, match=said):
         await call(client, "Create", api.CreateRequest, object={"custom": sent})
+
+
+async def test_apply_takes_no_key_for_a_directive(client):
+    """Objects of Argo CD and Flux hold patches for others."""
+    await define(client)
+    await client.apply(widget("a"))
+    wanted = widget("a", "{size: 1, free: {one: {$patch: delete}, all: [{$patch: replace}, {a: null}]}}")
+    assert (await client.apply(wanted))[0]["spec"]["free"] == wanted["spec"]["free"]
+    assert (await client.apply(wanted))[1] == "unchanged"

@@ -6,6 +6,7 @@ import pytest
 import yaml
 
 from tests.unit.custom_doors.widgets import DEFINITION, define, text, widget
+from tests.webhook_servers import configuration, hook, rule
 
 CREATED = "customresourcedefinition.apiextensions.k8s.io/widgets.example.com created"
 MAP = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: m, labels: {app: x}}\n"
@@ -239,3 +240,19 @@ async def test_aggregated_kinds_are_left_to_kubectl(shell):
     await shell.good("apply -f s.yaml")
     for line in ("get flunders", "get flunders.a.io", "apply -f f.yaml", "api-resources"):
         assert "the kinds of a.io/v1: use kubectl" in (await shell(line))[2]
+
+
+@pytest.mark.parametrize(
+    ("code", "reason"), [(404, "Forbidden"), (429, "TooManyRequests"), (503, "Forbidden")]
+)
+async def test_a_webhooks_refusal_names_its_object_and_stops_no_other(shell, servers, code, reason):
+    await define(shell.client)
+    servers.handlers["no"] = lambda _: {"allowed": False, "status": {"code": code, "message": "no\x1b[2J"}}
+    await shell.client.create(configuration("Validating", hook("no", rule("widgets"))))
+    shell.write("f.yaml", text("a"), MAP)
+    said = 'f.yaml:1: admission webhook "no.example.com" denied the request: no\\x1b[2J'
+    assert await shell("apply -f f.yaml") == (
+        1,
+        "configmap/m created\n",
+        f"Error from server ({reason}): {said}\n",
+    )

@@ -1,0 +1,28 @@
+"""The gate cannot check the rights to a kind that its master has not heard of, so the handler does."""
+
+import pytest
+
+from orchestra.api.grpc.naming import form_for, rule_of
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.security.access.calls import CALLER, Caller, Denied
+from orchestra.security.auth.model import Attributes
+from orchestra.store.objects import ObjectStore
+from tests.unit.custom_doors.widgets import define
+
+
+class WithoutRights(Caller):
+    async def require(self, asked):
+        raise Denied(repr(asked))
+
+
+async def test_a_master_that_lags_checks_the_rights_all_the_same(world, client):
+    await define(client)
+    lagging = ObjectStore(world.store, clock=world.clock)
+    request = api.DeleteRequest(resource="wg", namespace="shop", name="a")
+    asked = Attributes("delete", "example.com", "widgets", "shop", "a")
+    assert rule_of(lagging.kinds, "Delete")(request) == ()
+    CALLER.set(WithoutRights())
+    with pytest.raises(Denied) as raised:
+        await form_for(lagging, "Delete", request)
+    assert raised.value.message == repr(asked)
+    assert rule_of(lagging.kinds, "Delete")(request) == (asked,)
