@@ -166,29 +166,27 @@ def _kind_and_path(
     words: Sequence[str], api_version: str, custom: Sequence[Kind]
 ) -> tuple[Kind, Sequence[str]]:
     """Splits `widgets.example.com.spec`, or `deploy.spec`. Raises: UnknownType, OrchestraError."""
-    name, rest = words[0], ".".join(words[1:]) + "."
-    # A custom kind may have the name of a built-in one.
-    for kind in custom:
-        for where in (f"{kind.version}.{kind.group}", kind.group):
-            if (
-                rest.startswith(f"{where}.")
-                and api_version in ("", kind.api_version)
-                and served_named([kind], name)
-            ):
-                return kind, words[2 + where.count(".") :]
-    kind = served_named([each for each in custom if each.api_version == api_version], name) or kind_word(
-        name, custom
-    )
+    name, *path = words
+
+    def after(prefix: str) -> list[str] | None:
+        steps = prefix.split(".")
+        return path[len(steps) :] if path[: len(steps)] == steps else None
+
+    # A custom kind may have the name of a built-in one, so its group or its version decides first.
+    fitting = [
+        each for each in custom if api_version in ("", each.api_version) and served_named([each], name)
+    ]
+    for kind in fitting:
+        for prefix in (f"{kind.version}.{kind.group}", kind.group):
+            if (rest := after(prefix)) is not None:
+                return kind, rest
+    kind = fitting[0] if api_version and fitting else kind_word(name, custom)
     if api_version and api_version != kind.api_version:
-        versions = [each.api_version for each in custom if each.resource == kind.resource] or [
-            kind.api_version
-        ]
-        raise OrchestraError(
-            f"couldn't find resource for {api_version}, {kind.plural}: it is in {' or '.join(versions)}"
-        )
-    return kind, words[2 + kind.group.count(".") :] if kind.group and rest.startswith(
-        f"{kind.group}."
-    ) else words[1:]
+        versions = [each.api_version for each in custom if each.resource == kind.resource]
+        served = " or ".join(versions) or kind.api_version
+        raise OrchestraError(f"couldn't find resource for {api_version}, {kind.plural}: it is in {served}")
+    rest = after(kind.group)
+    return kind, path if rest is None else rest
 
 
 def _may_be_namesake(words: Sequence[str], api_version: str) -> bool:
