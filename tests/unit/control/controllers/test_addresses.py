@@ -1,5 +1,7 @@
 """The controllers of cluster IPs, load balancer addresses, Endpoints and topology, on a small cluster."""
 
+import asyncio
+
 from orchestra.control.controllers.plans import endpoints, mirroring
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE
@@ -10,6 +12,7 @@ from orchestra.store.mvcc.model import DeleteRange, Put, Txn
 from tests.unit.control.controllers.cluster import set_ready
 from tests.unit.control.controllers.test_endpoints import slices
 from tests.unit.store.samples import default_cidr, pod, service_with
+from tests.webhook_servers import Servers, configuration, hook, rule
 
 
 async def store_as_0_3_0(world, name, **spec):
@@ -102,6 +105,19 @@ async def test_load_balancers_share_the_pool(world):
     await has(world, "outside", "192.0.2.9")
     await has(world, "late", "192.0.2.10")
     await has(world, "foreign")
+
+
+async def test_an_address_that_waits_for_a_webhook_is_held_and_holds_up_no_other(world):
+    world.objects.remote.transport = Servers(h=lambda it: asyncio.sleep(5 * (it["name"] == "slow"), {}))
+    await world.objects.create(default_cidr(pool="192.0.2.1-192.0.2.2"))
+    await world.objects.create(configuration("Validating", hook("h", rule("services/status"))))
+    await balancer(world, "slow")
+    await asyncio.sleep(1)
+    await balancer(world, "quick")
+    await has(world, "quick", "192.0.2.2")
+    assert not (await world.objects.get(SERVICE, "default", "slow")).status.loadBalancer.ingress
+    await asyncio.sleep(5)
+    await has(world, "slow", "192.0.2.1")
 
 
 async def test_without_a_pool_the_status_is_left_alone(world):
