@@ -25,14 +25,16 @@ class NamespacesReconciler:
         self._apis = apis
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._objects = context.objects
+        self._clock = context.clock
+        # Monotonic times of deletions: of each namespace that is still whole, and of the last object.
+        self._marked_ns: dict[str, int] = {}
+        self._last_deletion_ns = 0
         self._namespaces = context.informers.of(NAMESPACE)
         self._namespaces.subscribe(self._namespace_changed)
         # Events change often and block no deletion, so that they need no cache here.
-        caches = context.informers.of_all(
-            lambda kind: kind.namespaced and kind is not EVENT, self._content_changed
-        )
+        caches = context.informers.of_all(lambda kind: kind is not EVENT, self._object_changed)
         # An added kind may go again, so that no work waits for its cache.
-        built_in = (cache for kind, cache in caches.items() if kind.is_built_in)
+        built_in = (cache for kind, cache in caches.items() if kind.is_built_in and kind.namespaced)
         self.informers = (self._namespaces, apis.services, *built_in)
         apis.services.subscribe(self._api_changed)
 
@@ -43,6 +45,8 @@ class NamespacesReconciler:
     def _namespace_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None or not new.metadata.HasField("deletionTimestamp"):
             return
+        if old is not None and not old.metadata.HasField("deletionTimestamp"):
+            self._marked_ns[new.metadata.name] = self._clock.monotonic_ns()
         # The controller's own report of what it waits for is no reason to look again.
         if (
             old is None
@@ -56,7 +60,9 @@ class NamespacesReconciler:
             for name in self.all_keys():
                 self.queue.add(name)
 
-    def _content_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+    def _object_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if self._marked_ns and (new is None or new.metadata.HasField("deletionTimestamp")):
+            self._last_deletion_ns = self._clock.monotonic_ns()
         if new is not None or old is None:
             return
         namespace = self._namespaces.get("", old.metadata.namespace)
@@ -65,6 +71,11 @@ class NamespacesReconciler:
 
     async def reconcile(self, key: str) -> Outcome:
         """Takes the next step of the deletion. It reads the store: caches may not show the newest objects."""
+        if key in self._marked_ns:
+            begin_ns = namespaces.begins_at(self._marked_ns[key], self._last_deletion_ns)
+            if (wait_ns := begin_ns - self._clock.monotonic_ns()) > 0:
+                return Outcome(wait_ns)
+            del self._marked_ns[key]
         namespace = self._namespaces.get("", key)
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
             return DONE

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import POD, ApiObject, Kind
 from orchestra.objects.strategies.namespace import FINALIZER
 from orchestra.objects.times import time_from_ns
@@ -29,6 +30,10 @@ _WELL = {
 }
 _FINALIZERS_NAMED_MAX = 100
 _FAILURES_NAMED_MAX = 10
+# `kubectl delete -f` deletes a manifest's namespace first, and fails for each later object that is gone by
+# then. Kubernetes leaves the content alone for 5 s. Here it stays until the cluster's deletions pause.
+_PAUSE_NS = NS_PER_SECOND
+_GRACE_NS = 5 * NS_PER_SECOND
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +52,11 @@ class NamespacePlan:
     delete: tuple[Kind, ...] = ()
     # Whether to remove the namespace's finalizer.
     finalize: bool = False
+
+
+def begins_at(marked_ns: int, last_deletion_ns: int) -> int:
+    """When to begin with the content of a namespace, given the time of the last deletion of any object."""
+    return min(max(marked_ns, last_deletion_ns) + _PAUSE_NS, marked_ns + _GRACE_NS)
 
 
 def plan(observed: NamespaceObserved) -> NamespacePlan:

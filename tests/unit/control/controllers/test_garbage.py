@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from orchestra.control.controllers.plans.ownership import controller_reference
+from orchestra.control.controllers.writes import unless_gone
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, REPLICA_SET, SERVICE
 from orchestra.pb import core, meta
 from tests.unit.control.controllers.cluster import World, deployment, replica_set, template
@@ -91,6 +92,25 @@ async def test_the_content_of_a_namespace_is_deleted(world: World) -> None:
     await world.gone(NAMESPACE, "", "shop")
     for kind in (POD, SERVICE, DEPLOYMENT, REPLICA_SET):
         assert not (await world.objects.list(kind, "shop")).items
+
+
+@pytest.mark.parametrize(("apart", "found"), [(0.1, 30), (0.9, 5), (1.1, 0)])
+async def test_a_namespace_keeps_its_content_while_deletions_go_on(
+    world: World, apart: float, found: int
+) -> None:
+    """kubectl deletes a manifest from its first object to its last, and fails if one is gone already."""
+    await world.objects.create(core.Namespace(metadata=meta.ObjectMeta(name="shop")))
+    for number in range(30):
+        await world.objects.create(
+            core.ConfigMap(metadata=meta.ObjectMeta(name=f"c{number}", namespace="shop"))
+        )
+    await world.objects.delete(NAMESPACE, "", "shop")
+    deleted = 0
+    for number in range(30):
+        await asyncio.sleep(apart)
+        deleted += await unless_gone(world.objects.delete(CONFIG_MAP, "shop", f"c{number}")) is not None
+    assert deleted == found
+    await world.gone(NAMESPACE, "", "shop")
 
 
 async def test_the_pods_of_a_namespace_are_deleted_first(world: World) -> None:
