@@ -220,7 +220,7 @@ class _WatchEncoder:
         self._sent_at = self._now()
 
     def responses(self, batch: ObjectBatch, encoded: Sequence[bytes]) -> Iterator[bytes]:
-        """encoded: the entry of each of the batch's events."""
+        """The responses of a batch. `encoded` has the entry of each of its events."""
         entries: list[bytes] = []
         size, last = 0, 0
         for event, entry in zip(batch.events, encoded, strict=True):

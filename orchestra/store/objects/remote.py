@@ -170,7 +170,7 @@ class Remote:
     def lines(
         self, server: Server, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """See Transport.lines."""
+        """Yields the lines of a streamed answer, as Transport.lines says."""
         return self._attached().lines(server, target, headers, seconds=seconds)
 
     def _attached(self) -> Transport:

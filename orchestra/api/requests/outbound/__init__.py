@@ -50,13 +50,13 @@ class Outbound:
         seconds: float,
         limit: int,
     ) -> Answer:
-        """See Transport.send."""
+        """Sends a request and returns its whole answer, as Transport.send says."""
         return await (await self.pools()).send(server, method, target, headers, body, seconds, limit)
 
     async def lines(
         self, server: Server, target: str, headers: Headers, *, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """See Transport.lines."""
+        """Yields the lines of a streamed answer, as Transport.lines says."""
         async with aclosing((await self.pools()).lines(server, target, headers, seconds)) as lines:
             async for line in lines:
                 yield line

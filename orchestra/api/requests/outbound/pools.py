@@ -88,7 +88,7 @@ class Pools:
         seconds: float,
         limit: int,
     ) -> Answer:
-        """See Transport.send."""
+        """Sends a request and returns its whole answer, as Transport.send says."""
         agent = "kube-aggregator" if server.is_aggregated else "kube-apiserver-admission"
         sending = Sending(method, target, (("user-agent", agent), *headers), body)
         async with self.exchange(server, sending, seconds, is_stream=False) as link:
@@ -100,7 +100,7 @@ class Pools:
     async def lines(
         self, server: Server, target: str, headers: Headers, seconds: float
     ) -> AsyncGenerator[bytes, None]:
-        """See Transport.lines."""
+        """Yields the lines of a streamed answer, as Transport.lines says."""
         until, held = asyncio.get_running_loop().time() + seconds, bytearray()
         async with self.exchange(server, Sending("GET", target, headers), seconds, is_stream=True) as link:
             try:

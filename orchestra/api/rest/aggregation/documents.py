@@ -97,7 +97,7 @@ class Documents:
         self._has_warned = True
 
     async def _get(self, path: str, limit: int, tag: str = "", *, also: Sequence[int] = ()) -> Answer:
-        """Raises: RemoteError; ValueError for a status other than 200 and those of `also`."""
+        """Fetches a document. Raises: RemoteError; ValueError for a status that is not 200 or in `also`."""
         headers = [*AS_AGGREGATOR, ("accept", "application/json"), *[("if-none-match", tag)] * bool(tag)]
         answer = await self._objects.remote.send(
             aggregated_server(self.service), "GET", path, headers, seconds=_FETCH_SECONDS, limit=limit
