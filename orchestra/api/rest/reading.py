@@ -1,11 +1,13 @@
 """The verbs get and list of stored kinds, and the parameters that lists share with watches."""
 
+from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.rpc.web import Reply
-from orchestra.aio.turns import Turns
+from orchestra.aio.turns import Turns, aside
 from orchestra.api.requests.objects import revision_of, selectors
 from orchestra.api.rest.calls import Call
+from orchestra.api.rest.formats import TABLE, YAML
 from orchestra.api.rest.showing import Showing
 from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, Invalid
@@ -52,6 +54,8 @@ class Reading:
             await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
         encoded = await self._objects.get_encoded(kind, target.namespace, target.name, showing.version)
         if len(encoded) > _LARGE_BYTES:
+            if showing.form.pretty or showing.form.media == YAML or showing.form.as_kind == TABLE:
+                return await aside(partial(showing.one, encoded), "showing")
             await self._turns.wait()
         return showing.one(encoded)
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 from orchestra.base.errors import UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec import served_json
+from orchestra.objects.copying import copy_of
 from orchestra.objects.docs.columns import COLUMN_DOCS
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership.packing import public
@@ -39,6 +40,8 @@ class Columns:
     def __init__(self, columns: Sequence[Column]) -> None:
         columns = (columns or [_AGE])[:COLUMNS_MAX]
         self._columns = [(each.type, _parsed(each.jsonPath)) for each in columns]
+        # Managed fields would be most of the cost of a row.
+        self._shows_managers = any("managedFields" in each.jsonPath for each in columns)
         name = Column(name="Name", type="string", format="name", description=COLUMN_DOCS["Name"])
         # The Table's `columnDefinitions`.
         self.definitions = [
@@ -55,7 +58,10 @@ class Columns:
 
     def cells(self, obj: ApiObject, now_ns: int) -> list[Any]:
         """The cells of an object's row. One without a value of its column's type is None."""
-        document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(public(obj))}
+        shown = copy_of(public(obj) if self._shows_managers else obj)
+        if not self._shows_managers:
+            shown.metadata.ClearField("managedFields")
+        document = {"apiVersion": obj.apiVersion, "kind": obj.kind, **served_json(shown)}
         size = obj.ByteSize()
         search = jsonpath.Search(_STEPS_OF_COLUMN * len(self._columns) + min(4 * size, _STEPS_MAX))
         cells, room = [obj.metadata.name], size + _ROW_CHARS_MAX

@@ -89,7 +89,8 @@ class Review:
         """Raises: BadRequest."""
         if not isinstance(document, dict):
             raise BadRequest("it is no JSON object")
-        check_tree(document, "it", VALUES_MAX)
+        # Managed fields are as large as the content, and some levels deeper.
+        check_tree(document | {"metadata": None}, "it", VALUES_MAX)
         for word, field, wanted in (("groupVersion", "apiVersion", self._wanted), ("kind", "kind", obj.kind)):
             if (got := document.get(field) or "") != wanted:
                 raise BadRequest(f"invalid {word} (expected {wanted}, received {got!s:.100})")

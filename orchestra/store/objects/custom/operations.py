@@ -88,26 +88,28 @@ class _Custom(Write):
         """Commits the object in the storage version, and returns it as a read would."""
         if self.is_verbatim:
             return await committer.commit(self, kv)
-        form, shown = self.form, self.obj
+        read = self.obj
         if not self.removes:
-            await self._convert()
+            read = await self._convert()
             if self.stored is not None and _is_same(self.obj, self.stored):
                 return Written(self.old)
         written = await committer.commit(self, kv)
-        if isinstance(written, WriteConflict) or (self.obj is shown and shown.schemaHash):
+        if isinstance(written, WriteConflict) or self.removes:
             return written
-        return Written((await self.converter.served([written.obj], form))[0], written.removed)
+        if read is not written.obj:
+            read.metadata.CopyFrom(written.obj.metadata)
+        return Written((await self.converter.converted([read], self.form))[0])
 
-    async def _convert(self) -> None:
+    async def _convert(self) -> ApiObject:
+        """Makes `obj` what is to be stored. Returns it with the defaults that each read will give it."""
         storage, obj = self.form.definition.storage, self.obj
         obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
         [obj] = await self.converter.converted([obj], storage)
-        # Defaults that a write has not set, such as those of a status, are set at each read and not stored.
-        if not obj.schemaHash:
-            is_long = len(obj.content) > LONG_BYTES or storage.is_slow_to_load
-            if (await run(is_long, lambda: storage.read(obj))).content == obj.content:
-                obj.schemaHash = storage.schema_hash
-        self.obj = obj
+        is_long = len(obj.content) > LONG_BYTES or storage.is_slow_to_load
+        read = await run(is_long and not obj.schemaHash, lambda: storage.read(obj))
+        # Defaults that the write has not set, such as those of a new object's status, are not stored.
+        self.obj = read if read.content == obj.content else obj
+        return read
 
 
 def _is_same(new: ApiObject, stored: ApiObject) -> bool:

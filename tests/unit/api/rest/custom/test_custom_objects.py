@@ -185,6 +185,7 @@ async def test_a_scale_has_the_three_paths(rest):
         ("string", ".spec.ports[*].port", "80"),
         ("string", ".spec.env", '{"a":"b"}'),
         ("string", ".metadata.namespace", "default"),
+        ("string", ".metadata.managedFields[0].operation", "Update"),
         ("date", ".metadata.creationTimestamp", "0s"),
         ("date", ".spec.env.a", "<invalid>"),
         ("boolean", ".spec.size", None),
