@@ -30,7 +30,6 @@ _ABSENT: Final = (404, 502, 503, 504)
 _NAMED_MAX: Final = 6
 _UID: Final = "00000000-0000-4000-8000-000000000000"
 _NAME: Final = "orchestra-doctor"
-_UNCONVERTED: Final = '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
 
 Fault = api.ExtensionFault
 
@@ -86,8 +85,7 @@ class ExtensionChecks:
         return Fault(
             problem=f'the conversion webhook of CustomResourceDefinition "{definition.name}" '
             f"{_broken(client, error)}. Requests that need its objects in another version fail",
-            remedy=f"{advice.mend(client, error.why)}; if it is gone for good, serve objects unconverted "
-            f"with `orchestra patch crd {definition.name} --type merge -p '{_UNCONVERTED}'`",
+            remedy=advice.conversion_remedy(definition.name, client, error.why),
         )
 
     async def _probe(self, client: ApiObject, review: bytes, seconds: float) -> RemoteError | None:

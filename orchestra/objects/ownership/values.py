@@ -115,7 +115,7 @@ def with_parents(layout: Layout, fields: FieldSet) -> FieldSet:
 
 
 def as_declared(layout: Layout, fields: FieldSet) -> FieldSet:
-    """The set under a schema that has changed: who owned a part of what is atomic now owns all of it."""
+    """The set under a changed schema: the owner of a part of a value that is now atomic owns all of it."""
     changed: FieldSet = {}
     for step, branch in fields.items():
         if branch and step != SELF:

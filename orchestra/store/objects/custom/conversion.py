@@ -11,6 +11,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version
 from orchestra.objects.custom.reviews import Review, WrongAnswer
 from orchestra.objects.kinds import ApiObject
+from orchestra.store.objects.admission.webhooks import advice
 from orchestra.store.objects.authors import AUTHOR
 from orchestra.store.objects.remote import Remote, RemoteError, Why
 
@@ -110,27 +111,15 @@ def _own_version(obj: ApiObject, form: Version) -> Version:
     if own is None and definition.webhook and obj.apiVersion != form.stored.api_version:
         raise InternalError(
             f"request to convert CR from an invalid group/version: {obj.apiVersion}. {form.resource} "
-            f'"{obj.metadata.name}" is stored in that version: add it again with `kubectl edit crd '
+            f'"{obj.metadata.name}" is stored in that version: add it again with `orchestra edit crd '
             f"{definition.name}`"
         )
     return own or form
 
 
 def _advice(form: Version, why: Why) -> str:
-    definition = form.definition
-    config, name = definition.webhook.clientConfig, definition.name
-    subject = f"The CustomResourceDefinition {name} converts its objects through"
-    if config.HasField("service"):
-        namespace, service = config.service.namespace, config.service.name
-        subject += f" the Service {namespace}/{service}"
-        check = f"`kubectl -n {namespace} get endpointslices -l kubernetes.io/service-name={service}`"
-        remedy = "create that Service" if why is Why.NO_SERVICE else f"check its pods with {check}"
-    else:
-        subject, remedy = f"{subject} that URL", "check that its server runs"
-    if why is Why.CERTIFICATE:
-        remedy = "check spec.conversion.webhook.clientConfig.caBundle"
-    patch = '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
+    client, name = form.definition.webhook.clientConfig, form.definition.name
     return (
-        f"{subject}: {remedy}. If the webhook is gone for good, `kubectl patch crd {name} --type merge -p "
-        f"'{patch}'` serves the objects unconverted"
+        f'It is the webhook of the CustomResourceDefinition "{name}", and {advice.cause(client, why)}: '
+        f"{advice.conversion_remedy(name, client, why)}"
     )

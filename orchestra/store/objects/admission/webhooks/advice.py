@@ -5,10 +5,13 @@ The error of a blocked write and `orchestra doctor` both use these words.
 
 import json
 import shlex
+from typing import Final
 
 from orchestra.objects.kinds import ApiObject
 from orchestra.store.objects.admission.webhooks.hooks import Hook
 from orchestra.store.objects.remote import Why
+
+_UNCONVERTED: Final = '{"spec":{"conversion":{"strategy":"None","webhook":null}}}'
 
 
 def cause(client: ApiObject, why: Why) -> str:
@@ -52,3 +55,11 @@ def way_out(hook: Hook, why: Why) -> str:
 def remedy(hook: Hook, why: Why) -> str:
     """What to do about a dead webhook, beginning in lower case."""
     return f"{mend(hook.spec.clientConfig, why)}, or {way_out(hook, why)}"
+
+
+def conversion_remedy(definition: str, client: ApiObject, why: Why) -> str:
+    """What to do about the dead conversion webhook of a definition, beginning in lower case."""
+    return (
+        f"{mend(client, why)}; if it is gone for good, serve objects unconverted "
+        f"with `orchestra patch crd {definition} --type merge -p '{_UNCONVERTED}'`"
+    )

@@ -150,7 +150,7 @@ async def test_a_dead_webhook_is_named_and_holds_up_only_conversions(rest, webho
     for words in (
         "no endpoints available",
         "Service shop/converter",
-        "kubectl patch crd widgets.example.com",
+        "patch crd widgets.example.com",
     ):
         assert words in failed.json["message"]
     assert names(await good(rest, "GET", path(at="v2"), accept=METADATA_LIST)) == ["a"]
