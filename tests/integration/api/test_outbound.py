@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from orchestra.api.requests.outbound import pools
 from orchestra.api.requests.outbound.pools import IDLE_MAX
 from orchestra.pb import admissionregistration, core, discovery, meta
 from orchestra.store.objects.remote import RemoteError, Server, Why
@@ -212,3 +213,26 @@ async def test_ready_endpoints_take_turns(objects, hook, closed_port, tmp_path):
         for _ in range(9):
             await post(objects)
         assert min(len(hook.heads), len(second.heads)) >= 3
+
+
+async def test_a_pod_is_dialled_while_its_agent_is_away_if_its_certificate_is_checked(
+    objects, hook, monkeypatch
+):
+    monkeypatch.setattr(pools, "_DIRECT_SECONDS", DEADLINE_SECONDS)
+    named = meta.ObjectMeta(namespace="default", name="hook", labels={"kubernetes.io/service-name": "hook"})
+    spec = core.PodSpec(nodeName="n1", containers=[{"name": "a", "image": "a"}])
+    await objects.create(core.Pod(metadata=named, spec=spec))
+    await objects.create(core.Service(metadata=named, spec={"clusterIP": "None", "ports": [{"port": 443}]}))
+    endpoint = discovery.Endpoint(addresses=["127.0.0.1"], targetRef={"kind": "Pod", "name": "hook"})
+    await objects.create(
+        discovery.EndpointSlice(
+            metadata=named, addressType="IPv4", ports=[{"port": hook.port}], endpoints=[endpoint]
+        )
+    )
+    assert await post(objects) == b"{}"
+    cause, text = await failure(objects, bundle=made("other", None, AUTHORITY).pem)
+    assert (cause, text.endswith("whose agent is not connected")) == (Why.NO_AGENT, True)
+    unchecked = Server("hook.default.svc", 443, ("default", "hook"), skips_verification=True)
+    with pytest.raises(RemoteError, match="whose agent is not connected"):
+        await objects.remote.send(unchecked, "GET", "/", seconds=DEADLINE_SECONDS)
+    assert len(hook.heads) == 1

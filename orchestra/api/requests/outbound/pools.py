@@ -7,7 +7,7 @@ import socket
 import ssl
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -44,6 +44,8 @@ _FRESH_SECONDS: Final = 0.5
 _SHUNNED_SECONDS: Final = 5.0
 _PLACES_TRIED_MAX: Final = 8
 _RETRY_SECONDS: Final = 0.05
+# While an agent is away, a master tries for this long to reach its pod without it.
+_DIRECT_SECONDS: Final = 0.5
 _LINE_BYTES_MAX: Final = 4 << 20
 
 
@@ -236,21 +238,32 @@ class Pools:
 
     async def _connect(self, pool: "_Pool", place: Place) -> Link:
         try:
-            asked = await way_to(self._objects, pool.server, place)
-            if asked is None:
-                line = Line(dial(place.address, place.port), None)
-            else:
-                line = Line(tunnel_to(self._pod_streams, asked, Pipe()), self._leader_changed)
-            self._lines.add(line)
-            line.task.add_done_callback(lambda _: self._lines.discard(line))
+            if (asked := await way_to(self._objects, pool.server, place)) is None:
+                return await self._secure(pool, place, Line(dial(place.address, place.port), None))
             try:
-                await line.connected()
-                link = Link(place, line, await pool.tls.secure(line))
-            except BaseException:
-                line.close()
+                tunnel = tunnel_to(self._pod_streams, asked, Pipe())
+                return await self._secure(pool, place, Line(tunnel, self._leader_changed))
+            except Unavailable as error:
+                # The pod runs on without its agent. Where the master has no route to it, another machine may
+                # have its address, and only the certificate tells them apart.
+                if error.kind == "nodes" and not pool.server.skips_verification:
+                    with suppress(RemoteError, *BROKEN):
+                        async with asyncio.timeout(_DIRECT_SECONDS):
+                            direct = Line(dial(place.address, place.port), None)
+                            return await self._secure(pool, place, direct)
                 raise
         except BROKEN as error:
             raise _failure(error, place, "dial tcp") from None
+
+    async def _secure(self, pool: "_Pool", place: Place, line: Line) -> Link:
+        self._lines.add(line)
+        line.task.add_done_callback(lambda _: self._lines.discard(line))
+        try:
+            await line.connected()
+            link = Link(place, line, await pool.tls.secure(line))
+        except BaseException:
+            line.close()
+            raise
         line.task.add_done_callback(lambda _: pool.drop(link))
         return link
 
