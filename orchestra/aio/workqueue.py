@@ -70,14 +70,14 @@ class WorkQueue(Generic[K]):
         self._timers.pop(key, None)
         self.add(key)
 
-    def retry(self, key: K) -> float:
+    def retry(self, key: K, limit_ms: int | None = None) -> float:
         """Enqueues the key after its back-off, which grows with each retry since forget().
 
-        Returns the delay. Units: seconds.
+        `limit_ms` takes the place of the queue's own limit. Returns the delay. Units: seconds.
         """
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
-        wait_ms = min(self._retry_initial_ms << min(failures, 30), self._retry_limit_ms)
+        wait_ms = min(self._retry_initial_ms << min(failures, 30), limit_ms or self._retry_limit_ms)
         seconds = wait_ms * (0.5 + self._rng.random() / 2) / 1000
         self.add_after(key, seconds)
         return seconds

@@ -5,7 +5,7 @@ from collections.abc import Hashable, Sized
 from typing import Generic, Protocol, TypeVar
 
 from orchestra.aio.mailbox import MailboxClosed
-from orchestra.base.errors import ApiError, Conflict, NotFound, PreconditionFailed
+from orchestra.base.errors import ApiError, Conflict, InternalError, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import Reconciler
@@ -20,6 +20,8 @@ K = TypeVar("K", bound=Hashable)
 
 # After this many conflicts in a row for one key, a warning is logged.
 CONFLICTS_WARNED = 10
+# The longest back-off after a webhook has failed, because no event says that it is mended or removed.
+BLOCKED_RETRY_MS = 10_000
 
 
 class Runnable(Protocol):
@@ -106,7 +108,8 @@ class Controller(Generic[K]):
         """Retries with back-off. Logs the first of consecutive failures, a defect with its traceback."""
         self.errors += 1
         first = self.queue.retries(key) == 0
-        wait = self.queue.retry(key)
+        is_blocked = isinstance(error, InternalError) and error.is_from_review
+        wait = self.queue.retry(key, BLOCKED_RETRY_MS if is_blocked else None)
         if not first:
             log.debug("reconcile failed again", controller=self.name, key=key, why=error, wait=wait)
         elif isinstance(error, ApiError):

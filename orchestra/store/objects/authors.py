@@ -10,6 +10,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Final
 
+NODES: Final = "system:nodes"
 _AUTHENTICATED: Final = "system:authenticated"
 
 
@@ -56,7 +57,7 @@ def controller(account: str) -> Author:
 
 def node(name: str) -> Author:
     """The agent of a node."""
-    return Author(f"system:node:{name}", ("system:nodes", _AUTHENTICATED))
+    return Author(f"system:node:{name}", (NODES, _AUTHENTICATED))
 
 
 @contextmanager

@@ -74,7 +74,8 @@ def test_workloads_behind_a_bad_webhook_hold_up_no_other(resources: str, handler
         return {} if request.get("name", "").startswith("web") else handler(request)
 
     async def story(world: World) -> None:
-        await _install(world, only_slow, rule(resources), objectSelector=SLOW)
+        elsewhere = {"service": {"namespace": "tools", "name": "hooks", "path": "/h"}}
+        await _install(world, only_slow, rule(resources), objectSelector=SLOW, clientConfig=elsewhere)
         for index in range(ControllerSettings().workers + 2):
             await world.user.create(builders.deployment(f"slow{index}", 1))
         await world.sleep(5.0)
@@ -83,6 +84,30 @@ def test_workloads_behind_a_bad_webhook_hold_up_no_other(resources: str, handler
         assert not ready(world, "slow0")
         await _remove(world)
         await world.converge(60.0)
+
+    play(story, seeds=ONE_WORLD)
+
+
+@pytest.mark.parametrize(("handler", "wanted"), [(dead, 1), (hang, 1), (deny, 0)])
+def test_only_a_denial_keeps_the_pods_beside_a_webhook_from_becoming_ready(handler, wanted: int) -> None:
+    async def story(world: World) -> None:
+        await _install(world, handler, rule("pods/status"))
+        await world.user.create(builders.deployment("web", 1))
+        await world.sleep(120.0)
+        assert ready(world, "web") == wanted
+        await _remove(world)
+
+    play(story, seeds=ONE_WORLD)
+
+
+def test_a_controller_goes_on_soon_after_a_dead_webhook_is_removed() -> None:
+    async def story(world: World) -> None:
+        await _install(world, dead, rule("pods", "CREATE"))
+        for index in range(8):
+            await world.user.create(builders.deployment(f"web{index}", 1))
+        await world.sleep(300.0)
+        await _remove(world)
+        await world.until(wants(lambda: all(ready(world, f"web{it}") for it in range(8)), "no pods"), 11.0)
 
     play(story, seeds=ONE_WORLD)
 

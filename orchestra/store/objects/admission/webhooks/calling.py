@@ -15,7 +15,7 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.objects.admission.attributes import Attributes, Json
 from orchestra.store.objects.admission.webhooks import advice, reviews
-from orchestra.store.objects.admission.webhooks.hooks import Hook, Key
+from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks, Key
 from orchestra.store.objects.remote import Remote, RemoteError, Why
 
 log = get_logger("admission")
@@ -88,7 +88,8 @@ class Calls:
                 record.failure = failure
             # Otherwise a caller could get past a webhook with a short deadline.
             may_pass = hook.fails_open and not (is_cut_short and why is Why.TIMEOUT)
-            if not may_pass and attributes.author.patience is None:
+            is_needed = attributes.configured.derived(Hooks).is_needed_by_one(attributes)
+            if not (may_pass or is_needed) and attributes.author.patience is None:
                 raise _blocked(hook, failure) from None
             outcome, sort = "ignored", "mutation" if hook.is_mutating else "validating"
             attributes.annotate(f"failed-open.{annotation(sort, hook, round_)}", hook.name)

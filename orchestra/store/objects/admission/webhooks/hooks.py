@@ -13,9 +13,11 @@ from orchestra.objects.kinds import (
 from orchestra.store.objects.admission.attributes import Attributes
 from orchestra.store.objects.admission.configurations import Configured
 from orchestra.store.objects.admission.matching import Rule, Selectors
+from orchestra.store.objects.authors import NODES
 
 # For this many combinations of operation, resource and subresource, Hooks keeps which webhooks have a rule.
 _CHOICES_KEPT: Final = 512
+_FOR_PODS: Final = (("pods", "status"), ("serviceaccounts", "token"))
 
 # The kind and the name of a configuration, and the name of one of its webhooks.
 Key = tuple[Kind, str, str]
@@ -47,11 +49,23 @@ class Hooks:
         for kind in (MUTATING_WEBHOOK_CONFIGURATION, VALIDATING_WEBHOOK_CONFIGURATION):
             named = [(each.metadata.name, spec) for each in configured.of(kind) for spec in each.webhooks]
             self.all += (Hook(kind, name, spec, index) for index, (name, spec) in enumerate(named))
+        self._homes = {each.spec.clientConfig.service.namespace for each in self.all}
         self._covering = lru_cache(_CHOICES_KEPT)(self._find)
 
     def covering(self, attributes: Attributes) -> Sequence[Hook]:
         """The webhooks that have a rule for the request's operation and resource, in whatever group."""
         return self._covering(attributes.operation, attributes.form.plural, attributes.subresource)
+
+    def is_needed_by_one(self, attributes: Attributes) -> bool:
+        """Whether a webhook's own pod may need this write of its node to start or to become ready.
+
+        A failure must not block such a write, or the webhook could never come back after a restart.
+        """
+        return (
+            (attributes.form.plural, attributes.subresource) in _FOR_PODS
+            and attributes.namespace in self._homes
+            and NODES in attributes.author.groups
+        )
 
     def _find(self, operation: str, resource: str, subresource: str) -> Sequence[Hook]:
         return [
