@@ -4,7 +4,6 @@ import platform
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-import orchestra
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.web import Reply
 from orchestra.api.rest import formats
@@ -13,11 +12,10 @@ from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.showing import small_table
 from orchestra.api.rest.status import no_such_path
 from orchestra.base.errors import not_found
+from orchestra.base.versions import KUBERNETES_VERSION, SHOWN_VERSION
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import ComponentCondition, ComponentStatus
 
-# The release of Kubernetes whose API the masters serve.
-KUBERNETES_VERSION: Final = "1.34.3"
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
 _TEXT: Final = (("content-type", "text/plain; charset=utf-8"), ("x-content-type-options", "nosniff"))
 # Programs know the parts of a control plane by these names. Each works while the masters have a leader.
@@ -54,14 +52,13 @@ def add_health(routes: Routes, problem: Callable[[], str], metrics: Callable[[],
 async def _version(call: Call) -> Reply:
     major, minor, _ = KUBERNETES_VERSION.split(".")
     machine = platform.machine()
-    # What follows the plus is ignored when versions are compared, as a chart's kubeVersion is.
     return call.document(
         {
             "major": major,
             "minor": minor,
             "emulationMajor": major,
             "emulationMinor": minor,
-            "gitVersion": f"v{KUBERNETES_VERSION}+orchestra.{orchestra.__version__}",
+            "gitVersion": SHOWN_VERSION,
             "gitCommit": "",
             "gitTreeState": "",
             "buildDate": "",

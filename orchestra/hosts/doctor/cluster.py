@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from orchestra.base.versions import release_in
 from orchestra.hosts.doctor.findings import Finding, some
 from orchestra.hosts.doctor.group import NEW_MACHINE_ID
 from orchestra.hosts.doctor.paths import deaf_nodes, path_findings
@@ -101,7 +102,7 @@ def version_findings(own: str, masters: Mapping[str, str], nodes: Sequence[core.
     for name, version in masters.items():
         users[version].append(f"master {name}")
     for node in nodes:
-        if version := node.status.nodeInfo.kubeletVersion.removeprefix("v"):
+        if version := release_in(node.status.nodeInfo.kubeletVersion):
             users[version].append(f"node {node.metadata.name}")
     if len(users) > 1:
         listed = "; ".join(f"{version} on {some(names)}" for version, names in sorted(users.items()))

@@ -67,7 +67,7 @@ NODE_DOCS: Mapping[str, Mapping[str, str]] = {
         "containerRuntimeVersion": "The name and version of what runs the containers.",
         "kernelVersion": "The kernel's release, as uname -r prints it.",
         "kubeProxyVersion": "Deprecated.",
-        "kubeletVersion": "The version of the node's agent.",
+        "kubeletVersion": "The agent's release of Kubernetes, and after a plus its own version.",
         "machineID": "The ID of the installed system, from /etc/machine-id.",
         "operatingSystem": "The type of the system, such as linux.",
         "osImage": "The distribution's name and version.",

@@ -16,10 +16,11 @@ async def problems(shell: Shell) -> dict[str, bool]:
     return {each["problem"]: each["fatal"] for each in found if each["scope"] == "cluster"}
 
 
-async def test_faults_of_a_cluster(shell: Shell) -> None:
+@pytest.mark.parametrize("version", ["v0.0.1", "v1.34.3+orchestra.0.0.1"])
+async def test_faults_of_a_cluster(shell: Shell, version: str) -> None:
     assert (await problems(shell))["the cluster has no node, so no pod runs"] is True
     node = NODE.message()
-    node.metadata.name, node.spec.unschedulable, node.status.nodeInfo.kubeletVersion = "n1", True, "v0.0.1"
+    node.metadata.name, node.spec.unschedulable, node.status.nodeInfo.kubeletVersion = "n1", True, version
     await shell.master.client.create(node)
     found = await problems(shell)
     assert (found["node n1 is not ready"], found["node n1 is cordoned"]) == (True, False)

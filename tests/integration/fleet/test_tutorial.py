@@ -26,7 +26,7 @@ pytestmark = [needs_pod_network, pytest.mark.long, pytest.mark.timeout(1500)]
 
 PAGE = (Path(__file__).parents[3] / "docs/tutorial.md").read_text()
 # The parts of an output that differ between runs: pods' names, digests, sizes, versions, and times.
-VARYING = re.compile(r"hello-\w+-\w+|sha256:\w+|\d+ B\b|v\d[\w.]+|\[ *[\d.]+s\]|\b(?:\d+[ms])+\b")
+VARYING = re.compile(r"hello-\w+-\w+|sha256:\w+|\d+ B\b|v\d[\w.+]+|\[ *[\d.]+s\]|\b(?:\d+[ms])+\b")
 # These commands change nothing. A person whose machines are slow types them again, and so does the test.
 LOOKS = ("curl ", "orchestra get ")
 

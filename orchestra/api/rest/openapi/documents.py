@@ -5,10 +5,10 @@ from json import JSONEncoder
 from typing import Final, TypeAlias
 
 from orchestra.api.rest.calls import Route
-from orchestra.api.rest.health import KUBERNETES_VERSION
 from orchestra.api.rest.openapi.custom import Json
 from orchestra.api.rest.openapi.definitions import Definitions
 from orchestra.api.rest.openapi.operations import paths
+from orchestra.base.versions import KUBERNETES_VERSION
 
 INFO: Final = {"title": "Kubernetes", "version": KUBERNETES_VERSION.rpartition(".")[0]}
 _TOKEN: Final = {
