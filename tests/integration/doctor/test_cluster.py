@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from orchestra import __version__
 from orchestra.objects.kinds import NODE
 from tests.integration.shell import Shell
