@@ -19,7 +19,6 @@ from orchestra.objects.cel.values import (
     Duration,
     ListView,
     MapView,
-    Timestamp,
     equal,
     equal_lists,
     equal_maps,
@@ -47,8 +46,8 @@ _PRIMITIVES: Final = {"boolean": "bool", "integer": "int", "number": "double", "
 _FORMATS: Final[dict[str, tuple[str, Callable[[str], Any]]]] = {
     "byte": ("bytes", string_formats.decoded_bytes),
     "duration": ("duration", lambda text: Duration(string_formats.duration_ns(text))),
-    "date": ("timestamp", lambda text: Timestamp(string_formats.date_ns(text))),
-    "date-time": ("timestamp", lambda text: Timestamp(string_formats.date_time_ns(text))),
+    "date": ("timestamp", string_formats.date),
+    "date-time": ("timestamp", string_formats.date_time),
 }
 # The fewest and the most bytes in JSON.
 _FORMAT_SIZES: Final = {"duration": (3, 32), "date": (12, 12), "date-time": (21, 32)}

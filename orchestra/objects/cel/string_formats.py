@@ -5,6 +5,7 @@ import re
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.cel.values import Timestamp
 from orchestra.objects.times import parse_duration_ns, parse_rfc3339
 
 _WORDY_DURATION: Final = re.compile(r"(?<![0-9])([0-9]{1,18}+)\s*+([A-Za-zµ]+)")
@@ -38,21 +39,22 @@ def duration_ns(text: str) -> int:
         return sum(parts)
 
 
-def rfc3339_ns(text: str) -> int:
-    """A moment with its zone, in nanoseconds since 1970."""
+def rfc3339(text: str) -> Timestamp:
+    """A moment with its zone."""
     seconds, nanos = parse_rfc3339(text)
-    return seconds * NS_PER_SECOND + nanos
+    offset = 0 if text.endswith("Z") else int(text[-6:-3]) * 60 + int(text[-6] + text[-2:])
+    return Timestamp(seconds * NS_PER_SECOND + nanos, offset)
 
 
-def date_time_ns(text: str) -> int:
+def date_time(text: str) -> Timestamp:
     """A `date-time`, which is in UTC if it has no zone."""
     zoned = text.endswith("Z") or text[-6:-5] in ("+", "-")
-    return rfc3339_ns(text if zoned else text + "Z") if text else 0
+    return rfc3339(text if zoned else text + "Z") if text else Timestamp(0)
 
 
-def date_ns(text: str) -> int:
+def date(text: str) -> Timestamp:
     """The start of a `date`."""
-    return rfc3339_ns(text + "T00:00:00Z")
+    return rfc3339(text + "T00:00:00Z")
 
 
 def decoded_bytes(text: str) -> bytes:

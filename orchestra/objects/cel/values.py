@@ -5,7 +5,7 @@ bool, int, float, str, bytes, None, list and dict stand for themselves, so that 
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final
 
 from orchestra.objects.cel.budget import Run
@@ -34,6 +34,8 @@ class Timestamp:
     """A moment, in nanoseconds since 1970."""
 
     ns: int
+    # The zone in which it was written, in minutes east of UTC. Only `string()` shows it.
+    offset: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -104,10 +104,6 @@ def _is_scalar(found: Type) -> bool:
     return _is_scalar(found.params[0]) if found.name == OPTIONAL_NAME else found.kind in _SCALARS
 
 
-def _literal(node: Node, default: int) -> int:
-    return max(node.value, 0) if node.kind == "const" and type(node.value) is int else default
-
-
 class _Estimator:
     def __init__(self, root: Type | None) -> None:
         self._root = root
@@ -242,11 +238,13 @@ class _Estimator:
                     return reading(first.most), None
                 is_text = node.args[0].type.params[0].kind in _TEXTS
                 return first.most * (1 + (reading(self._item_size(first)) if is_text else 0)), None
+            case "sets.contains" | "sets.intersects" | "sets.equivalent":
+                return 1 + first.most * last.most * (2 if node.name == "sets.equivalent" else 1), None
             case "join":
                 length = first.most * self._item_size(first) if node.args[0].type.params else 0
                 size = _up_to(length + (last.most * max(first.most - 1, 0) if len(parts) > 1 else 0))
                 return reading(size.most), size
-        return _of_text(node, overload, parts) or _of_list(node, overload, parts) or (1, None)
+        return _of_text(node, overload, parts) or (1, None)
 
     def _item_size(self, items: _Estimate) -> int:
         return ((self._stated((*items.path, "@items")) if items.path else None) or _UNKNOWN).most
@@ -298,23 +296,3 @@ def _of_text(node: Node, overload: Overload, parts: list[_Estimate]) -> tuple[in
         case "check":
             return CHECK_COST, None
     return None
-
-
-def _of_list(node: Node, overload: Overload, parts: list[_Estimate]) -> tuple[int, _Size | None] | None:
-    first, last, factor = parts[0], parts[-1], 1.0
-    match node.name:
-        case "sets.contains" | "sets.intersects" | "sets.equivalent":
-            return 1 + first.most * last.most * (2 if node.name == "sets.equivalent" else 1), None
-        case "slice":
-            count = max(_literal(node.args[2], first.most) - _literal(node.args[1], 0), 0)
-        case "lists.range":
-            count = _literal(node.args[0], UNBOUNDED)
-        case "reverse":
-            count = first.most
-        case "flatten":
-            count, factor = first.most, _literal(node.args[1], UNBOUNDED) if len(parts) > 1 else 1
-        case "distinct" | "sort" | "@sortByAssociatedKeys":
-            count, factor = last.most**2, 2.1 if overload.params[-1].params[0].kind in _TEXTS else 2
-        case _:
-            return None
-    return ceil(count * factor) + 1 + LIST_COST, _up_to(count)

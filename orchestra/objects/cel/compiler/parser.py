@@ -6,11 +6,13 @@ Source: https://github.com/google/cel-spec/blob/v0.24.0/proto/cel/expr/syntax.pr
 import re
 import struct
 from functools import cache
+from itertools import islice
 from typing import Any, Final
 
 from orchestra.base.varint import read_varint
-from orchestra.objects.cel.compiler.tree import ACCUMULATOR, UNUSED, Node
-from orchestra.objects.cel.errors import CompileError, located
+from orchestra.objects.cel.compiler.chains import Span, pieces
+from orchestra.objects.cel.compiler.tree import Node
+from orchestra.objects.cel.errors import CompileError
 from orchestra.objects.cel.values import Uint, utf8
 
 LENGTH_MAX: Final = 100_000
@@ -22,10 +24,12 @@ _REWORDED_LENGTH_MAX: Final = 256
 _ERROR_LENGTH_MAX: Final = 4096
 
 _EXTENSIONS: Final = "extensions: [{name: optional, version: latest}, {name: two-var-comprehensions}]"
-_SORTED: Final = "@__sortBy_input__"
+_PIECES_MAX: Final = 128
+# Stands for a piece in the text around it.
+_PIECE: Final = "_"
 _TOO_DEEP: Final = (
-    "expression recursion limit exceeded: an expression may nest 32 levels deep, and each operator of a "
-    "chain other than && and || is a level"
+    f"expression recursion limit exceeded: an expression may have 32 levels of brackets and {DEPTH_MAX} "
+    "levels in all, of which each operator of a chain other than && and || is one"
 )
 
 Fields = dict[int, list[Any]]
@@ -37,16 +41,15 @@ def parse(text: str) -> Node:
         raise CompileError(f"expression code point size exceeds limit: size: {len(text)}, limit {LENGTH_MAX}")
     text = utf8(text).decode()
     try:
-        packed = _library(quick=True).compile(text, disable_check=True).serialize()
-    except RuntimeError as error:
-        raise CompileError(_reworded(text, str(error))) from None
-    parsed = _fields(_fields(packed)[2][0])
-    # The positions take about ten bytes a node.
-    if len(parsed[3][0]) > NODES_MAX * 10 + 4 * text.count("\n"):
-        raise _too_large()
-    offsets = (_fields(entry) for entry in _fields(parsed[3][0]).get(4, ()))
-    reader = _Reader(text, {entry[1][0]: entry.get(2, (0,))[0] for entry in offsets})
-    return reader.node(parsed[2][0], 0)
+        return _Reader(text, []).read((0, len(text)), 0)
+    except _TooDeep:
+        if len(spans := list(islice(pieces(text), _PIECES_MAX + 1))) > _PIECES_MAX:
+            raise CompileError(_TOO_DEEP) from None
+    return _Reader(text, spans).read((0, len(text)), 0)
+
+
+class _TooDeep(CompileError):
+    """The library has stopped at its 32 levels."""
 
 
 @cache
@@ -62,9 +65,29 @@ def _library(*, quick: bool) -> Any:
     return cel.NewEnv(config=config, options=cel.Options(enable_pratt_parser=quick))
 
 
+def _parsed(text: str, start: int) -> Fields:
+    """The library's tree of a piece that begins at `start`. Raises: CompileError."""
+    try:
+        packed = _library(quick=True).compile(text[start:], disable_check=True).serialize()
+    except RuntimeError as error:
+        if "recursion limit" in str(error).partition("\n")[0]:
+            raise _TooDeep(_TOO_DEEP) from None
+        if start:
+            # The message is to name the line and the column in the whole expression.
+            _parsed(_blank(text[:start]) + text[start:], 0)
+        raise CompileError(_reworded(text, str(error))) from None
+    parsed = _fields(_fields(packed)[2][0])
+    # The positions take about ten bytes a node.
+    if len(parsed[3][0]) > NODES_MAX * 10 + 4 * text.count("\n"):
+        raise _too_large()
+    return parsed
+
+
+def _blank(text: str) -> str:
+    return "\n".join(" " * len(line) for line in text.split("\n"))
+
+
 def _reworded(text: str, said: str) -> str:
-    if "recursion limit" in said.partition("\n")[0]:
-        return _TOO_DEEP
     if len(text) <= _REWORDED_LENGTH_MAX:
         try:
             _library(quick=False).compile(text, disable_check=True)
@@ -115,10 +138,30 @@ def _constant(fields: Fields) -> Any:
 
 
 class _Reader:
-    def __init__(self, text: str, offsets: dict[int, int]) -> None:
+    """Makes one tree of the pieces of an expression."""
+
+    def __init__(self, text: str, spans: list[Span]) -> None:
         self._text = text
-        self._offsets = offsets
+        self._spans = sorted(spans, key=lambda span: (span[0], -span[1]))
         self._count = 0
+        # Of the current piece: the offset of each node, and the end of each piece in it by its start.
+        self._offsets: dict[int, int] = {}
+        self._inner: dict[int, int] = {}
+
+    def read(self, span: Span, depth: int) -> Node:
+        (start, end), inner = span, {}
+        text, done = self._text[:start], start
+        for first, last in self._spans:
+            if done <= first and last <= end and (first, last) != span:
+                text += self._text[done:first] + _PIECE + _blank(self._text[first + 1 : last])
+                inner[first] = done = last
+        parsed = _parsed(text + self._text[done:end], start)
+        entries = map(_fields, _fields(parsed[3][0]).get(4, ()))
+        outer = self._offsets, self._inner
+        self._offsets, self._inner = {each[1][0]: start + each.get(2, (0,))[0] for each in entries}, inner
+        tree = self.node(parsed[2][0], depth)
+        self._offsets, self._inner = outer
+        return tree
 
     def node(self, data: bytes, depth: int) -> Node:
         self._count += 1
@@ -137,13 +180,14 @@ class _Reader:
         match number:
             case 3:
                 return Node("const", offset, value=_constant(fields))
+            case 4 if offset in self._inner and _text(fields, 1) == _PIECE:
+                return self.read((offset, self._inner[offset]), depth)
             case 4:
                 return Node("ident", offset, _text(fields, 1).removeprefix("."))
             case 5:
                 return Node("has" if 3 in fields else "select", offset, _text(fields, 2), args=below(1))
             case 6:
-                call = Node("call", offset, _text(fields, 2).removeprefix("."), 1 in fields, below(1, 3))
-                return self._expanded(call)
+                return Node("call", offset, _text(fields, 2).removeprefix("."), 1 in fields, below(1, 3))
             case 7:
                 return Node("list", offset, value=_packed(fields.get(2, (b"",))[0]), args=below(1))
             case 8 if 1 in fields:
@@ -155,24 +199,6 @@ class _Reader:
                 return Node("map", offset, value=optional, args=parts)
         variables = tuple(_text(fields, one) for one in (1, 8) if one in fields)
         return Node("fold", offset, _text(fields, 3), variables, below(2, 4, 5, 6, 7))
-
-    def _expanded(self, call: Node) -> Node:
-        """Expands `list.sortBy(x, key)`, for which the library would load 8 MB more."""
-        if not (call.name == "sortBy" and call.value and len(call.args) == 3):
-            return call
-        target, variable, key = call.args
-        if variable.kind != "ident":
-            raise located(self._text, [(variable.offset, "argument is not an identifier")])
-
-        def made(kind: str, name: str = "", value: Any = None, *args: Node) -> Node:
-            return Node(kind, call.offset, name, value, list(args))
-
-        step = made("call", "_+_", False, made("ident", ACCUMULATOR), made("list", "", (), key))
-        loop = made("ident", _SORTED), made("list", "", ()), made("const", "", True), step
-        keys = made("fold", ACCUMULATOR, (variable.name,), *loop, made("ident", ACCUMULATOR))
-        result = made("call", "@sortByAssociatedKeys", True, made("ident", _SORTED), keys)
-        naming = made("list", "", ()), target, made("const", "", False), made("ident", _SORTED)
-        return made("fold", _SORTED, (UNUSED,), *naming, result)
 
 
 def _packed(data: bytes) -> set[int]:

@@ -56,9 +56,10 @@ def text_of(run: Run, value: Any) -> str:
                 raise EvalError("invalid UTF-8 in bytes, cannot convert to string") from None
         case Duration(ns):
             return f"{Decimal(repr(ns / NS_PER_SECOND)).normalize():f}s"
-        case Timestamp(ns):
+        case Timestamp(ns, offset):
             seconds, nanos = divmod(ns, NS_PER_SECOND)
-            return format_seconds(seconds)[:-1] + f".{nanos:09d}".rstrip("0").rstrip(".") + "Z"
+            zone = f"{'+-'[offset < 0]}{abs(offset) // 60:02d}:{abs(offset) % 60:02d}" if offset else "Z"
+            return format_seconds(seconds + offset * 60)[:-1] + f".{nanos:09d}".rstrip("0").rstrip(".") + zone
     return str(value)
 
 

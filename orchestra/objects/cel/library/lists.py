@@ -6,10 +6,9 @@ from typing import Any, Final
 
 from orchestra.objects.cel.budget import Run
 from orchestra.objects.cel.errors import EvalError, no_overload
-from orchestra.objects.cel.library.costs import LIST_COST
 from orchestra.objects.cel.library.operators import COMPARABLE, signed, unsigned
 from orchestra.objects.cel.library.overloads import A, Function, Overload, function, method
-from orchestra.objects.cel.types import BOOL, DOUBLE, DURATION, DYN, INT, UINT, list_of
+from orchestra.objects.cel.types import BOOL, DOUBLE, DURATION, INT, UINT, list_of
 from orchestra.objects.cel.values import NUMBERS, Duration, Uint, contains, kind_of, position
 
 _COMPARABLE_KINDS: Final = frozenset(one.value_kind for one in COMPARABLE)
@@ -62,64 +61,6 @@ def _last_index_of(run: Run, items: Sequence[Any], value: Any) -> int:
     return from_end if from_end < 0 else len(items) - 1 - from_end
 
 
-def _making(length: float) -> int:
-    """The cost of a function that makes a list."""
-    return max(int(length), 0) + 1 + LIST_COST
-
-
-def _each_with_each(*lists: Sequence[Any]) -> int:
-    keys = lists[-1]
-    return _making(len(keys) ** 2 * (2.1 if keys and type(keys[0]) in (str, bytes) else 2))
-
-
-def _slice(run: Run, items: Sequence[Any], start: int, end: int) -> Sequence[Any]:
-    if start < 0 or end < 0:
-        raise EvalError(f"cannot slice({start}, {end}), negative indexes not supported")
-    if start > end:
-        raise EvalError(f"cannot slice({start}, {end}), start index must be less than or equal to end index")
-    if end > len(items):
-        raise EvalError(f"cannot slice({start}, {end}), list is length {len(items)}")
-    run.charge(_making(end - start) - 1)
-    return items[start:end]
-
-
-def _flatten(run: Run, items: Sequence[Any], depth: int = 1) -> list[Any]:
-    if depth < 0:
-        raise EvalError("level must be non-negative")
-    run.work(len(items))
-    flat = []
-    for item in items:
-        if depth and kind_of(item) == "list":
-            inner = _flatten(run, item, depth - 1)
-            run.allocate(len(inner))
-            flat += inner
-        else:
-            flat.append(item)
-    return flat
-
-
-def _distinct(run: Run, items: Sequence[Any]) -> list[Any]:
-    found: list[Any] = []
-    for item in items:
-        if not contains(run, found, item):
-            found.append(item)
-    return found
-
-
-def _sorted_by(run: Run, items: Sequence[Any], keys: Sequence[Any]) -> list[Any]:
-    found = list(keys)
-    kinds = set(map(kind_of, found))
-    if found and kind_of(found[0]) not in _COMPARABLE_KINDS:
-        raise EvalError("list elements must be comparable")
-    if len(kinds) > 1:
-        raise EvalError("list elements must have the same type")
-    if len(items) != len(found):
-        raise no_overload()
-    if kinds & {"string", "bytes"}:
-        run.work(sum(map(len, found)) >> 6)
-    return [items[index] for index in sorted(range(len(found)), key=found.__getitem__)]
-
-
 def _includes(run: Run, items: Sequence[Any], others: Sequence[Any]) -> bool:
     return all(contains(run, items, other) for other in others)
 
@@ -142,8 +83,6 @@ def _of_comparable() -> Iterator[Overload]:
         yield method("isSorted", (items,), BOOL, _is_sorted)
         yield method("min", (items,), item, _extreme(min))
         yield method("max", (items,), item, _extreme(max))
-        yield method("sort", (items,), items, lambda run, all_: _sorted_by(run, all_, all_), _each_with_each)
-        yield method("@sortByAssociatedKeys", (_ITEMS, items), _ITEMS, _sorted_by, _each_with_each)
 
 
 _ITEMS: Final = list_of(A)
@@ -155,18 +94,6 @@ OVERLOADS: Final = (
         "indexOf", (_ITEMS, A), INT, lambda run, items, value: position(run, _traversed(run, items), value)
     ),
     method("lastIndexOf", (_ITEMS, A), INT, _last_index_of),
-    method("slice", (_ITEMS, INT, INT), _ITEMS, _slice),
-    method("flatten", (list_of(_ITEMS),), _ITEMS, _flatten, lambda items: _making(len(items))),
-    method(
-        "flatten",
-        (list_of(DYN), INT),
-        list_of(DYN),
-        _flatten,
-        lambda items, depth: _making(len(items) * depth),
-    ),
-    method("reverse", (_ITEMS,), _ITEMS, lambda _, items: items[::-1], lambda items: _making(len(items))),
-    method("distinct", (_ITEMS,), _ITEMS, _distinct, _each_with_each),
-    function("lists.range", (INT,), list_of(INT), lambda _, count: list(range(count)), _making),
     function("sets.contains", _TWO, BOOL, _includes, _pairs),
     function("sets.intersects", _TWO, BOOL, _intersects, _pairs),
     function(

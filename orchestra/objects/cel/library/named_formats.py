@@ -62,10 +62,8 @@ _FORMATS: Final = {
     "byte": Format(
         lambda text: None if _BASE64.fullmatch(text) and len(text) % 4 == 0 else "invalid base64", 84
     ),
-    "date": Format(_parsed_by(string_formats.date_ns, "invalid date"), 70),
-    "datetime": Format(
-        _parsed_by(lambda text: string_formats.rfc3339_ns(text.upper()), "invalid datetime"), 70
-    ),
+    "date": Format(_parsed_by(string_formats.date, "invalid date"), 70),
+    "datetime": Format(_parsed_by(lambda text: string_formats.rfc3339(text.upper()), "invalid datetime"), 70),
 }
 
 

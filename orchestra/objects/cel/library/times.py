@@ -12,7 +12,7 @@ from orchestra.objects.cel.library.conversions import unconvertible
 from orchestra.objects.cel.library.costs import PARSING_WORK
 from orchestra.objects.cel.library.operators import signed
 from orchestra.objects.cel.library.overloads import Function, Overload, function, method
-from orchestra.objects.cel.string_formats import rfc3339_ns
+from orchestra.objects.cel.string_formats import rfc3339
 from orchestra.objects.cel.types import DURATION, INT, STRING, TIMESTAMP
 from orchestra.objects.cel.values import Duration, Timestamp, shown
 from orchestra.objects.schedules import parse_zone
@@ -43,23 +43,23 @@ _UNITS: Final = {
 }
 
 
-def _moment(ns: int) -> Timestamp:
+def _moment(ns: int, offset: int = 0) -> Timestamp:
     """A timestamp in the years 1 to 9999."""
     if not -62_135_596_800 <= ns // NS_PER_SECOND <= 253_402_300_799:
         raise EvalError("timestamp overflow")
-    return Timestamp(ns)
+    return Timestamp(ns, offset)
 
 
-def _duration_ns(text: str) -> int:
+def _duration(text: str) -> Duration:
     # Go also takes the Greek letter for the micro sign.
-    return parse_duration_ns(text.replace("\u03bc", "µ"))
+    return Duration(parse_duration_ns(text.replace("\u03bc", "µ")))
 
 
-def _parser(parse: Callable[[str], int], made: Callable[[int], object], name: str) -> Function:
+def _parser(parse: Callable[[str], object], name: str) -> Function:
     def parsed(run: Run, text: str) -> object:
         run.work(PARSING_WORK + len(text) // 64)
         try:
-            return made(parse(text))
+            return parse(text)
         except ValueError:
             raise unconvertible(name) from None
 
@@ -104,20 +104,20 @@ def _getters() -> Iterator[Overload]:
 
 OVERLOADS: Final = (
     *_getters(),
-    function("timestamp", (STRING,), TIMESTAMP, _parser(rfc3339_ns, _moment, TIMESTAMP.value_kind)),
+    function("timestamp", (STRING,), TIMESTAMP, _parser(rfc3339, TIMESTAMP.value_kind)),
     function("timestamp", (INT,), TIMESTAMP, lambda _, seconds: _moment(seconds * NS_PER_SECOND)),
-    function("duration", (STRING,), DURATION, _parser(_duration_ns, Duration, DURATION.value_kind)),
+    function("duration", (STRING,), DURATION, _parser(_duration, DURATION.value_kind)),
     function("int", (DURATION,), INT, lambda _, length: length.ns),
     function(
         "_+_", (DURATION, DURATION), DURATION, lambda _, one, other: Duration(signed(one.ns + other.ns))
     ),
-    function("_+_", (DURATION, TIMESTAMP), TIMESTAMP, lambda _, one, other: _moment(one.ns + other.ns)),
-    function("_+_", (TIMESTAMP, DURATION), TIMESTAMP, lambda _, one, other: _moment(one.ns + other.ns)),
+    function("_+_", (DURATION, TIMESTAMP), TIMESTAMP, lambda _, by, at: _moment(at.ns + by.ns, at.offset)),
+    function("_+_", (TIMESTAMP, DURATION), TIMESTAMP, lambda _, at, by: _moment(at.ns + by.ns, at.offset)),
     function(
         "_-_", (DURATION, DURATION), DURATION, lambda _, one, other: Duration(signed(one.ns - other.ns))
     ),
     function(
         "_-_", (TIMESTAMP, TIMESTAMP), DURATION, lambda _, one, other: Duration(signed(one.ns - other.ns))
     ),
-    function("_-_", (TIMESTAMP, DURATION), TIMESTAMP, lambda _, one, other: _moment(one.ns - other.ns)),
+    function("_-_", (TIMESTAMP, DURATION), TIMESTAMP, lambda _, at, by: _moment(at.ns - by.ns, at.offset)),
 )

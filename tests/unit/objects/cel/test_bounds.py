@@ -9,7 +9,7 @@ import pytest
 
 from orchestra.objects import cel
 from orchestra.objects.cel import patterns
-from orchestra.objects.cel.compiler import parser
+from orchestra.objects.cel.compiler import chains, parser
 from orchestra.objects.cel.library import FUNCTIONS
 
 ENVIRONMENT = cel.Environment(dict.fromkeys(("text", "items", "entries"), cel.DYN))
@@ -34,11 +34,8 @@ TREE = doubled("dyn([])", "dyn([x, x, x, x])")
         doubled("items", "x + x"),
         f"{TREE} == {TREE}",
         f"'%s'.format([{TREE}])",
-        f"{TREE}.flatten(99)",
         "text.replace('a', text)",
         "items.map(a, text).join()",
-        "items.distinct()",
-        "lists.range(99999999999)",
         "text.findAll('a*b|a')",
         "text.matches('(.*a){900}b')",
         "items.all(a, !''.matches(string(a) + '(.{30}){30}'))",
@@ -79,9 +76,10 @@ def test_a_deep_value_is_an_error() -> None:
     ("expression", "message"),
     [
         ("1" + " " * 100_000, "size exceeds limit"),
-        ("(" * 40_000 + ")" * 40_000, "may nest 32 levels"),
-        ("1" + " + 1" * 33, "may nest 32 levels"),
-        ("(" * 8 + "1" + (")" + "+1" * 20) * 8, "may nest 32 levels"),
+        ("(" * 40_000 + ")" * 40_000, "32 levels of brackets"),
+        ("1" + " + 1" * 101, "100 levels in all"),
+        ("1" + " + 1" * 20_000, "32 levels of brackets"),
+        ("(" * 8 + "1" + (")" + "+1" * 20) * 8, "32 levels of brackets"),
         ("[" + "1," * 5001 + "]", "may have 5000 operators"),
         (doubled("1", "{x: x}"), "its types are too large"),
         ("@" * 50_000, "Syntax error"),
@@ -98,6 +96,26 @@ def test_a_huge_expression_gets_a_short_refusal(expression: str, message: str) -
 def test_long_chains_and_lists_are_taken() -> None:
     assert ENVIRONMENT.compile(" || ".join(f"items[7] == {n}" for n in range(300))).evaluate(VALUES)
     assert ENVIRONMENT.compile(f"'999' in {list(VALUES['entries'])}").evaluate({})
+
+
+@pytest.mark.parametrize(
+    ("expression", "value"),
+    [
+        ("100" + " - 1" * 99, 1),
+        ("'é'" + " + '+ // )' // a + b\n" * 60, "é" + "+ // )" * 60),
+        ("-'a'" + ".replace('a', 'b')" * 60 + ".size()", -1),
+        ("[7].map(x, " + "".join(f"x == {n} ? {n * n} : " for n in range(70, 0, -1)) + "0)[0]", 49),
+    ],
+    ids=["sum", "texts", "calls", "conditions"],
+)
+def test_a_chain_may_be_longer_than_the_library_takes(expression: str, value: object) -> None:
+    assert ENVIRONMENT.compile(expression).evaluate({}) == value
+
+
+@pytest.mark.parametrize(("wrong", "message"), [("nope", "2:5: undeclared"), ("1 1", "2:7: Syntax error")])
+def test_a_mistake_in_a_long_chain_has_its_place(wrong: str, message: str) -> None:
+    with pytest.raises(cel.CompileError, match=message):
+        ENVIRONMENT.compile("false ? 0 : " * 40 + f"\n1 + {wrong}" + " + 1" * 40)
 
 
 ATOMS = [
@@ -144,7 +162,6 @@ FORMS += [
     "{} ? {} : {}",
     "{}.all(k, v, {})",
     "{}.map(x, {})",
-    "{}.sortBy(x, x)",
     "{}.transformMapEntry(k, v, {})",
 ]
 FORMS += [f"{{}} {name} {{}}" for name in ("+", "-", "*", "/", "%", "<", "==", "&&", "||")]
@@ -185,6 +202,33 @@ def test_any_text_compiles_or_is_refused() -> None:
             compiled += 1
             program.evaluate(VALUES)
     assert compiled > 0
+
+
+def test_pieces_make_the_tree_of_the_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(chains, "_LINKS_OF_PIECE", 1)
+    chance = random.Random(0)
+    atoms = [*ATOMS, "1e-3", ".5", "-1.5", "r'\\'", "'''a'+\n'''", "'\\'+'", "index", ".text", "0x1e"]
+    forms = [*FORMS[:25], "({})", "{} ? {} : {} ? {} : {}", "{{{} ? {} : {} ? {} : {}: {}}}", "{} // +\n"]
+
+    def text_of(depth: int) -> str:
+        if not depth:
+            return chance.choice(atoms)
+        return chance.choice(forms).format(*(text_of(chance.randrange(depth)) for _ in range(6)))
+
+    def shape(text: str, spans: list[chains.Span]) -> list[object]:
+        tree = parser._Reader(text, spans).read((0, len(text)), 0)
+        return [(each.kind, each.name, each.value, len(each.args)) for each in tree.walk()]
+
+    cut = 0
+    for text in (text_of(4) for _ in range(1000)):
+        try:
+            whole = shape(text, [])
+        except cel.CompileError:
+            continue
+        spans = list(chains.pieces(text))
+        cut += bool(spans)
+        assert shape(text, spans) == whole, text
+    assert cut > 200
 
 
 def test_a_pattern_that_backtracks_elsewhere_is_linear() -> None:
