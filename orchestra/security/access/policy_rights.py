@@ -11,6 +11,7 @@ from orchestra.objects.kinds import (
 from orchestra.objects.kinds.registry import Registry
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.gate import Gate
+from orchestra.security.auth.controller_rights import allows_controller
 from orchestra.security.auth.model import Attributes, User, service_account_user
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Plugin, Request
 from orchestra.store.objects.authors import Author
@@ -34,6 +35,8 @@ async def authorize(gate: Gate, author: Author, check: "AccessCheck") -> "Decisi
         check.subresource,
         path=check.path,
     )
+    if allows_controller(user, asked):
+        return Decision(True, "allowed by the role of this controller in Kubernetes")
     try:
         is_allowed = await gate.allows(user, asked)
         return Decision(is_allowed, gate.policy.reason(user, asked) if is_allowed else "")

@@ -1,0 +1,99 @@
+"""What Kubernetes' roles allow its controllers, for the `authorizer` of policies and match conditions.
+
+Orchestra's controllers have those users' names and need no rights. No such role is stored, so a token of a
+ServiceAccount with such a name has none of these rights at a door.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from orchestra.security.auth.model import Attributes, User
+
+_ACCOUNT: Final = "system:serviceaccount:kube-system:"
+_READ: Final = "get list watch"
+_ALL: Final = f"{_READ} create delete patch update"
+_PODS: Final = {"pods": "create delete list patch watch"}
+
+
+def _owner(resource: str, verbs: str = "update") -> dict[str, str]:
+    return {resource: f"{_READ} {verbs}", f"{resource}/status {resource}/finalizers": "update"}
+
+
+# By controller, the verbs for resources. A resource is followed by its group, as in `jobs.batch/status`.
+_RIGHTS: Final[Mapping[str, Mapping[str, str]]] = {
+    "certificate-controller": {
+        "certificatesigningrequests.certificates.k8s.io": f"{_READ} delete",
+        "certificatesigningrequests.certificates.k8s.io/approval": "update",
+        "certificatesigningrequests.certificates.k8s.io/status": "update",
+    },
+    "clusterrole-aggregation-controller": {
+        "clusterroles.rbac.authorization.k8s.io": f"{_READ} escalate patch update"
+    },
+    "cronjob-controller": {**_owner("cronjobs.batch"), "jobs.batch": _ALL, "pods": "delete list watch"},
+    "daemon-set-controller": {
+        **_owner("daemonsets.apps", ""),
+        **_PODS,
+        "controllerrevisions.apps": _ALL,
+        "nodes": "list watch",
+        "pods/binding": "create",
+    },
+    "deployment-controller": {
+        **_owner("deployments.apps"),
+        "replicasets.apps": _ALL,
+        "pods": f"{_READ} update",
+    },
+    "disruption-controller": {
+        "deployments.apps replicasets.apps replicationcontrollers statefulsets.apps": _READ,
+        "poddisruptionbudgets.policy": _READ,
+        "poddisruptionbudgets.policy/status": "update",
+        "pods/status": "patch update",
+    },
+    "ephemeral-volume-controller": {
+        "persistentvolumeclaims": f"{_READ} create",
+        "pods": _READ,
+        "pods/finalizers": "update",
+    },
+    "generic-garbage-collector": {"*": f"{_READ} delete patch update"},
+    "job-controller": {**_owner("jobs.batch", "patch update"), **_PODS},
+    "namespace-controller": {
+        "*": f"{_READ} delete deletecollection",
+        "namespaces/finalize namespaces/status": "update",
+    },
+    "persistent-volume-binder": {
+        "persistentvolumes": f"{_READ} create delete update",
+        "persistentvolumeclaims": f"{_READ} update",
+        "persistentvolumeclaims/status persistentvolumes/status": "update",
+        "pods": f"{_READ} create delete",
+        "storageclasses.storage.k8s.io": _READ,
+    },
+    "pod-garbage-collector": {"pods": "delete list watch", "pods/status": "patch", "nodes": _READ},
+    "replicaset-controller": {**_owner("replicasets.apps"), **_PODS},
+    "replication-controller": {**_owner("replicationcontrollers"), **_PODS},
+    "resourcequota-controller": {"*": "list watch", "resourcequotas/status": "update"},
+    "root-ca-cert-publisher": {"configmaps": "create update"},
+    "service-account-controller": {"serviceaccounts": "create"},
+    "service-controller": {"services": _READ, "services/status": "patch update", "nodes": "list watch"},
+    "statefulset-controller": {
+        **_owner("statefulsets.apps", ""),
+        "controllerrevisions.apps pods": _ALL,
+        "persistentvolumeclaims": f"{_READ} create delete update",
+        "pods/finalizers": "update",
+    },
+    "ttl-after-finished-controller": {"jobs.batch": f"{_READ} delete"},
+    "volumeattributesclass-protection-controller": {
+        "persistentvolumeclaims persistentvolumes": _READ,
+        "volumeattributesclasses.storage.k8s.io": f"{_READ} update",
+    },
+}
+
+
+def allows_controller(user: User, asked: Attributes) -> bool:
+    """Whether the user is one of Kubernetes' controllers, and has this right there."""
+    if asked.path or not user.name.startswith(_ACCOUNT):
+        return False
+    resource = ".".join(filter(None, (asked.resource, asked.group)))
+    wanted = {"*", f"{resource}/{asked.subresource}" if asked.subresource else resource}
+    return any(
+        asked.verb in verbs.split() and not wanted.isdisjoint(resources.split())
+        for resources, verbs in _RIGHTS.get(user.name.removeprefix(_ACCOUNT), {}).items()
+    )
