@@ -3,14 +3,17 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final
 
+from google.protobuf.descriptor import FieldDescriptor
+
 from orchestra.api.rest.formats import Type
 from orchestra.api.rest.openapi.custom import Json, Publisher, Steps, as_it_is
 from orchestra.objects.codec import Field, Schema, Shape, schema_of, type_meta
 from orchestra.objects.codec.encode import served_zero
 from orchestra.objects.custom import Version
+from orchestra.objects.docs.schemas import SCHEMA_DOCS
 from orchestra.objects.generic.docs import choices, field_doc, message_doc
 from orchestra.objects.kinds.resources import Resource
-from orchestra.pb import meta
+from orchestra.pb import apiextensions, meta
 
 TYPE_KEY: Final = "x-kubernetes-group-version-kind"
 _META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1"
@@ -32,6 +35,12 @@ _SCALARS: Final[Mapping[Shape, Json]] = {
     Shape.BYTES: {"type": "string", "format": "byte"},
     Shape.STRINGS: {"type": "array", "items": {"type": "string"}},
 }
+_KEYWORDS: Final[Mapping[int, Json]] = {
+    FieldDescriptor.TYPE_STRING: _SCALARS[Shape.STRING],
+    FieldDescriptor.TYPE_BOOL: _SCALARS[Shape.BOOL],
+    FieldDescriptor.TYPE_INT64: _SCALARS[Shape.INT64],
+    FieldDescriptor.TYPE_DOUBLE: {"type": "number", "format": "double"},
+}
 _QUANTITY: Final = "io.k8s.apimachinery.pkg.api.resource.Quantity"
 _INT_OR_STRING: Final = "io.k8s.apimachinery.pkg.util.intstr.IntOrString"
 _FIELDS: Final = f"{_META}.FieldsV1"
@@ -42,7 +51,6 @@ _NAMED: Final = {
     Shape.QUANTITY: _QUANTITY,
     Shape.INT_OR_STRING: _INT_OR_STRING,
     Shape.RAW: "io.k8s.apimachinery.pkg.runtime.RawExtension",
-    Shape.JSON_SCHEMA: f"{_PACKAGES['orchestra.apiextensions.v1']}.JSONSchemaProps",
 }
 _TIME: Final = {"type": "string", "format": "date-time"}
 # The definitions of values that are no messages in JSON.
@@ -53,7 +61,6 @@ _VALUES: Final[Mapping[str, Json]] = {
     _QUANTITY: {"description": "An amount with an optional suffix, such as 500m or 128Mi.", "type": "string"},
     _INT_OR_STRING: {"description": "A number or a string.", "type": "string", "format": "int-or-string"},
     _NAMED[Shape.RAW]: {"description": "Any JSON object.", "type": "object"},
-    _NAMED[Shape.JSON_SCHEMA]: {"description": "A schema in OpenAPI 3.0.", "type": "object"},
     _FIELDS: {"description": "A set of fields.", "type": "object"},
     PATCH: {"description": "A patch in the format that the header Content-Type names.", "type": "object"},
 }
@@ -207,7 +214,32 @@ class Definitions:
             return self._of_message(field.schema, resource)
         if field.shape in _SCALARS:
             return _SCALARS[field.shape]
+        if field.shape is Shape.JSON_SCHEMA:
+            return self._of_schema_part(apiextensions.JSONSchemaProps.DESCRIPTOR)
         return self.of_value(_FIELDS if field.name == "fieldsV1" else _NAMED[field.shape])
+
+    def _of_schema_part(self, message: Any) -> Json:
+        """Refers to a message of a definition's schema, which the codec knows only as one value."""
+        name = f"{_PACKAGES[message.file.package]}.{message.name}"
+        if name not in self._wanted:
+            docs = SCHEMA_DOCS[message.name]
+            made = self._wanted[name] = {"description": docs[""]}
+            # The other messages hold values of several types, and have no fields in JSON.
+            if len(docs) > 1:
+                properties = {
+                    each.json_name: self._with(self._keyword(each), {"description": docs[each.json_name]})
+                    for each in message.fields
+                }
+                required = {"required": ["rule"]} if "rule" in properties else {}
+                made.update(type="object", **required, properties=dict(sorted(properties.items())))
+        return self._reference(name)
+
+    def _keyword(self, field: Any) -> Json:
+        inner = field.message_type
+        if inner is not None and inner.GetOptions().map_entry:
+            return {"type": "object", "additionalProperties": self._keyword(inner.fields_by_name["value"])}
+        value = _KEYWORDS[field.type] if inner is None else self._of_schema_part(inner)
+        return {"type": "array", "items": value} if field.is_repeated else value
 
 
 def _type_fields() -> Json:

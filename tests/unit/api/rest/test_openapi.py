@@ -71,6 +71,15 @@ async def test_the_schemas_say_how_the_server_merges(rest: Rest) -> None:
     assert "httpGet" in schemas["io.k8s.api.core.v1.Probe"]["properties"]
 
 
+async def test_the_schema_in_a_definition_has_its_keywords(rest: Rest) -> None:
+    schemas = (await document(rest, "/openapi/v3/apis/apiextensions.k8s.io/v1"))["components"]["schemas"]
+    name = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps"
+    keywords = schemas[name]["properties"]
+    assert keywords["properties"]["additionalProperties"] == {"$ref": f"#/components/schemas/{name}"}
+    assert (keywords["maximum"]["type"], keywords["required"]["items"]) == ("number", {"type": "string"})
+    assert "type" not in schemas[f"{name}OrBool"]
+
+
 async def test_everything_is_described(rest: Rest) -> None:
     whole = await document(rest, "/openapi/v2")
     assert references(whole) == set(whole["definitions"])
