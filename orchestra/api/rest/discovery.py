@@ -14,6 +14,7 @@ from orchestra.api.rest.calls import ANY_VERB, Call, Route
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import no_such_path
 from orchestra.objects.kinds.registry import GROUP_ORDER
+from orchestra.objects.kinds.served import CustomKind
 
 _AGGREGATED: Final = "APIGroupDiscoveryList"
 _PROXY_VERBS: Final = ["create", "delete", "get", "patch", "update"]
@@ -166,6 +167,8 @@ def _group(name: str, versions: Iterable[str]) -> dict[str, Any]:
 
 
 def _verbs(route: Route) -> list[str]:
+    if route.is_custom:
+        return [verb for verb in CustomKind.verbs if verb in route.handlers]
     return _PROXY_VERBS if ANY_VERB in route.handlers else sorted(route.handlers)
 
 

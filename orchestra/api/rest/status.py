@@ -1,6 +1,7 @@
 """Errors as Kubernetes' Status objects, with their HTTP codes. Pure."""
 
 import math
+import re
 from collections.abc import Mapping
 from typing import Any, Final, cast
 
@@ -37,6 +38,8 @@ _CODES: Final = {
 }
 _CAUSES_MAX: Final = 200
 _TEXT_CHARS_MAX: Final = 64 << 10
+# The message of a fault of allOf, anyOf, oneOf or not. It has the field's path in it.
+_OF_JUNCTOR: Final = re.compile(r'Invalid value: "": ".*" must (not )?validate ')
 
 
 class NotAcceptable(BadRequest):
@@ -70,6 +73,7 @@ def failure(error: ApiError, group: str = "") -> Status:
     """Returns the Status of an error. `group` is that of the request's path, for an error that names none."""
     if error.given_status is not None:
         return Status(metadata=meta.ListMeta(), status="Failure", **cast("Any", error.given_status))
+    error = _with_nil_paths(error)
     reason = _REASONS.get(type(error), error.reason)
     status = Status(
         status="Failure", message=_text(error.message), reason=reason, code=_CODES.get(reason, 500)
@@ -79,7 +83,9 @@ def failure(error: ApiError, group: str = "") -> Status:
         setattr(status.metadata, "continue", error.continue_)
     details = status.details
     kind, _, own_group = error.kind.partition(".")
-    if not own_group and kind[:1].isupper():
+    if not own_group and group and error.message.startswith(f"{kind}.{group} "):
+        own_group = group
+    elif not own_group and kind[:1].isupper():
         own_group = "autoscaling" if kind == "Scale" else group
         if own_group and error.message.startswith(f'{kind} "'):
             status.message = _text(f"{kind}.{own_group}{error.message.removeprefix(kind)}")
@@ -92,6 +98,19 @@ def failure(error: ApiError, group: str = "") -> Status:
     if error.retry_after_ms and (error.not_done or status.code == 429):
         details.retryAfterSeconds = math.ceil(error.retry_after_ms / 1000)
     return status
+
+
+def _with_nil_paths(error: ApiError) -> ApiError:
+    """Names the field `<nil>` where Kubernetes does. The tests of operators compare such messages."""
+    worded = [
+        each._replace(path="<nil>") if not each.path or _OF_JUNCTOR.match(each.message) else each
+        for each in error.violations
+    ]
+    if worded == list(error.violations) or not error.message.startswith(
+        f'{error.kind} "{error.name}" is inv'
+    ):
+        return error
+    return invalid(error.kind, error.name, worded)
 
 
 def success(code: int | None = None) -> Status:

@@ -57,9 +57,10 @@ def validate_status_update(new: ApiObject, old: ApiObject) -> list[Violation]:
     return found.violations
 
 
-def warnings_of(obj: ApiObject) -> list[Violation]:
+def warnings_of(obj: ApiObject, old: ApiObject = None) -> list[Violation]:
     """What is valid and does not work as its author may expect, in the order of the fields."""
-    return list(strategy_of(kind_of(obj)).warnings(obj))
+    strategy = strategy_of(kind_of(obj))
+    return list(strategy.warnings(obj) if old is None else strategy.update_warnings(obj, old))
 
 
 def _object_violations(obj: ApiObject) -> list[Violation]:

@@ -12,7 +12,7 @@ from orchestra.objects.schemas.formats import format_check
 from orchestra.objects.schemas.nodes import NO_LIMITS, Limits, Node
 from orchestra.objects.schemas.paths import Link, text_of
 from orchestra.objects.schemas.scalars import Matcher, number_faults, should, string_faults, wrong_type
-from orchestra.objects.schemas.values import EXACT_MAX, identity, weight
+from orchestra.objects.schemas.values import EXACT_MAX, INTEGER_MAX, INTEGER_MIN, identity, number, weight
 
 _CHARACTERS_PER_STEP: Final = 32
 
@@ -54,6 +54,9 @@ class Validator:
     def check(self, node: Node, value: Any, link: Link, old: Any = ABSENT) -> None:
         """Checks a value and all below it. Below the root, a value that equals the old one has no faults."""
         before, kind = self._found, type(value)
+        if kind is int and not INTEGER_MIN <= value <= INTEGER_MAX:
+            # JSON has a large float without a fraction, and Go's clients could not read it as an integer.
+            value, kind = number(value), float
         if kind not in node.accepted and node.accepted:
             self._other_type(node, value, link)
         if node.limits is not NO_LIMITS:

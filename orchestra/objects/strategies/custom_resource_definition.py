@@ -1,5 +1,7 @@
 """CustomResourceDefinition: the names, versions and fields of a kind that a user adds."""
 
+import re
+from collections.abc import Callable
 from urllib.parse import urlsplit
 
 from orchestra.base.errors import Violation
@@ -25,6 +27,13 @@ _APPROVAL = "api-approved.kubernetes.io"
 _COLUMN_TYPES = ("boolean", "date", "integer", "number", "string")
 _COLUMN_FORMATS = ("byte", "date", "date-time", "double", "float", "int32", "int64", "password")
 _WARNING_LENGTH_MAX = 256
+# Kubernetes has these fields of a version once in the spec, if all versions have the same.
+_SHARED = {
+    "schema": "validation",
+    "subresources": "subresources",
+    "additionalPrinterColumns": "additionalPrinterColumns",
+    "selectableFields": "selectableFields",
+}
 
 
 class DefinitionStrategy(Strategy[Definition]):
@@ -52,6 +61,10 @@ class DefinitionStrategy(Strategy[Definition]):
 
     def prepare_update(self, new: Definition, old: Definition, now_ns: int) -> None:
         _note_storage_version(new)
+
+    def prepare_status_update(self, new: Definition, old: Definition) -> None:
+        if not new.status.storedVersions:
+            _note_storage_version(new)
 
     def prepare_delete(self, obj: Definition) -> None:
         metadata = obj.metadata
@@ -120,6 +133,26 @@ class DefinitionStrategy(Strategy[Definition]):
         return [
             Violation("", f"unrecognized format {shown(name)}") for name in unknown_formats(obj.spec.versions)
         ]
+
+    def update_warnings(self, new: Definition, old: Definition) -> list[Violation]:
+        found = self.warnings(new)
+        known = self.warnings(old) if found else ()
+        return [each for each in found if each not in known]
+
+    def kubernetes_path(self, obj: Definition) -> Callable[[str], str]:
+        versions = obj.spec.versions
+        shared = {
+            ours: f"spec.{theirs}"
+            for ours, theirs in _SHARED.items()
+            if all(getattr(each, ours) == getattr(versions[0], ours) for each in versions[1:])
+        }
+
+        def translate(path: str) -> str:
+            path = re.sub(r"(\.additionalPrinterColumns\[\d+\]\.)jsonPath$", r"\1JSONPath", path)
+            found = re.match(r"spec\.versions\[\d+\]\.(\w+)(?=[.[])", path)
+            return shared[found[1]] + path[found.end() :] if found and found[1] in shared else path
+
+        return translate
 
     def row(self, obj: Definition, now_ns: int) -> list[str]:
         return [obj.metadata.name, format_time(obj.metadata.creationTimestamp)]
@@ -203,7 +236,9 @@ def _scale(found: Findings, scale: apiextensions.CustomResourceSubresourceScale,
         text = getattr(scale, field)
         if field != "labelSelectorPath":
             present(found, f"{path}.{field}", text)
-        if text and not any(text.startswith(f"{part}.") for part in parts):
+        if text and not text.startswith("."):
+            found.invalid(f"{path}.{field}", text, "must be a simple json path starting with .")
+        elif text and not any(text.startswith(f"{part}.") for part in parts):
             found.invalid(f"{path}.{field}", text, f"should be a json path under {' or '.join(parts)}")
 
 

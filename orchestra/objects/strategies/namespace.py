@@ -4,6 +4,7 @@ import re
 from collections.abc import Sequence
 
 from orchestra.objects.copying import copy_field
+from orchestra.objects.defaults import default_text
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.security_levels import LABEL_PREFIX, LEVELS, MODES
 from orchestra.objects.printers.ages import age
@@ -57,6 +58,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
     def set_defaults(self, obj: core.Namespace) -> None:
         if obj.metadata.name:
             obj.metadata.labels[NAME_LABEL] = obj.metadata.name
+        default_text(obj.status, "phase", "Active")
 
     def prepare_create(self, obj: core.Namespace, now_ns: int) -> None:
         obj.status.phase = "Active"

@@ -4,7 +4,7 @@ Each kind's module derives a class from `Strategy` and overrides what is special
 correspond to Kubernetes' registry strategies, printers and describers.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, NamedTuple, TypeVar
 
 from orchestra.objects.kinds import ApiObject, Kind
@@ -132,6 +132,14 @@ class Strategy(Generic[T]):
     def warnings(self, obj: T) -> "Iterable[Violation]":
         """Finds settings that are valid and do not work as their author may expect."""
         return ()
+
+    def update_warnings(self, new: T, old: T) -> "Iterable[Violation]":
+        """The warnings of an update."""
+        return self.warnings(new)
+
+    def kubernetes_path(self, obj: T) -> "Callable[[str], str]":
+        """Translates the paths of the object's violations, where Kubernetes' depend on the object."""
+        return str
 
     def pod_selector(self, obj: T) -> str | None:
         """The label selector by which the object selects pods, None for kinds that select none."""

@@ -138,6 +138,10 @@ class Chain:
             await review.validate()
         if is_large:
             await self.turns.wait()
+        if (error := request.storage_error()) is not None:
+            if not await self._store.holds(request.assumed):
+                raise Outdated
+            raise error
         return await request.commit(self._committer, kv)
 
 
@@ -168,7 +172,8 @@ def _validate(request: Write) -> None:
             worded = (
                 as_in_kubernetes(kind, each) if each.path.startswith(ours) else each for each in refusing
             )
-            refusing = list(dict.fromkeys(worded))
+            path_of = strategy_of(request.kind).kubernetes_path(request.obj)
+            refusing = list(dict.fromkeys(each._replace(path=path_of(each.path)) for each in worded))
         raise invalid(kind, request.name, refusing)
     # The command line finds the strategies' warnings itself, with their lines.
     for each in request.warnings() if how.strict else found:

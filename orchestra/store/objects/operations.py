@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
-from orchestra.base.errors import Violation, invalid
+from orchestra.base.errors import ApiError, InternalError, Violation, invalid
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import (
@@ -55,6 +55,10 @@ class Write(Request):
         """What is valid, and does not work as the writer may expect."""
         return []
 
+    def storage_error(self) -> ApiError | None:
+        """The error that Kubernetes' storage gives for the write, after all of admission."""
+        return None
+
     async def aside(self, step: Callable[[], T]) -> T:
         """Runs a step of a custom object's write, beside the loop if it may be long."""
         return step()
@@ -85,6 +89,8 @@ class Create(Write):
 
     uid: str = ""
     name_suffix: str = ""
+    # Whether the object has come with a resourceVersion, and no webhook has removed it.
+    has_version: bool = False
 
     def set_defaults(self) -> None:
         metadata = self.obj.metadata
@@ -93,6 +99,7 @@ class Create(Write):
         self._default_whole()
 
     def prepare(self, now_ns: int) -> bool:
+        self.has_version = self.obj.metadata.resourceVersion not in ("", "0")
         self.obj = lifecycle.prepare_create(
             self.obj, now_ns=now_ns, uid=self.uid, name_suffix=self.name_suffix
         )
@@ -104,6 +111,12 @@ class Create(Write):
 
     def warnings(self) -> list[Violation]:
         return warnings_of(self.obj)
+
+    def storage_error(self) -> ApiError | None:
+        if self.has_version and self.how.strict and not self.dry_run:
+            # Kubernetes answers so too, with the code 500.
+            return InternalError("resourceVersion should not be set on objects to be created")
+        return None
 
 
 class Update(Write):
@@ -144,7 +157,7 @@ class Update(Write):
             return []
         # A new label is no reason to repeat what the writer has been told of the rest.
         is_same = lifecycle.has_spec(self.kind) and self.obj.spec == self.old.spec
-        return [] if is_same else warnings_of(self.obj)
+        return [] if is_same else warnings_of(self.obj, self.old)
 
 
 class Bind(Write):

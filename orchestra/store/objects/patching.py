@@ -147,6 +147,9 @@ def _patched(
         stated = body.pop("apiVersion", None) or type_[0], body.pop("kind", None) or type_[1]
         if stated[1] != type_[1] and schema_of(type(old)).is_custom:
             raise wrong_kind(stated[1], type_[1], old.metadata.name)
+        if stated[0] != type_[0] and schema_of(type(old)).is_custom:
+            why = f'Invalid value: "{stated[0]!s:.100}": must be {type_[0]}'
+            raise invalid(type_[1], old.metadata.name, [Violation("apiVersion", why)])
         if stated != type_:
             why = f"a patch must not change apiVersion or kind of a {type_[1]}"
             raise (

@@ -7,7 +7,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from orchestra.base.clock import Clock
-from orchestra.base.errors import AlreadyExists, Forbidden, InternalError, NotFound
+from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.kinds import EVENT, SERVICE, ApiObject, Kind, kind_of
@@ -120,10 +120,6 @@ class Writer:
         Raises: AlreadyExists, Invalid, NotFound (the namespace), Forbidden (admission), TooLarge.
         """
         kind = kind_of(obj)
-        if how.strict and not dry_run and obj.metadata.resourceVersion not in ("", "0"):
-            # Kubernetes answers so too, with the code 500.
-            raise InternalError("resourceVersion should not be set on objects to be created")
-
         how = self._in_version(kind, how, obj)
 
         async def request() -> Create:

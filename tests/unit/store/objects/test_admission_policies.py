@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from orchestra.base.errors import Forbidden, Invalid
+from orchestra.base.errors import Forbidden, InternalError, Invalid
 from orchestra.objects.cel import Decision
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.expressions.type_checking import forms_to_check, type_check
@@ -74,6 +74,15 @@ async def test_a_denial_has_the_form_of_kubernetes_and_ends_with_its_binding(obj
         await objects.create(config("failover", a="no"))
     await objects.delete(VALIDATING_ADMISSION_POLICY_BINDING, "", "b")
     await objects.create(config(a="no"))
+
+
+async def test_a_policy_refuses_a_create_before_its_resource_version_does(objects):
+    await enforce(objects, policy("object.data.a == 'yes'"))
+    for value, error in (("no", Invalid), ("yes", InternalError)):
+        sent = config(a=value)
+        sent.metadata.resourceVersion = "7"
+        with pytest.raises(error):
+            await objects.create(sent, how=WriteOptions(strict=True))
 
 
 ENDLESS = "object.data.all(a, object.data.all(b, object.data.all(c, object.data.all(d, a != ''))))"
