@@ -32,6 +32,7 @@ def _options() -> argparse.Namespace:
         help="for the parallel specs, and again for the serial ones (default: 25)",
     )
     parser.add_argument("--masters", type=int, default=1, choices=(1, 3, 5), help="(default: %(default)s)")
+    parser.add_argument("--times", type=int, default=1, help="runs in a row, on the same cluster (default: 1)")
     parser.add_argument("--logs", type=Path, help="the folder for logs and reports (default: a new one)")
     parser.add_argument("command", nargs="*", help="after --: runs beside the cluster in place of the suite")
     return parser.parse_args()
@@ -70,15 +71,21 @@ def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
         if options.command:
             return subprocess.run(options.command, check=False).returncode
         print(f"conformance: the cluster is up, and the suite runs; its output is in {logs}", flush=True)
-        # Some specs wait for ever for what a cluster lacks, and must not keep the serial ones from running.
-        specs = _run_part("parallel", "!Serial", options.procs, options, logs)
-        specs += _run_part("serial", "Serial", 1, options, logs)
+        places = [logs / f"run-{number}" for number in range(2, options.times + 1)]
+        return max(_run_suite(options, place) for place in (logs, *places))
+
+
+def _run_suite(options: argparse.Namespace, logs: Path) -> int:
+    logs.mkdir(exist_ok=True)
+    # Some specs have no time-out of their own, and must not keep the serial ones from running.
+    specs = _run_part("parallel", "!Serial", options.procs, options, logs)
+    specs += _run_part("serial", "Serial", 1, options, logs)
     shutil.rmtree(logs / "failed", ignore_errors=True)
     for spec in (each for each in specs if each.failure):
         (logs / "failed").mkdir(exist_ok=True)
         path = logs / "failed" / f"{re.sub('[^A-Za-z0-9]+', '-', spec.name).strip('-')[:200]}.log"
         path.write_text(f"{spec.name}\n{spec.failure}\n\n{spec.output}")
-    print(results.summary(specs))
+    print(results.summary(specs), flush=True)
     return int(not specs or any(spec.failure for spec in specs))
 
 
@@ -95,7 +102,7 @@ def main() -> int:
     logs = (options.logs or Path(tempfile.mkdtemp(prefix="conformance-logs-"))).absolute()
     logs.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="conformance-", ignore_cleanup_errors=True) as work:
-        # The contexts of whoever runs this are not for this cluster.
+        # The user's own contexts are not for this cluster.
         os.environ["HOME"] = work
         try:
             return _run(options, Path(work), logs)
