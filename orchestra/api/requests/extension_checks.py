@@ -6,14 +6,12 @@ It calls each webhook as a write would, with a dry run that has nothing to store
 import asyncio
 import json
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from orchestra.base.errors import NotFound
-from orchestra.objects.kinds import API_SERVICE, NAMESPACE, POD, SERVICE, ApiObject
+from orchestra.control.controllers import webhook_pods
+from orchestra.objects.kinds import API_SERVICE, POD, ApiObject
 from orchestra.objects.kinds.resources import Resource
-from orchestra.objects.selectors import selector_from_map
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission.webhooks import advice, reviews
@@ -58,7 +56,10 @@ class ExtensionChecks:
         title = f'webhook "{hook.name}" of {hook.kind.kind} "{hook.configuration}"'
         seconds = min(hook.spec.timeoutSeconds, PROBE_SECONDS)
         error = await self._probe(client, self._review(hook), seconds) or self._remembered(hook)
-        own_pods = "" if hook.fails_open else await self._own_pods(hook)
+        own_pods = ""
+        if await webhook_pods.own_pods(self._objects, hook) is not None:
+            unless = ", unless its matchConditions leave them out" * bool(hook.spec.matchConditions)
+            own_pods = f"has to admit its own pods{unless}"
         if error is None:
             if not own_pods:
                 return None
@@ -71,7 +72,7 @@ class ExtensionChecks:
         effect = "lets these writes pass unchecked" if hook.fails_open else "blocks these writes"
         problem = f"{title} {_broken(client, error)}. It {effect}: {_writes(hook)}"
         if own_pods:
-            problem += f". It cannot come back by itself, because it {own_pods}"
+            problem += f". No new pod of it can start, because it {own_pods}"
         remedy = advice.way_out(hook, error.why) if own_pods else advice.remedy(hook, error.why)
         return Fault(problem=problem, remedy=remedy, fatal=not hook.fails_open)
 
@@ -145,26 +146,6 @@ class ExtensionChecks:
         return reviews.review_of(
             reviews.review_version(hook.spec.admissionReviewVersions), _UID, request, obj, None
         )
-
-    async def _own_pods(self, hook: Hook) -> str:
-        """Says that the webhook is asked about the creation of the pods that serve it, if it is."""
-        pods, named = Resource(POD), hook.spec.clientConfig.service
-        if not named.name or not any(
-            it.serves(pods) and it.covers("CREATE", POD.plural, "") for it in hook.rules
-        ):
-            return ""
-        with suppress(NotFound):
-            namespace = await self._objects.get(NAMESPACE, "", named.namespace)
-            selector = (await self._objects.get(SERVICE, named.namespace, named.name)).spec.selector
-            if selector and hook.selectors.namespaces.matches(namespace.metadata.labels):
-                found = await self._objects.list(
-                    POD, named.namespace, labels=selector_from_map(selector), limit=16
-                )
-                labels: Sequence[Mapping[str, str]] = [it.metadata.labels for it in found.items] or [selector]
-                if all(map(hook.selectors.objects.matches, labels)):
-                    unless = ", unless its matchConditions leave them out" * bool(hook.spec.matchConditions)
-                    return f"has to admit its own pods{unless}"
-        return ""
 
 
 def _broken(client: ApiObject, error: RemoteError) -> str:

@@ -14,6 +14,7 @@ from orchestra.control.controllers.plans import nodes
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
 from orchestra.control.controllers.plans.nodes import AgentState, Disruption, Eviction, NodeObserved, NodePlan
 from orchestra.control.controllers.plans.pods import condition
+from orchestra.control.controllers.webhook_pods import irreplaceable
 from orchestra.control.controllers.writes import OwnWrites, all_of, note_disruption, unless_gone
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.readiness import NODE_NOT_READY
@@ -22,6 +23,9 @@ from orchestra.pb import core
 from orchestra.store.informer import BY_NODE
 
 log = get_logger("controllers.node")
+
+# A pod that is kept for the sake of its webhook is looked at again after this time.
+_KEPT_SECONDS = 2.0
 
 
 class NodesReconciler:
@@ -105,7 +109,14 @@ class NodesReconciler:
             shutdown=self._shutdown(key),
         )
         plan = nodes.plan(observed, now_ns, self._clock.wall_ns())
-        await self._carry_out(key, node, plan)
+        await self._mark(key, node, plan)
+        kept: set[str] = set()
+        if plan.evict and state is AgentState.LOST:
+            # Such a pod starts again if its node comes back. Its deletion would lock the cluster for good.
+            kept = await irreplaceable(self._objects, [each.pod for each in plan.evict])
+        await all_of([partial(self._evict, key, it) for it in plan.evict if it.pod.metadata.uid not in kept])
+        if kept:
+            self.queue.add_after(key, _KEPT_SECONDS)
         return until(plan.requeue_at_ns, self._clock.monotonic_ns())
 
     def _shutdown(self, name: str) -> ShutdownDeadlines | None:
@@ -126,14 +137,13 @@ class NodesReconciler:
         self._taints_seen_ns[node.metadata.name] = seen
         return seen
 
-    async def _carry_out(self, key: str, node: core.Node, plan: NodePlan) -> None:
+    async def _mark(self, key: str, node: core.Node, plan: NodePlan) -> None:
         """Makes pods unready first, so that Services stop using them as soon as possible."""
         await all_of([partial(self._make_unready, key, pod) for pod in plan.unready])
         if plan.condition is not None:
             await self._write_condition(key, node, plan.condition)
         if plan.taints is not None:
             await self._write_taints(key, node, plan.taints)
-        await all_of([partial(self._evict, key, eviction) for eviction in plan.evict])
 
     async def _write_condition(self, key: str, node: core.Node, written: core.NodeCondition) -> None:
         before = nodes.ready_condition(node)

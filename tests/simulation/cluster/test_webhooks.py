@@ -112,6 +112,27 @@ def test_a_controller_goes_on_soon_after_a_dead_webhook_is_removed() -> None:
     play(story, seeds=ONE_WORLD)
 
 
+def test_a_lost_node_keeps_the_last_pod_of_a_webhook_that_has_to_admit_it() -> None:
+    async def story(world: World) -> None:
+        await world.user.create(builders.deployment("hooks", 1))
+        await world.user.create(builders.service("hooks"))
+        await world.converge()
+        await _install(world, lambda request: {} if ready(world, "hooks") else dead(request), EVERYTHING)
+        [pod] = pods(world, "hooks")
+        node = world.nodes[pod.spec.nodeName]
+        for mend in (node.start_agent, None):
+            await node.lose_power(silently=False)
+            await world.sleep(600.0)
+            assert ([it.metadata.uid for it in pods(world, "hooks")], ready(world, "hooks")) == (
+                [pod.metadata.uid],
+                0,
+            )
+            mend() if mend else await _remove(world)
+            await world.until(wants(lambda: ready(world, "hooks") == 1, "not back"), 15.0)
+
+    play(story, seeds=ONE_WORLD)
+
+
 def test_a_refused_controller_says_so_and_backs_off() -> None:
     async def story(world: World) -> None:
         servers = await _install(world, deny, rule("pods", "CREATE"))

@@ -54,7 +54,7 @@ async def test_a_webhook_that_has_to_admit_its_own_pods_is_noticed(objects):
     )
     await objects.create(configuration("Mutating", *hooks))
     locked, risky = await ExtensionChecks(objects).faults()
-    assert locked.problem.endswith("cannot come back by itself, because it has to admit its own pods")
+    assert locked.problem.endswith("No new pod of it can start, because it has to admit its own pods")
     assert (risky.fatal, "well.example.com" in risky.problem) == (False, True)
 
 

@@ -1,0 +1,51 @@
+"""Finds the pods of webhooks that have to admit their own pods. Once all are gone, none can be created."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+from orchestra.base.errors import NotFound
+from orchestra.objects.kinds import NAMESPACE, POD, SERVICE, ApiObject
+from orchestra.objects.kinds.resources import Resource
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.selectors import selector_from_map
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
+
+_PODS_MAX: Final = 64
+
+
+async def own_pods(objects: ObjectStore, hook: Hook) -> Sequence[ApiObject] | None:
+    """Returns the pods of a webhook whose failure would block their creation, and None for any other.
+
+    It does not look at matchConditions.
+    """
+    form, named = Resource(POD), hook.spec.clientConfig.service
+    is_for_pods = any(it.serves(form) and it.covers("CREATE", POD.plural, "") for it in hook.rules)
+    if hook.fails_open or not named.name or not is_for_pods:
+        return None
+    with suppress(NotFound):
+        namespace = await objects.get(NAMESPACE, "", named.namespace)
+        if hook.selectors.namespaces.matches(namespace.metadata.labels) and (
+            selector := (await objects.get(SERVICE, named.namespace, named.name)).spec.selector
+        ):
+            found = await objects.list(
+                POD, named.namespace, labels=selector_from_map(selector), limit=_PODS_MAX
+            )
+            labels: Sequence[Mapping[str, str]] = [it.metadata.labels for it in found.items] or [selector]
+            if all(map(hook.selectors.objects.matches, labels)):
+                return found.items
+    return None
+
+
+async def irreplaceable(objects: ObjectStore, pods: Sequence[ApiObject]) -> set[str]:
+    """Returns the uids of a lost node's pods that cannot be replaced, because their own webhook is down."""
+    namespaces, found = {pod.metadata.namespace for pod in pods}, set[str]()
+    for hook in (await objects.reviewing.configurations.refresh()).derived(Hooks).all:
+        if hook.spec.clientConfig.service.namespace in namespaces and not hook.spec.matchConditions:
+            own = await own_pods(objects, hook) or ()
+            if not any(map(is_ready, own)):
+                found.update(
+                    pod.metadata.uid for pod in own if not pod.metadata.HasField("deletionTimestamp")
+                )
+    return found & {pod.metadata.uid for pod in pods}
