@@ -97,7 +97,7 @@ async def start_access(
         plugins=plugins,
         encrypts=sealed.encrypts,
         authorize=partial(authorize, gate),
-        author=partial(calling_author, gate),
+        author=partial(calling_author, gate, sealed),
     )
     records, policy = Records(backend.store, keys, clock, backend.names), Policy(objects)
     await records.load()

@@ -32,7 +32,9 @@ def _options() -> argparse.Namespace:
         help="for the parallel specs, and again for the serial ones (default: 25)",
     )
     parser.add_argument("--masters", type=int, default=1, choices=(1, 3, 5), help="(default: %(default)s)")
-    parser.add_argument("--times", type=int, default=1, help="runs in a row, on the same cluster (default: 1)")
+    parser.add_argument(
+        "--times", type=int, default=1, help="runs in a row, on the same cluster (default: 1)"
+    )
     parser.add_argument("--logs", type=Path, help="the folder for logs and reports (default: a new one)")
     parser.add_argument("command", nargs="*", help="after --: runs beside the cluster in place of the suite")
     return parser.parse_args()

@@ -20,7 +20,7 @@ def layout_of_schema(root: Node) -> Layout:
     made: dict[tuple[Node, bool], Layout] = {}
 
     def layout(node: Node | None, keeps: bool) -> Layout:
-        """keeps: the node is at or below one that preserves unknown fields."""
+        """The layout of a node. With `keeps` it is at or below one that preserves unknown fields."""
         if node is None:
             return DEDUCED
         if node.type in _SCALARS:

@@ -35,7 +35,7 @@ class Review:
     """One request to convert some objects to an apiVersion."""
 
     def __init__(self, offered: Sequence[str], uid: str, objects: Sequence[ApiObject], wanted: str) -> None:
-        """offered: the webhook's `conversionReviewVersions`."""
+        """Makes the request, in the first version that the webhook has `offered` and that masters speak."""
         self._version = next((each for each in offered if each in _VERSIONS), "")
         self._uid, self._objects, self._wanted = uid, objects, wanted
 
@@ -86,7 +86,7 @@ class Review:
         return documents if isinstance(documents, list) else []
 
     def _converted(self, obj: ApiObject, document: Any) -> ApiObject:
-        """Raises: BadRequest."""
+        """The object that the webhook's `document` makes of `obj`. Raises: BadRequest."""
         if not isinstance(document, dict):
             raise BadRequest("it is no JSON object")
         # Managed fields are as large as the content, and some levels deeper.

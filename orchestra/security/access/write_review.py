@@ -64,16 +64,21 @@ def caller_plugins(gate: Gate, store: SealedStore) -> tuple[Plugin, ...]:
     )
 
 
-def calling_author(gate: Gate) -> Author:
+def calling_author(gate: Gate, store: SealedStore) -> Author:
     """Returns the caller of the current call, as webhooks and admission policies see it."""
     caller = CALLER.get()
 
-    def annotate(key: str, value: str, is_detail: bool) -> None:
-        if not is_detail or gate.audit.level == REQUEST:
+    def annotate(key: str, value: str, quoted: Kind | None) -> None:
+        if quoted is None or _audits_objects(gate, store, quoted):
             caller.add_annotation(key, value)
 
     user = caller.user
     return Author(user.name, user.groups, user.uid, user.extras, annotate, caller.seconds_left)
+
+
+def _audits_objects(gate: Gate, store: SealedStore, kind: Kind) -> bool:
+    """Whether the audit log gets the contents of a kind's objects. It never gets encrypted ones."""
+    return gate.audit.level == REQUEST and not store.encrypts(kind)
 
 
 class _CallerPlugin(Plugin):
@@ -93,7 +98,7 @@ class AuditedObject(_CallerPlugin):
         return operation in self.operations and not is_routine
 
     async def admit(self, request: Request) -> None:
-        if self._gate.audit.level == REQUEST and not self._store.encrypts(request.kind):
+        if _audits_objects(self._gate, self._store, request.kind):
             CALLER.get().annotate("requestObject", to_manifest(public(request.obj)))
 
 

@@ -10,11 +10,13 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Final
 
+from orchestra.objects.kinds import Kind
+
 NODES: Final = "system:nodes"
 _AUTHENTICATED: Final = "system:authenticated"
 
 
-def _drop(key: str, value: str, is_detail: bool) -> None:
+def _drop(key: str, value: str, quoted: Kind | None) -> None:
     """Orchestra's own writes have no record in the audit log."""
 
 
@@ -26,8 +28,8 @@ class Author:
     groups: tuple[str, ...] = (_AUTHENTICATED,)
     uid: str = ""
     extra: Mapping[str, Sequence[str]] | None = None
-    # Adds an annotation to the audit log: its key, its value, and whether it is only for the level Request.
-    annotate: Callable[[str, str, bool], None] = _drop
+    # Adds an annotation to the audit log: its key, its value, and the kind of the object that it quotes.
+    annotate: Callable[[str, str, Kind | None], None] = _drop
     # Returns how long the caller still waits, None if it has no deadline.
     seconds_left: Callable[[], float | None] = lambda: None
     # No webhook and no policy sees the write. docs/webhooks.md lists these writes.

@@ -168,9 +168,12 @@ class Attributes:
         """The stored Namespace of the request. None if it has none, or if that does not exist."""
         return await self.lookup(NAMESPACE, self.namespace) if self.namespace else None
 
-    def annotate(self, key: str, value: str, *, is_detail: bool = False) -> None:
-        """Adds an annotation to the call's record in the audit log; a detail only at the level Request."""
-        self.author.annotate(key, value, is_detail)
+    def annotate(self, key: str, value: str, *, quoted: Kind | None = None) -> None:
+        """Adds an annotation to the call's record in the audit log.
+
+        One that quotes an object is kept only where the object itself would be.
+        """
+        self.author.annotate(key, value, quoted)
 
     def forbidden(self, why: str) -> Forbidden:
         """The error `pods "web" is forbidden: WHY`."""

@@ -192,7 +192,7 @@ async def test_warnings_and_the_audit_log(objects):
         "Audit",
     )
     warnings, noted = [], {}
-    with writing_as(Author("ann", annotate=lambda key, value, is_detail: noted.update({key: value}))):
+    with writing_as(Author("ann", annotate=lambda key, value, quoted: noted.update({key: value}))):
         await objects.create(config(), how=WriteOptions(warn=warnings.append))
     assert warnings == ["Validation failed for ValidatingAdmissionPolicy 'p' with binding 'b': m"]
     assert json.loads(noted.pop("validation.policy.admission.k8s.io/validation_failure")) == [

@@ -414,12 +414,12 @@ async def test_the_audit_log_hears_of_mutations_and_ignored_failures(objects, se
     }
     await objects.create(configuration("Mutating", hook("m")))
     await objects.create(configuration("Validating", hook("v", failurePolicy="Ignore")))
-    noted = {}
-    with authors.writing_as(
-        replace(authors.API_SERVER, annotate=lambda key, value, _: noted.update({key: value}))
-    ):
+    heard = []
+    with authors.writing_as(replace(authors.API_SERVER, annotate=lambda *said: heard.append(said))):
         await objects.create(config_map())
-    call = ".webhook.admission.k8s.io/round_0_index_0"
+    call, noted = ".webhook.admission.k8s.io/round_0_index_0", {key: value for key, value, _ in heard}
+    # The log leaves out what quotes an encrypted kind.
+    assert [(key, quoted.plural) for key, _, quoted in heard if quoted] == [(f"patch{call}", "configmaps")]
     assert json.loads(noted.pop(f"mutation{call}"))["mutated"] is True
     assert json.loads(noted.pop(f"patch{call}"))["patch"] == [add("/data/k", "w")]
     assert noted == {"m.example.com/why": "so", f"failed-open.validating{call}": "v.example.com"}

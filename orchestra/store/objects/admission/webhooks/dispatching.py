@@ -73,9 +73,7 @@ class Webhooks(Reviewer):
             if operations:
                 has_changed = await self._patch(hook, attributes, form, operations)
                 shown = {**about, "patch": operations, "patchType": "JSONPatch"}
-                # The audit log never has the contents of a Secret.
-                if form.kind != "Secret":
-                    attributes.annotate(annotation("patch", hook, round_), _text(shown), is_detail=True)
+                attributes.annotate(annotation("patch", hook, round_), _text(shown), quoted=form.stored)
         finally:
             attributes.annotate(
                 annotation("mutation", hook, round_), _text({**about, "mutated": has_changed})
