@@ -28,8 +28,8 @@ def release_memory_soon(*, collect: bool = False) -> None:
     loop = asyncio.get_running_loop()
 
     def release() -> None:
-        if _waiting.pop(loop):
-            gc.collect()
+        # An error's traceback is a young cycle, which holds the data of its request.
+        gc.collect(2 if _waiting.pop(loop) else 1)
         release_memory()
 
     if loop not in _waiting:

@@ -7,6 +7,7 @@ from contextvars import ContextVar
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
+from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.waiting import in_thread
 
 T = TypeVar("T")
@@ -32,6 +33,11 @@ class Account:
 
     __slots__ = ()
 
+    @property
+    def caller(self) -> object:
+        """What the requests of one flow have in common."""
+        return None
+
     def stand_aside(self) -> None:
         """Gives up the request's seat for good, before it waits for another server such as a webhook."""
 
@@ -42,18 +48,29 @@ class Account:
 # Flow control sets it in the task of each request that has limits.
 ACCOUNT: Final[ContextVar[Account]] = ContextVar("account", default=Account())  # noqa: B039 - it has no state
 
-# The locks of `aside`, by loop and line, while they are in use.
-_lines: Final[WeakValueDictionary[tuple[object, str], asyncio.Lock]] = WeakValueDictionary()
+# The locks of `aside`, while they are in use: one for each line, and one for each caller in it.
+_lines: Final[WeakValueDictionary[tuple[object, ...], asyncio.Lock]] = WeakValueDictionary()
 
 
 async def aside(work: Callable[[], T], line: str) -> T:
     """Computes in a thread what cannot be split into steps, at the expense of the current request's flow.
 
-    The work of one `line` runs one at a time, because disks need the other threads.
+    The work of one `line` runs one at a time, because disks need the other threads. Callers take turns, so a
+    caller's backlog delays another caller by only one piece of work.
     """
-    async with _lines.setdefault((asyncio.get_running_loop(), line), asyncio.Lock()):
+    key, account = (asyncio.get_running_loop(), line), ACCOUNT.get()
+    async with (
+        _lines.setdefault((*key, account.caller), asyncio.Lock()),
+        _lines.setdefault(key, asyncio.Lock()),
+    ):
         began = time.monotonic()
         try:
             return await in_thread(work)
         finally:
-            ACCOUNT.get().charge(began)
+            account.charge(began)
+            release_memory_soon()
+
+
+async def aside_if(is_long: bool, work: Callable[[], T], line: str) -> T:
+    """Computes long work as `aside` does, and other work at once."""
+    return await aside(work, line) if is_long else work()

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import gc
+import sys
 from collections.abc import AsyncIterator
 from functools import partial
 
@@ -63,6 +64,8 @@ async def run_master(live: Live[MasterSettings], stop: asyncio.Event) -> None:
     # modules stay, and most other objects are freed by reference counting.
     gc.freeze()
     gc.set_threshold(50_000, 20, 100)
+    # While a thread computes, the loop waits this long for the interpreter after each system call.
+    sys.setswitchinterval(0.0005)
     try:
         with live.following(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)):
             await serve(backend, live, stop)

@@ -23,7 +23,7 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import custom
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectEvent, ObjectStore, WriteOptions
-from orchestra.store.objects.custom.conversion import LONG_BYTES, run
+from orchestra.store.objects.operations import LONG_BYTES, run
 from orchestra.store.objects.patching import parse_patch
 
 # Protobuf's parsers refuse more than 100 levels of messages, and a level of a Struct takes three.

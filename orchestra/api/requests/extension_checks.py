@@ -144,7 +144,11 @@ class ExtensionChecks:
         }
         obj = {"apiVersion": form.api_version, "kind": form.kind, "metadata": place}
         return reviews.review_of(
-            reviews.review_version(hook.spec.admissionReviewVersions), _UID, request, obj, None
+            reviews.review_version(hook.spec.admissionReviewVersions),
+            _UID,
+            request,
+            json.dumps(obj).encode(),
+            b"null",
         )
 
 

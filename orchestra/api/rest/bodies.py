@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from orchestra.aio.rpc.web import Request
-from orchestra.aio.turns import aside
+from orchestra.aio.turns import aside_if
 from orchestra.base.errors import BadRequest, TooLarge, TooManyRequests
 
 T = TypeVar("T")
@@ -55,7 +55,7 @@ class Bodies:
 
     async def decode(self, body: bytes, decode: Callable[[], T], *, is_long: bool = False) -> T:
         """Runs a body's decoder: for a large body in a thread, and one at a time."""
-        return await aside(decode, "decoding") if is_long or len(body) > SMALL_BYTES else decode()
+        return await aside_if(is_long or len(body) > SMALL_BYTES, decode, "decoding")
 
     def _count(self, caller: str, change: int) -> None:
         self._total += change

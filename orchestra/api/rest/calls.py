@@ -9,6 +9,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from orchestra.aio.rpc.web import Headers, Reply, Request
+from orchestra.aio.turns import aside_if
 from orchestra.api.rest import formats
 from orchestra.api.rest.bodies import Bodies
 from orchestra.api.rest.decoding import decode_object, media_type, unhandled
@@ -220,12 +221,17 @@ class Call:
         media = formats.YAML if form.media == formats.YAML else formats.JSON
         return Reply(200, (("content-type", media),), formats.document(form, value))
 
-    async def send(self, media: str, pieces: Iterable[bytes], more: Headers = ()) -> Reply | None:
-        """Answers with a body of any size, and lets other tasks run between its chunks."""
+    async def send(
+        self, media: str, pieces: Iterable[bytes], more: Headers = (), *, is_long: bool = False
+    ) -> Reply | None:
+        """Answers with a body of any size, and lets other tasks run between its chunks.
+
+        is_long: a single piece may take long, so a thread makes them.
+        """
         headers = (("content-type", media), *more)
-        held = b""
-        for count, chunk in enumerate(formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_PIECES)):
-            if count:
+        held, take = None, partial(next, formats.in_chunks(pieces, _CHUNK_BYTES, _CHUNK_PIECES), None)
+        while (chunk := await aside_if(is_long, take, "encoding")) is not None:
+            if held is not None:
                 await asyncio.sleep(0)
             if held:
                 if not self.request.has_begun:
@@ -233,8 +239,8 @@ class Call:
                 await self.request.write(held, SILENCE_SECONDS)
             held = chunk
         if not self.request.has_begun:
-            return Reply(200, headers, held)
-        await self.request.write(held, SILENCE_SECONDS)
+            return Reply(200, headers, held or b"")
+        await self.request.write(held or b"", SILENCE_SECONDS)
         return None
 
     def close(self) -> None:

@@ -1,13 +1,10 @@
 """The verbs get and list of stored kinds, and the parameters that lists share with watches."""
 
-from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.rpc.web import Reply
-from orchestra.aio.turns import Turns, aside
 from orchestra.api.requests.objects import revision_of, selectors
 from orchestra.api.rest.calls import Call
-from orchestra.api.rest.formats import TABLE, YAML
 from orchestra.api.rest.showing import Showing
 from orchestra.api.rest.status import invalid_options
 from orchestra.base.errors import BadRequest, Invalid
@@ -18,8 +15,6 @@ from orchestra.store.objects import ObjectStore
 
 NOT_OLDER: Final = "NotOlderThan"
 _EXACT: Final = "Exact"
-# Encoding a larger object is a long step.
-_LARGE_BYTES: Final = 128 << 10
 
 
 def selection(call: Call) -> dict[str, Any]:
@@ -45,7 +40,6 @@ class Reading:
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
-        self._turns = Turns()
 
     async def get(self, call: Call) -> Reply:
         """Answers with the newest state of one object, which is never older than a version that is named."""
@@ -53,11 +47,7 @@ class Reading:
         if (revision := revision_of(call.query.text("resourceVersion"))) > self._objects.store.revision:
             await self._objects.list_encoded(kind, target.namespace, limit=1, revision=revision)
         encoded = await self._objects.get_encoded(kind, target.namespace, target.name, showing.version)
-        if len(encoded) > _LARGE_BYTES:
-            if showing.form.pretty or showing.form.media == YAML or showing.form.as_kind == TABLE:
-                return await aside(partial(showing.one, encoded), "showing")
-            await self._turns.wait()
-        return showing.one(encoded)
+        return await showing.one(encoded)
 
     async def list(self, call: Call) -> Reply | None:
         """Answers with a page, or without a `limit` with all objects."""

@@ -8,6 +8,7 @@ from typing import Any, Final, cast
 from google.protobuf.message import Message
 
 from orchestra.aio.rpc.web import Reply
+from orchestra.aio.turns import aside
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import Call
 from orchestra.api.rest.formats import METADATA, METADATA_LIST, TABLE, Format, Type
@@ -15,12 +16,14 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
 from orchestra.objects.codec import to_json
 from orchestra.objects.generic.table import cells, column_definitions
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import meta
 from orchestra.store.objects.encoding import public
 
 _INCLUDED: Final = ("Metadata", "Object", "None")
+# A larger object is shown in a thread.
+_LARGE_BYTES: Final = 128 << 10
 
 
 def small_table(
@@ -82,8 +85,21 @@ class Showing:
             encoded = resource.from_stored(resource.stored.message.FromString(encoded)).SerializeToString()
         return formats.only_metadata(encoded) if self.included == "Metadata" else encoded
 
-    def one(self, encoded: bytes, status: int = 200) -> Reply:
+    @property
+    def has_long_items(self) -> bool:
+        """Whether one object may take long to show. A custom object's JSON is stored ready to send."""
+        form, kind = self.form, self._resource.stored
+        if kind is CUSTOM_RESOURCE_DEFINITION:
+            return form.media != formats.PROTOBUF and self.included == "Object"
+        return not kind.is_built_in and (form.pretty or form.media == formats.YAML or form.as_kind == TABLE)
+
+    async def one(self, encoded: bytes, status: int = 200) -> Reply:
         """Returns the response with one encoded object."""
+        if len(encoded) > _LARGE_BYTES:
+            return await aside(partial(self._one, encoded, status), "encoding")
+        return self._one(encoded, status)
+
+    def _one(self, encoded: bytes, status: int) -> Reply:
         if self.form.as_kind == TABLE:
             body = self.table(encoded)
             if self.form.pretty or self.form.media == formats.YAML:
@@ -92,9 +108,9 @@ class Showing:
             body = formats.one(self.form, self.type, self.converted(encoded))
         return Reply(status, (("content-type", self.form.media),), body)
 
-    def written(self, obj: ApiObject, status: int = 200) -> Reply:
+    async def written(self, obj: ApiObject, status: int = 200) -> Reply:
         """Returns the response with an object that a write has returned."""
-        return self.one(public(obj).SerializeToString(), status)
+        return await self.one(public(obj).SerializeToString(), status)
 
     async def many(self, metadata: meta.ListMeta, items: Sequence[bytes]) -> Reply | None:
         """Answers with a list of encoded objects."""
@@ -103,7 +119,7 @@ class Showing:
             pieces = formats.with_items(self.form, head, "rows", self._rows(items))
         else:
             pieces = formats.many(self.form, self.type, metadata, lambda: map(self.converted, items))
-        return await self._call.send(self.form.media, pieces)
+        return await self._call.send(self.form.media, pieces, is_long=self.has_long_items)
 
     def table(self, encoded: bytes, *, has_columns: bool = True, has_row: bool = True) -> bytes:
         """Returns a Table of one object as compact JSON. A watch sends the columns only once."""

@@ -4,9 +4,11 @@ import asyncio
 import contextlib
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from functools import partial
 from typing import Final
 
 from orchestra.aio.rpc.web import Request
+from orchestra.aio.turns import aside
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.objects import Watches, revision_of
 from orchestra.api.rest import formats
@@ -27,6 +29,8 @@ _SECONDS_MAX: Final = 10 * 365 * 86_400
 _INITIAL_END: Final = "k8s.io/initial-events-end"
 _CHUNK_BYTES: Final = 256 << 10
 _CHUNK_EVENTS: Final = 128
+# A larger definition is encoded in a thread.
+_LARGE_BYTES: Final = 32 << 10
 
 Send = Callable[[Iterable[bytes]], Awaitable[None]]
 
@@ -78,6 +82,7 @@ class _Events:
         self._has_bookmarks = call.query.flag("allowWatchBookmarks")
         self._marks_initial_end = marks_initial_end and self._has_bookmarks
         self._has_sent_columns = False
+        self._is_long = showing.has_long_items and self._form.as_kind != TABLE
 
     async def send(self, watch: ObjectWatch, send: Send, seconds: float | None) -> None:
         """Sends the watch's events for this many seconds, or without end, and a bookmark now and then."""
@@ -95,6 +100,8 @@ class _Events:
         try:
             async for batch in watch:
                 if batch.events or batch.initial_end:
+                    if self._is_long:
+                        await self._encode_aside(batch)
                     await send(self._of(batch))
                 elif self._has_bookmarks and loop.time() - marked_at >= _BOOKMARKS_APART_SECONDS:
                     marked_at = loop.time()
@@ -110,6 +117,18 @@ class _Events:
             for timer in timers.values():
                 timer.cancel()
 
+    async def _encode_aside(self, batch: ObjectBatch) -> None:
+        for event in batch.events:
+            if len(event.value) > _LARGE_BYTES and self._key not in event.forms:
+                await aside(partial(self._shared, event), "encoding")
+
+    def _shared(self, event: ObjectEvent) -> bytes:
+        """Returns an event in the watch's form, which another watcher may have made."""
+        encoded: bytes | None = event.forms.get(self._key)
+        if encoded is None:
+            encoded = event.forms[self._key] = self._event(event.type, event.encoded())
+        return encoded
+
     def _of(self, batch: ObjectBatch) -> Iterator[bytes]:
         key, is_table = self._key, self._form.as_kind == TABLE
         for event in batch.events:
@@ -118,7 +137,7 @@ class _Events:
             elif (encoded := event.forms.get(key)) is not None:
                 yield encoded
             else:
-                yield event.forms.setdefault(key, self._event(event.type, event.encoded()))
+                yield self._shared(event)
         if batch.initial_end and self._marks_initial_end:
             yield self._bookmark(batch.revision, ends_initial=True)
 

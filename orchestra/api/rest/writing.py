@@ -53,7 +53,7 @@ class Writing:
         created = await self._objects.create(call.resource.to_stored(obj), dry_run=dry_run, how=how)
         if not obj.metadata.name:
             CALLER.get().name_object(created.metadata.name)
-        return showing.written(created, 201)
+        return await showing.written(created, 201)
 
     async def update(self, call: Call) -> Reply:
         """Replaces an object, or the part of it that the subresource names. Some kinds it also creates."""
@@ -64,13 +64,13 @@ class Writing:
         updated, is_new = await self._objects.put(
             call.resource.to_stored(obj), subresource=call.target.subresource, dry_run=dry_run, how=how
         )
-        return showing.written(updated, 201 if is_new else 200)
+        return await showing.written(updated, 201 if is_new else 200)
 
     async def patch(self, call: Call) -> Reply:
         """Patches an object or its subresource. A server-side apply may create it."""
         showing = Showing(call, self._objects.clock)
         obj, is_new = await self._patched(call)
-        return showing.written(obj, 201 if is_new else 200)
+        return await showing.written(obj, 201 if is_new else 200)
 
     async def _patched(self, call: Call) -> tuple[ApiObject, bool]:
         target, query, media = call.target, call.query, call.media_type
@@ -125,7 +125,9 @@ class Writing:
             return call.reply(status, 200, STATUS, showing.form)
         is_accepted = not is_gone and options.HasField("orphanDependents") and not options.orphanDependents
         [obj] = await self._objects.converted([obj], resource) if showing.version else [obj]
-        return showing.written(await shown_after_delete(resource.stored, obj), 202 if is_accepted else 200)
+        return await showing.written(
+            await shown_after_delete(resource.stored, obj), 202 if is_accepted else 200
+        )
 
     async def delete_collection(self, call: Call) -> Reply | None:
         """Deletes what the selectors choose, and answers with those objects."""

@@ -3,13 +3,18 @@
 RE2 is loaded by the first pattern. Its automata are limited in memory, and so is the cache of them.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import lru_cache
 from typing import Any, Final
 
 from orchestra.objects.cel.values import shown, utf8
 
 LENGTH_MAX: Final = 32 * 1024
+# Parsing a class such as `\pL` takes as long as compiling some hundred instructions.
+CLASSES_MAX: Final = 256
+_INSTRUCTIONS_PER_CLASS: Final = 256
 # The memory of a pattern, which RE2 fills on demand. A megabyte allows some 80,000 instructions. Few
 # patterns need more, such as `\pL{1,253}`, and only a few of those are kept.
 _USUAL_BYTES: Final = 1 << 20
@@ -35,11 +40,6 @@ _GO_WORDS: Final = {
 
 class PatternError(ValueError):
     """A pattern cannot be used. The text is Go's: error parsing regexp: missing closing ): `(a`."""
-
-    def __init__(self, message: str, size: int = 0) -> None:
-        super().__init__(message)
-        # How many instructions were compiled in vain.
-        self.size = size
 
 
 class Pattern:
@@ -71,13 +71,36 @@ class Pattern:
             last_end = end
 
 
-def compiled(pattern: str) -> Pattern:
-    """Compiles a pattern, or finds it in the cache. Raises: PatternError.
+# Is told a number of instructions, and raises if they are too many.
+Spend = Callable[[int], None]
 
-    Compiling takes about 0.3 microseconds an instruction: bound the sum of `size` over many patterns.
+_SPEND: Final[ContextVar[Spend]] = ContextVar("spend", default=lambda _: None)
+
+
+@contextmanager
+def charged_to(spend: Spend) -> Iterator[None]:
+    """Sets what `compiled` charges by default, as for the literal patterns of expressions."""
+    token = _SPEND.set(spend)
+    try:
+        yield
+    finally:
+        _SPEND.reset(token)
+
+
+def compiled(pattern: str, spend: Spend | None = None) -> Pattern:
+    """Compiles a pattern, or finds it in the cache. Raises: PatternError, and what `spend` raises.
+
+    An instruction takes half a microsecond, and no other thread runs meanwhile. So `spend` is charged for the
+    usual attempt before the large one begins: a small budget, such as the loop's, ends there.
     """
+    spend = spend or _SPEND.get()
+    if (classes := pattern.count("\\p") + pattern.count("\\P")) > CLASSES_MAX:
+        raise PatternError(
+            f"error parsing regexp: expression too large: more than {CLASSES_MAX} Unicode classes"
+        )
     if len(pattern) > LENGTH_MAX:
         raise PatternError(f"error parsing regexp: expression too large: more than {LENGTH_MAX} characters")
+    spend(len(pattern) + classes * _INSTRUCTIONS_PER_CLASS)
     try:
         found = _usual(pattern)
     except ImportError as missing:
@@ -86,14 +109,14 @@ def compiled(pattern: str) -> Pattern:
             f"glibc 2.27 ({missing})"
         ) from None
     if found == _TOO_LARGE:
+        spend(_USUAL_BYTES // _BYTES_PER_INSTRUCTION)
         found = _large(pattern)
     if isinstance(found, Pattern):
+        spend(found.size)
         return found
     problem, _, part = found.partition(": ")
-    size = _LARGE_BYTES // _BYTES_PER_INSTRUCTION if found == _TOO_LARGE else len(pattern) + 100
-    raise PatternError(
-        f"error parsing regexp: {_GO_WORDS.get(problem, problem)}: `{shown(part or pattern)}`", size
-    )
+    spend(_LARGE_BYTES // _BYTES_PER_INSTRUCTION if found == _TOO_LARGE else 100)
+    raise PatternError(f"error parsing regexp: {_GO_WORDS.get(problem, problem)}: `{shown(part or pattern)}`")
 
 
 @lru_cache(_USUAL_KEPT)

@@ -8,11 +8,25 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
-from orchestra.objects.cel import BOOL, DYN, NULL, STRING, CompileError, Environment, Program, Type
+from orchestra.objects.cel import (
+    BOOL,
+    DYN,
+    NULL,
+    QUICK_COST,
+    STRING,
+    CompileError,
+    Environment,
+    Program,
+    Type,
+    patterns,
+)
 from orchestra.objects.expressions.variables import AUTHORIZERS, as_field, declared, variables_type
+from orchestra.objects.haste import IS_HURRIED, NeedsTime
 
 # The expressions of one object together. The largest public policies have a tenth of this.
 CHARACTERS_MAX: Final = 256 << 10
+# Their patterns together. Most patterns have less than a hundred.
+INSTRUCTIONS_MAX: Final = 2_000_000
 # An expression counts as so many characters more.
 _OVERHEAD: Final = 16
 # Few sources above this size are remembered, and many below it: in both cases all that one object can have.
@@ -89,10 +103,14 @@ def compiled(source: Source) -> Compiled:
     return _small(source) if source.size <= _LARGE else _large(source)
 
 
-def compile_all(obj: Any) -> dict[int, Compiled] | None:
+class TooMuch(Exception):
+    """The expressions of an object are over a limit together. The text says which."""
+
+
+def compile_all(obj: Any) -> dict[int, Compiled]:
     """Returns the programs of a policy, or of each webhook of a configuration that has any, by its index.
 
-    Returns None if the object's expressions are over CHARACTERS_MAX.
+    Raises: TooMuch, NeedsTime.
     """
     if hasattr(obj, "webhooks"):
         hooks = enumerate(each.matchConditions for each in obj.webhooks)
@@ -100,8 +118,18 @@ def compile_all(obj: Any) -> dict[int, Compiled] | None:
     else:
         sources = {0: policy_source(obj.spec)}
     if sum(each.size for each in sources.values()) > CHARACTERS_MAX:
-        return None
-    return {index: compiled(each) for index, each in sources.items()}
+        raise TooMuch(f"its expressions may have at most {CHARACTERS_MAX} characters together")
+    spent = 0
+
+    def spend(instructions: int) -> None:
+        nonlocal spent
+        if (spent := spent + instructions) > QUICK_COST and IS_HURRIED.get():
+            raise NeedsTime
+        if spent > INSTRUCTIONS_MAX:
+            raise TooMuch(f"its patterns may compile to at most {INSTRUCTIONS_MAX} instructions together")
+
+    with patterns.charged_to(spend):
+        return {index: compiled(each) for index, each in sources.items()}
 
 
 def compile_variables(variables: Sequence[tuple[str, str]], known: dict[str, Type]) -> Iterator[Expression]:

@@ -29,6 +29,15 @@ def check_size(patch: Any) -> None:
     json_size(patch, PATCH_BYTES_MAX)
 
 
+def is_longer(value: Any, size: int) -> bool:
+    """Whether json_size() refuses a value with this limit. It takes time for at most that many bytes."""
+    try:
+        json_size(value, size)
+    except BadRequest:
+        return True
+    return False
+
+
 def json_size(value: Any, limit: int) -> int:
     """The approximate size of the value as JSON, in bytes.
 

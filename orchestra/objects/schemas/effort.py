@@ -31,6 +31,15 @@ class Effort:
             self.ask_for_time()
             raise TooManySteps
 
+    def expect(self, steps: int) -> None:
+        """Gives up at once if so many steps are not left. Raises: NeedsTime, TooManySteps."""
+        if steps > self._left:
+            self.spend(steps)
+
+    def compile(self, instructions: int) -> None:
+        """Counts the compiling of a pattern. Raises: NeedsTime, TooManySteps."""
+        self.spend(10 + instructions // 2)
+
     def ask_for_time(self) -> None:
         """Raises NeedsTime inside quickly(), where no bound is the final one."""
         if self._is_hurried:

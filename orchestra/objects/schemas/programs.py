@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from orchestra.objects import cel
+from orchestra.objects.cel import patterns
 from orchestra.objects.codec.problems import Path
 from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.field_paths import follow
@@ -38,9 +39,27 @@ def compiled_rules(node: Node, is_root: bool, effort: Effort) -> tuple[Compiled,
     known: dict[bool, tuple[Compiled, ...]] = node.programs or {}
     if is_root not in known:
         of_type = self_type(node, is_root)
+        effort.spend(_steps(node))
         rules = tuple(_compile(node, rule, of_type, effort) for rule in node.rules) if of_type else ()
         node.programs = known = {**known, is_root: rules}
     return known[is_root]
+
+
+def steps_to_compile(root: Node) -> int:
+    """The steps that the rules of a schema still need, so that too many are refused before the first."""
+    seen, pending = {root}, [root]
+    for node in pending:
+        below = {
+            each for each in (*node.properties.values(), node.values, node.items) if each and each.has_rules
+        }
+        pending += below - seen
+        seen |= below
+    return sum(_steps(node) for node in pending if not node.programs)
+
+
+def _steps(node: Node) -> int:
+    texts = (text for rule in node.rules for text in (rule.rule, rule.message_expression) if text)
+    return sum(_STEPS_PER_EXPRESSION + _STEPS_PER_CHARACTER * len(text) for text in texts)
 
 
 def _compile(node: Node, rule: Rule, of_type: cel.Type, effort: Effort) -> Compiled:
@@ -48,9 +67,9 @@ def _compile(node: Node, rule: Rule, of_type: cel.Type, effort: Effort) -> Compi
     environment = cel.Environment({"self": of_type, "oldSelf": old_type})
 
     def program(expression: str, wanted: cel.Type, failed: str, mistyped: str) -> cel.Program | str:
-        effort.spend(_STEPS_PER_EXPRESSION + _STEPS_PER_CHARACTER * len(expression))
         try:
-            result = environment.compile(expression)
+            with patterns.charged_to(effort.compile):
+                result = environment.compile(expression)
         except cel.CompileError as error:
             return f"{failed}: {error}"
         return result if result.result_type == wanted else mistyped

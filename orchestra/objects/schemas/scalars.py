@@ -33,9 +33,7 @@ class Matcher:
         if pattern is None:
             if len(self._seen) >= _PATTERNS_HELD_MAX:
                 self._seen.clear()
-            pattern = self._seen[source] = patterns.compiled(source)
-            # It may just have been compiled.
-            self._effort.spend(20 + pattern.size // 4)
+            pattern = self._seen[source] = patterns.compiled(source, self._effort.compile)
         self._effort.spend(3 + pattern.size * len(text) // _INSTRUCTIONS_PER_STEP)
         return pattern.search(text)
 

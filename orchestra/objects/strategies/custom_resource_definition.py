@@ -34,6 +34,8 @@ _SHARED = {
     "additionalPrinterColumns": "additionalPrinterColumns",
     "selectableFields": "selectableFields",
 }
+# Each version has its own routes, discovery and OpenAPI.
+VERSIONS_MAX = 100
 
 
 class DefinitionStrategy(Strategy[Definition]):
@@ -82,7 +84,8 @@ class DefinitionStrategy(Strategy[Definition]):
         if found.check_required("spec.group", spec.group, names.dns_subdomain) and "." not in spec.group:
             found.invalid("spec.group", spec.group, "should be a domain with at least one dot")
         found.one_of("spec.scope", spec.scope, ("Cluster", "Namespaced"), optional=False)
-        for path, version in each("spec.versions", spec.versions):
+        found.at_most("spec.versions", len(spec.versions), VERSIONS_MAX)
+        for path, version in each("spec.versions", spec.versions[:VERSIONS_MAX]):
             _version(found, version, path)
         versions = [version.name for version in spec.versions]
         if len(set(versions)) < len(versions):
@@ -104,12 +107,12 @@ class DefinitionStrategy(Strategy[Definition]):
     def validate_create(self, found: Findings, obj: Definition) -> None:
         from orchestra.objects.schemas.checks import check_schemas
 
-        check_schemas(found, obj.spec.versions)
+        check_schemas(found, obj.spec.versions[:VERSIONS_MAX])
 
     def validate_update(self, found: Findings, new: Definition, old: Definition) -> None:
         from orchestra.objects.schemas.checks import check_schemas
 
-        check_schemas(found, new.spec.versions, old.spec.versions)
+        check_schemas(found, new.spec.versions[:VERSIONS_MAX], old.spec.versions)
         fixed = [
             ("group", new.spec.group, old.spec.group),
             ("names.plural", new.spec.names.plural, old.spec.names.plural),

@@ -4,12 +4,15 @@
 """
 
 import json
+from collections.abc import Iterator
+from itertools import islice
 from typing import Any, Final, NoReturn
 
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.syntax.tree import DEPTH_MAX, PROBLEMS_MAX, VALUES_MAX, TreePath
 
 _BOM: Final = b"\xef\xbb\xbf"
+_HOLDERS: Final = (dict, list)
 
 
 class NotJson(BadRequest):
@@ -47,28 +50,34 @@ def load_json(data: bytes, subject: str, values_max: int = VALUES_MAX) -> tuple[
     except ValueError as error:
         raise NotJson(f"{subject} is not JSON: {error}") from None
     is_small = len(data) <= values_max and data.count(b"{") + data.count(b"[") <= DEPTH_MAX
-    return value, [] if is_small and not repeats else check_tree(value, subject, values_max)
+    if not is_small:
+        check_tree(value, subject, values_max)
+    return value, sorted(islice(_repeated(value, ()), PROBLEMS_MAX), key=len) if repeats else []
 
 
 def _no_constant(word: str) -> NoReturn:
     raise ValueError(f"{word} is not a JSON number")
 
 
-def check_tree(root: Any, subject: str, values_max: int) -> list[TreePath]:
-    """Checks the depth and the size of a value, and returns the paths of repeated keys."""
-    repeated: list[TreePath] = []
-    pending: list[tuple[Any, TreePath]] = [(root, ())] if isinstance(root, dict | list) else []
-    count = 0
-    for value, path in pending:
-        if len(path) >= DEPTH_MAX:
-            raise _too_deep(subject)
-        if (count := count + len(value)) > values_max:
+def check_tree(root: Any, subject: str, values_max: int) -> None:
+    """Checks the depth and the size of a value. Raises: BadRequest."""
+    level, count = [root] if isinstance(root, _HOLDERS) else [], 0
+    for _ in range(DEPTH_MAX):
+        if (count := count + sum(map(len, level))) > values_max:
             raise too_many_values(subject, values_max)
-        if isinstance(value, _Repeating):
-            repeated += ((*path, key) for key in value.repeated[: PROBLEMS_MAX - len(repeated)])
-        children = value.items() if isinstance(value, dict) else enumerate(value)
-        pending += ((child, (*path, step)) for step, child in children if isinstance(child, dict | list))
-    return repeated
+        members = (each.values() if isinstance(each, dict) else each for each in level if each)
+        if not (level := [child for each in members for child in each if isinstance(child, _HOLDERS)]):
+            return
+    raise _too_deep(subject)
+
+
+def _repeated(value: Any, path: TreePath) -> Iterator[TreePath]:
+    """The paths of the repeated keys in a checked list or object."""
+    if isinstance(value, _Repeating):
+        yield from ((*path, key) for key in value.repeated)
+    for step, child in value.items() if isinstance(value, dict) else enumerate(value):
+        if child and isinstance(child, _HOLDERS):
+            yield from _repeated(child, (*path, step))
 
 
 def _too_deep(subject: str) -> BadRequest:

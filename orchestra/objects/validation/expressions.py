@@ -3,17 +3,17 @@
 from collections.abc import Sequence
 from typing import Any
 
-from orchestra.objects.expressions.compiling import CHARACTERS_MAX, Expression, compile_all
+from orchestra.objects.expressions.compiling import Expression, TooMuch, compile_all
 from orchestra.objects.validation.findings import Findings
 
 
 def report_problems(found: Findings, obj: Any) -> None:
     """Checks a ValidatingAdmissionPolicy, or a configuration of webhooks."""
     is_policy = not hasattr(obj, "webhooks")
-    programs = compile_all(obj)
-    if programs is None:
-        detail = f"its expressions may have at most {CHARACTERS_MAX} characters together: split it up"
-        found.forbidden("spec" if is_policy else "webhooks", detail)
+    try:
+        programs = compile_all(obj)
+    except TooMuch as error:
+        found.forbidden("spec" if is_policy else "webhooks", f"{error}: split it up")
         return
     for index, each in programs.items():
         path = "spec" if is_policy else f"webhooks[{index}]"

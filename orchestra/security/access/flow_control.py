@@ -31,6 +31,10 @@ class _Request(Ticket, Account):
         Ticket.__init__(self, flow)
         self._control = control
 
+    @property
+    def caller(self) -> object:
+        return id(self.flow)
+
     def stand_aside(self) -> None:
         self._control.unseat(self)
 

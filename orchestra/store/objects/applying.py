@@ -13,10 +13,10 @@ from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.applies import configuration
 from orchestra.objects.ownership.scales import SCALE
 from orchestra.objects.ownership.scopes import Scope
-from orchestra.objects.patches.values import PATCH_BYTES_MAX, json_size
+from orchestra.objects.patches.values import PATCH_BYTES_MAX, is_longer, json_size
 from orchestra.store.objects import patching, scaling
 from orchestra.store.objects.committing import modified
-from orchestra.store.objects.operations import Create, Update
+from orchestra.store.objects.operations import LONG_BYTES, Create, Update, has_many_values
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.retrying import WRITE_TRIES_AT_ONCE
 from orchestra.store.objects.writing import Writer, namespaced_name
@@ -39,7 +39,8 @@ class ApplyingWriter(Writer):
         if not name:
             raise BadRequest("apply needs metadata.name: a generateName works with create only")
         how = self._in_version(kind, how, obj)
-        manifest, old = patching.applied_manifest(obj, how.view), None
+        size, old = obj.ByteSize() if has_many_values(kind) else 0, None
+        manifest = await self._pure(kind, how, size, partial(patching.applied_manifest, obj, how.view))
 
         def make(found: ApiObject, how: WriteOptions) -> ApiObject | None:
             nonlocal old
@@ -51,10 +52,10 @@ class ApplyingWriter(Writer):
 
         for _ in range(WRITE_TRIES_AT_ONCE):
             try:
-                new = await self._rewrite(kind, namespace, name, make, "", dry_run, how=how)
+                new = await self._rewrite(kind, namespace, name, make, "", dry_run, how=how, size=size)
             except NotFound:
                 with suppress(AlreadyExists):
-                    first = patching.first_applied(obj, manifest)
+                    first = await self._pure(kind, how, size, partial(patching.first_applied, obj, manifest))
                     return await self.create(first, dry_run=dry_run, how=how), "created"
                 continue
             if new.metadata.HasField("deletionTimestamp"):
@@ -91,9 +92,14 @@ class ApplyingWriter(Writer):
         elif kind.is_built_in:
             lifecycle.check_has(kind, subresource, name)
         scope = self._managers.scope(kind, subresource, how)
-        read = partial(configuration, SCALE if subresource == "scale" else scope.form, body)
-        size = 0 if kind.is_built_in else json_size(body, PATCH_BYTES_MAX)
-        config = read() if kind.is_built_in else await self._custom.writer.pure(how, size, read)
+        size = LONG_BYTES + 1 if has_many_values(kind) and is_longer(body, LONG_BYTES) else 0
+
+        def read() -> dict[str, Any]:
+            if not kind.is_built_in:
+                json_size(body, PATCH_BYTES_MAX)
+            return configuration(SCALE if subresource == "scale" else scope.form, body)
+
+        config = await self._pure(kind, how, size, read)
 
         def changed(scope: Scope, how: WriteOptions, old: ApiObject) -> tuple[ApiObject, bytes]:
             new, managers = _applied(scope, old, config, force, how.view)
@@ -103,12 +109,13 @@ class ApplyingWriter(Writer):
         async def change(old: ApiObject) -> Update | None:
             if not kind.is_built_in:
                 return await self._custom.writer.update(kind, old, changed, subresource, dry_run, how, size)
-            new, managers = changed(scope, how, old)
+            larger = max(size, old.ByteSize()) if has_many_values(kind) else 0
+            new, managers = await self._pure(kind, how, larger, partial(changed, scope, how, old))
             return Update(kind, new, old, subresource, dry_run, how, managers=managers)
 
         async def create() -> Create:
             first = partial(_applied, scope, None, config, force, how.view)
-            new, managers = first() if kind.is_built_in else await self._custom.writer.pure(how, size, first)
+            new, managers = await self._pure(kind, how, size, first)
             if new.metadata.uid:
                 raise Conflict(
                     f'Operation cannot be fulfilled on {kind.resource} "{name}": uid mismatch: the provided '

@@ -5,7 +5,7 @@ records field managers, mutates, validates, admits and commits. Nothing here kno
 are in their strategies and in the plugins of `admission`. Webhooks and policies follow the plugins.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
@@ -14,7 +14,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, invalid, too_many_values
 from orchestra.objects.codec.wire import count_values
 from orchestra.objects.haste import NeedsTime, quickly
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
@@ -25,7 +25,7 @@ from orchestra.store.objects.committing import Committer, WriteConflict, Written
 from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.managers import Managers
-from orchestra.store.objects.operations import Write
+from orchestra.store.objects.operations import Write, has_many_values
 from orchestra.store.objects.pipeline import is_expected
 
 # For this many combinations of kind, operation and subresource the chain keeps which plugins want them.
@@ -104,21 +104,22 @@ class Chain:
         if review is not None and kv is not None and is_expected(kv.mod_revision):
             # A reviewer must not see an object that may never be stored.
             return WriteConflict(kv)
-        if is_large := bool(request.how.manager) and request.obj.ByteSize() > _LARGE_BYTES:
-            await self.turns.wait()
-            _check_values(request)
-        request.set_defaults()
-        if is_large:
-            await self.turns.wait()
-        self._managers.record(request)
+        is_roomy = has_many_values(request.kind)
+        if is_large := (is_roomy or bool(request.how.manager)) and request.obj.ByteSize() > _LARGE_BYTES:
+            await self._long_step(request, _check_values)
+            await self._long_step(request, type(request).set_defaults)
+            await self._long_step(request, self._managers.record)
+        else:
+            request.set_defaults()
+            self._managers.record(request)
         if review is not None and not request.how.manager and request.is_idle:
             review = None
         for plugin in plugins.mutating:
             await plugin.mutate(request)
         if review is not None:
             await review.mutate(partial(_mutate_again, plugins.mutating, request))
-        now, is_custom = self._clock.wall_ns(), not request.kind.is_built_in
-        if not (await request.aside(partial(request.prepare, now)) if is_custom else request.prepare(now)):
+        now = self._clock.wall_ns()
+        if not (await request.aside(partial(request.prepare, now)) if is_roomy else request.prepare(now)):
             if request.how.manager:
                 # As in Kubernetes, a caller's write is reviewed even if it changes nothing.
                 if review is not None:
@@ -126,10 +127,11 @@ class Chain:
                 if not await self._store.holds(request.assumed):
                     return WriteConflict(kv)
             return Written(request.old)
-        if is_large:
-            await self.turns.wait()
         try:
-            quickly(_validate, request)
+            if is_large:
+                await self._long_step(request, partial(quickly, _validate))
+            else:
+                quickly(_validate, request)
         except NeedsTime:
             await aside(partial(_validate, request), "schemas")
         for plugin in plugins.admitting:
@@ -144,6 +146,13 @@ class Chain:
             raise error
         return await request.commit(self._committer, kv)
 
+    async def _long_step(self, request: Write, step: Callable[[Write], None]) -> None:
+        if has_many_values(request.kind):
+            await request.aside(partial(step, request))
+        else:
+            await self.turns.wait()
+            step(request)
+
 
 async def _mutate_again(plugins: Sequence[Plugin], request: Write) -> None:
     for plugin in plugins:
@@ -151,13 +160,14 @@ async def _mutate_again(plugins: Sequence[Plugin], request: Write) -> None:
 
 
 def _check_values(request: Write) -> None:
-    """Refuses a strict write that takes an object over the limit of values. gRPC has no such limit."""
+    """Refuses a strict write that takes an object over the limit of values. gRPC limits only definitions."""
     limit = strategy_of(request.kind).values_max
 
     def is_over(obj: ApiObject) -> bool:
         return obj is not None and count_values(obj.DESCRIPTOR, obj.SerializeToString(), limit) > limit
 
-    if request.how.strict and is_over(request.obj) and not is_over(request.old):
+    is_limited = request.how.strict or (request.kind is CUSTOM_RESOURCE_DEFINITION and request.how.manager)
+    if is_limited and is_over(request.obj) and not is_over(request.old):
         raise too_many_values(f'{request.kind.singular} "{request.name}"', limit)
 
 

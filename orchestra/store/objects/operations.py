@@ -5,8 +5,9 @@ Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/reg
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Final, TypeVar
 
+from orchestra.aio.turns import aside_if
 from orchestra.base.errors import ApiError, InternalError, Violation, invalid
 from orchestra.objects.generic import lifecycle, strict
 from orchestra.objects.generic.defaults import set_defaults
@@ -17,6 +18,7 @@ from orchestra.objects.generic.validation import (
     validate_written,
     warnings_of,
 )
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from orchestra.objects.ownership import recording
 from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
@@ -24,6 +26,19 @@ from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, R
 from orchestra.store.objects.committing import Committer, WriteConflict, Written
 
 T = TypeVar("T")
+
+# Work on a larger definition or custom object would hold up the loop.
+LONG_BYTES: Final = 32 << 10
+
+
+def has_many_values(kind: Kind) -> bool:
+    """Whether an object of a kind may have so many values that a single step over it needs a thread."""
+    return not kind.is_built_in or kind is CUSTOM_RESOURCE_DEFINITION
+
+
+async def run(is_long: bool, step: Callable[[], T]) -> T:
+    """Runs a pure step, in a thread if it is long."""
+    return await aside_if(is_long, step, "objects")
 
 
 class Write(Request):
@@ -35,6 +50,11 @@ class Write(Request):
     def is_idle(self) -> bool:
         """Whether it is an update to what is stored. Orchestra's own ones are not worth a webhook's call."""
         return self.operation is UPDATE and bool(self.obj == self.old)
+
+    @property
+    def is_large(self) -> bool:
+        """Whether a step that walks the objects is long."""
+        return bool(max(self.obj.ByteSize(), self.old.ByteSize() if self.old else 0) > LONG_BYTES)
 
     def set_defaults(self) -> None:
         """Fills in what the writer has left out."""
@@ -60,8 +80,8 @@ class Write(Request):
         return None
 
     async def aside(self, step: Callable[[], T]) -> T:
-        """Runs a step of a custom object's write, beside the loop if it may be long."""
-        return step()
+        """Runs a step for a kind that has many values, beside the loop if it may be long."""
+        return await run(self.is_large, step)
 
     def commit(self, committer: Committer, kv: KeyValue | None) -> Awaitable[Written | WriteConflict]:
         """Stores the admitted object in the place of `kv`."""

@@ -4,7 +4,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from orchestra.base.clock import Clock
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
@@ -32,13 +32,23 @@ from orchestra.store.objects.guarded_store import GuardedStore
 from orchestra.store.objects.listing import Filter, Lister
 from orchestra.store.objects.managers import Managers
 from orchestra.store.objects.node_ports import NodePorts
-from orchestra.store.objects.operations import Allocate, Create, Delete, Update
+from orchestra.store.objects.operations import (
+    LONG_BYTES,
+    Allocate,
+    Create,
+    Delete,
+    Update,
+    has_many_values,
+    run,
+)
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.store.objects.remote import Remote
 from orchestra.store.objects.retrying import CREATE_TRIES, WRITE_TRIES_AT_ONCE, Retrier
 
 if TYPE_CHECKING:
     from orchestra.store.objects.custom.objects import CustomObjects
+
+T = TypeVar("T")
 
 # Makes a private, wanted object from the stored one and the attempt's options; None: nothing to write.
 Make = Callable[[ApiObject, WriteOptions], ApiObject | None]
@@ -102,6 +112,11 @@ class Writer:
         if kind.is_built_in:
             return how
         return self._custom.writer.in_version(kind, how, "" if obj is None else obj.apiVersion)
+
+    async def _pure(self, kind: Kind, how: WriteOptions, size: int, step: Callable[[], T]) -> T:
+        """Runs a step that converts nothing, and works on about `size` bytes in the version `how.view`."""
+        is_slow = how.view is not None and how.view.is_slow_to_load
+        return await run(has_many_values(kind) and (size > LONG_BYTES or is_slow), step)
 
     def new_uid(self) -> str:
         """A fresh uid."""
@@ -223,7 +238,8 @@ class Writer:
                 return await self._custom.writer.update(
                     kind, old, lambda _, now, shown: (make(shown, now), None), subresource, dry_run, how, size
                 )
-            new = make(old, how)
+            is_long = has_many_values(kind) and max(size, old.ByteSize()) > LONG_BYTES
+            new = await run(True, partial(make, old, how)) if is_long else make(old, how)
             return None if new is None else Update(kind, new, old, subresource, dry_run, how)
 
         return (await self._retrier.run(kind, namespace, name, request, pipelined=pipelined)).obj
@@ -247,14 +263,16 @@ class Writer:
         resourceVersion that is not the newest.
         """
         how, read = self._in_version(kind, how), partial(patching.read_patch, patch, patch_type)
-        body, repeated = read() if kind.is_built_in else await self._custom.writer.pure(how, len(patch), read)
+        body, repeated = await self._pure(kind, how, len(patch), read)
         patched = patching.patched_scale if subresource == "scale" else patching.patched
 
         def make(old: ApiObject, how: WriteOptions) -> ApiObject:
             return patched(kind, old, patch_type, body, how, repeated)
 
         # A JSON patch can copy the resourceVersion, and a pipelined write compares the stored bytes.
-        pipelined = patch_type != "json" and kind.is_built_in and not self.encrypts(kind) and not dry_run
+        pipelined = (
+            patch_type != "json" and not has_many_values(kind) and not self.encrypts(kind) and not dry_run
+        )
         return await self._rewrite(
             kind, namespace, name, make, subresource, dry_run, pipelined=pipelined, how=how, size=len(patch)
         )

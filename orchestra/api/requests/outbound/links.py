@@ -2,12 +2,13 @@
 
 import asyncio
 import zlib
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing, suppress
 from typing import Final, NamedTuple
 
 import h11
 
+from orchestra.aio.memory import release_memory_soon
 from orchestra.api.requests.outbound.lines import Line
 from orchestra.api.requests.responses import PACKED, headers_of, next_event
 from orchestra.api.requests.tunnel import TlsTunnel
@@ -15,6 +16,7 @@ from orchestra.objects.network.proxy_targets import Place
 from orchestra.store.objects.remote import Headers, RemoteError, Why
 
 _HEAD_BYTES_MAX: Final = 256 << 10
+_LARGE_BYTES: Final = 256 << 10
 _UNPACKED_PIECE_BYTES: Final = 1 << 20
 # Beyond this size a body is sent beside the wait for the response, which may come first.
 _SMALL_BYTES: Final = 128 << 10
@@ -94,9 +96,29 @@ class Link:
         event = await next_event(self._http, self.tls)
         return bytes(event.data) if isinstance(event, h11.Data) else b""
 
-    async def read_all(self, limit: int) -> bytes:
-        """Returns the whole body, unpacked. Raises: as `ask`, zlib.error, and RemoteError beyond `limit`."""
-        found, body, received = dict(self.headers), bytearray(), 0
+    async def read_all(self, limit: int, room: asyncio.Semaphore) -> bytes:
+        """Returns the whole body, unpacked. A large one is read on only when it has a place in `room`.
+
+        Raises: as `ask`, zlib.error, and RemoteError beyond `limit`.
+        """
+        body = bytearray()
+        async with aclosing(self._pieces(limit)) as pieces:
+            async for piece in pieces:
+                body += piece
+                if len(body) > _LARGE_BYTES:
+                    release_memory_soon()
+                    async with room:
+                        try:
+                            async for rest in pieces:
+                                body += rest
+                            return bytes(body)
+                        finally:
+                            # An error's traceback would keep it.
+                            body.clear()
+        return bytes(body)
+
+    async def _pieces(self, limit: int) -> AsyncGenerator[bytes, None]:
+        found, received, unpacked = dict(self.headers), 0, 0
         packing = PACKED.get(found.get("content-encoding", "").lower())
         unpacker = zlib.decompressobj(packing) if packing else None
 
@@ -108,16 +130,15 @@ class Link:
         while data := await self.read():
             check(received := received + len(data))
             if unpacker is None:
-                body += data
+                yield data
                 continue
             while not unpacker.eof and (piece := unpacker.decompress(data, _UNPACKED_PIECE_BYTES)):
-                check(len(body) + len(piece))
-                body += piece
+                check(unpacked := unpacked + len(piece))
+                yield piece
                 data = unpacker.unconsumed_tail
                 await asyncio.sleep(0)
         if unpacker is not None and received and not unpacker.eof:
             raise zlib.error("the compressed body has broken off")
-        return bytes(body)
 
     def recycle(self) -> bool:
         """Prepares for another request, and returns whether the connection can carry one."""

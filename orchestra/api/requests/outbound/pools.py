@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
+from weakref import WeakValueDictionary
 
 import h11
 
@@ -32,6 +33,8 @@ from orchestra.store.objects.remote import Answer, Headers, RemoteError, Server,
 CALLS_MAX: Final = 128
 STREAMS_MAX: Final = 512
 IDLE_MAX: Final = 32
+# So many large answers of a server are read at once.
+LARGE_MAX: Final = 8
 IDLE_SECONDS: Final = 90.0
 # What breaks a connection or its response.
 BROKEN: Final = (ApiError, OSError, h11.ProtocolError, zlib.error)
@@ -79,6 +82,7 @@ class Pools:
         self._leader_changed = leader_changed
         self._pools: dict[_Key, _Pool] = {}
         self._lines: set[Line] = set()
+        self._rooms: WeakValueDictionary[Server, asyncio.Semaphore] = WeakValueDictionary()
 
     async def send(
         self,
@@ -95,7 +99,7 @@ class Pools:
         sending = Sending(method, target, (("user-agent", agent), *headers), body)
         async with self.exchange(server, sending, seconds, is_stream=False) as link:
             try:
-                return Answer(link.status, await link.read_all(limit), link.headers)
+                return Answer(link.status, await link.read_all(limit, self._room(server)), link.headers)
             except BROKEN as error:
                 raise _failure(error, link.place) from None
 
@@ -108,7 +112,7 @@ class Pools:
             try:
                 if link.status != 200:
                     async with asyncio.timeout_at(until):
-                        answer = Answer(link.status, await link.read_all(_LINE_BYTES_MAX))
+                        answer = Answer(link.status, await link.read_all(_LINE_BYTES_MAX, self._room(server)))
                     raise RemoteError(Why.BAD_ANSWER, failure_of(answer))
                 while len(held) <= _LINE_BYTES_MAX:
                     async with asyncio.timeout_at(until):
@@ -166,6 +170,9 @@ class Pools:
         for line in lines:
             line.close()
         await asyncio.gather(*(line.task for line in lines), return_exceptions=True)
+
+    def _room(self, server: Server) -> asyncio.Semaphore:
+        return self._rooms.setdefault(server, asyncio.Semaphore(LARGE_MAX))
 
     def _forget(self, pool: "_Pool") -> None:
         if not pool.users and not pool.idle and self._pools.get(pool.key) is pool:

@@ -87,11 +87,9 @@ def _pattern(run: Run, text: str, source: str) -> patterns.Pattern:
     found: patterns.Pattern | None = run.patterns.get(source)
     if found is None:
         try:
-            found = patterns.compiled(source)
+            found = patterns.compiled(source, run.work)
         except patterns.PatternError as error:
-            run.work(error.size)
             raise EvalError(str(error)) from None
-        run.work(found.size + len(source))
         if len(run.patterns) < _PATTERNS_KEPT:
             run.patterns[source] = found
     run.work(8 + found.work(text))

@@ -7,7 +7,7 @@ from orchestra.objects.schemas.effort import Effort
 from orchestra.objects.schemas.field_paths import follow
 from orchestra.objects.schemas.nodes import Node
 from orchestra.objects.schemas.paths import property_path
-from orchestra.objects.schemas.programs import Compiled, compiled_rules, self_type
+from orchestra.objects.schemas.programs import Compiled, compiled_rules, self_type, steps_to_compile
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.rules import each
 
@@ -22,6 +22,7 @@ _ADVICE: Final = (
 
 def check_rules(found: Findings, root: Node, path: str, effort: Effort) -> None:
     """Checks all rules of a structural schema."""
+    effort.expect(steps_to_compile(root))
     check = _Check(found, root, effort)
     check.visit(root, path, 1, "")
     total = sum(cost for cost, _ in check.costs)

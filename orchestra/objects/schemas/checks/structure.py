@@ -171,10 +171,10 @@ class _Walk:
     def _pattern_problem(self, pattern: str) -> str:
         if pattern not in self._patterns:
             try:
-                self._patterns[pattern], size = "", patterns.compiled(pattern).size
+                patterns.compiled(pattern, self._effort.compile)
+                self._patterns[pattern] = ""
             except patterns.PatternError as problem:
-                self._patterns[pattern], size = str(problem), problem.size
-            self._effort.spend(50 + size // 3)
+                self._patterns[pattern] = str(problem)
         return self._patterns[pattern]
 
 

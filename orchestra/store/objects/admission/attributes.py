@@ -1,8 +1,10 @@
 """A request as webhooks and admission policies see it, in the terms of Kubernetes' AdmissionRequest."""
 
+import json
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from orchestra.base.errors import BadRequest, Forbidden, forbidden
@@ -15,6 +17,7 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.store.objects.admission.configurations import Configured
 from orchestra.store.objects.admission.facts import Facts, Reliant
 from orchestra.store.objects.authors import Author
+from orchestra.store.objects.operations import LONG_BYTES, run
 from orchestra.store.objects.options import DEFAULT_OPTIONS
 
 Json = dict[str, Any]
@@ -73,6 +76,7 @@ class Attributes:
     # repeated. A webhook is not called before that.
     confirm: Callable[[], Awaitable[None]] = _already_current
     _shown: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
+    _texts: dict[tuple[Resource, int], tuple[Json | None, bytes]] = field(default_factory=dict)
 
     @property
     def equivalents(self) -> Sequence[Resource]:
@@ -85,6 +89,11 @@ class Attributes:
         """The labels of the object and of the old one, for each of them that has metadata."""
         return [each.metadata.labels for each in (self.obj, self.old) if hasattr(each, "metadata")]
 
+    @property
+    def is_large(self) -> bool:
+        """Whether a step that walks the objects is long."""
+        return any(each.ByteSize() > LONG_BYTES for each in (self.obj, self.old) if hasattr(each, "metadata"))
+
     def type_in(self, form: Resource) -> Part:
         """The apiVersion and the kind that the objects have for a rule that matches `form`."""
         return self.part or Part(form.api_version, form.kind)
@@ -96,21 +105,33 @@ class Attributes:
         """
         return await self._json(self.obj, form, False), await self._json(self.old, form, True)
 
+    async def encoded(self, form: Resource) -> list[bytes]:
+        """The two `objects` as text, which all webhooks share. Raises: ApiError if a conversion fails."""
+        texts = []
+        for is_old, value in enumerate(await self.objects(form)):
+            known = self._texts.get((form, is_old))
+            if known is None or known[0] is not value:
+                known = self._texts[form, is_old] = value, await run(self.is_large, partial(_text, value))
+            texts.append(known[1])
+        return texts
+
     async def _json(self, obj: ApiObject, form: Resource, is_old: bool) -> Json | None:
         if obj is None or isinstance(obj, dict):
             return obj
         known = self._shown.get((form, is_old))
         if known is None or known[0] is not obj:
             if self.part is None:
-                shown = document_of(form, (await self.convert([obj], form))[0])
+                [converted] = await self.convert([obj], form)
+                shown = await run(self.is_large, partial(document_of, form, converted))
             else:
                 shown = {"apiVersion": self.part.api_version, "kind": self.part.kind, **served_json(obj)}
             known = self._shown[form, is_old] = obj, shown
         return known[1]
 
-    async def replace(self, form: Resource, document: Any) -> None:
+    async def replace(self, form: Resource, document: Any, *, is_long: bool = False) -> None:
         """Makes a changed copy of what `objects` has returned the request's object.
 
+        is_long: the document is large.
         Raises: BadRequest if it is no object of that type; ApiError if a conversion fails.
         """
         type_ = self.type_in(form)
@@ -122,7 +143,7 @@ class Attributes:
             self.obj = document
             return
         if self.part is None:
-            decoded = object_of(form, document)
+            decoded = await run(is_long, partial(object_of, form, document))
         else:
             body = {key: value for key, value in document.items() if key not in ("apiVersion", "kind")}
             decoded = decode(type(self.obj), body, strict=False)
@@ -133,7 +154,7 @@ class Attributes:
             # The chain goes on in the version that it has begun with.
             own = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
             obj = obj if own.api_version == form.api_version else copy_of((await self.convert([obj], own))[0])
-        self.take(obj)
+        await run(is_long, partial(self.take, obj))
 
     def request(self, form: Resource) -> Json:
         """The AdmissionRequest for a rule that matches `form`, without uid, object and oldObject."""
@@ -179,6 +200,10 @@ class Attributes:
         """The error `pods "web" is forbidden: WHY`."""
         name = self.name or (self.obj.metadata.generateName if hasattr(self.obj, "metadata") else "")
         return forbidden(self.form.resource, name, why)
+
+
+def _text(value: Json | None) -> bytes:
+    return json.dumps(value, separators=(",", ":")).encode()
 
 
 def _kind(type_: Part) -> Json:

@@ -1,5 +1,6 @@
 """The places of CEL in the chain. Its modules load when a cluster first has an expression."""
 
+from contextlib import suppress
 from functools import partial
 
 from orchestra.aio.loading import load
@@ -44,4 +45,6 @@ class CompiledExpressions(Plugin):
         obj = request.obj
         if request.kind is VALIDATING_ADMISSION_POLICY or any(each.matchConditions for each in obj.webhooks):
             compiling = await load("orchestra.objects.expressions.compiling")
-            await aside(partial(compiling.compile_all, obj), "compiling")
+            # The validation reports that.
+            with suppress(compiling.TooMuch):
+                await aside(partial(compiling.compile_all, obj), "compiling")

@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from orchestra.aio.turns import aside
 from orchestra.base.errors import InternalError
 from orchestra.objects.copying import copy_of
 from orchestra.objects.custom import Version
@@ -13,6 +12,7 @@ from orchestra.objects.custom.reviews import Review, WrongAnswer
 from orchestra.objects.kinds import ApiObject
 from orchestra.store.objects.admission.webhooks import advice
 from orchestra.store.objects.authors import AUTHOR
+from orchestra.store.objects.operations import LONG_BYTES, run
 from orchestra.store.objects.remote import Remote, RemoteError, Why
 
 T = TypeVar("T")
@@ -24,13 +24,6 @@ BATCH_OBJECTS: Final = 500
 BATCH_BYTES: Final = 512 << 10
 # An answer may have twice the bytes of its request, and this many more.
 _GROWTH_BYTES: Final = 3 << 20
-# Work on more bytes of JSON than this would hold up the loop.
-LONG_BYTES: Final = 32 << 10
-
-
-async def run(is_long: bool, step: Callable[[], T]) -> T:
-    """Runs a pure step, in a thread if it is long."""
-    return await aside(step, "custom objects") if is_long else step()
 
 
 class Converter:
@@ -68,7 +61,7 @@ class Converter:
         webhook = form.definition.webhook
         review = Review(webhook.conversionReviewVersions, self._new_uid(), objects, form.api_version)
         try:
-            body = review.request()
+            body = await run(sum(obj.ByteSize() for obj in objects) > LONG_BYTES, review.request)
             with AUTHOR.get().waiting():
                 answer = await self._remote.post(
                     webhook.clientConfig, body, seconds=WEBHOOK_SECONDS, limit=2 * len(body) + _GROWTH_BYTES

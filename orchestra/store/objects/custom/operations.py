@@ -13,8 +13,8 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.ownership import recording
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.committing import Committer, WriteConflict, Written
-from orchestra.store.objects.custom.conversion import LONG_BYTES, Converter, run
-from orchestra.store.objects.operations import Create, Update, Write
+from orchestra.store.objects.custom.conversion import Converter
+from orchestra.store.objects.operations import LONG_BYTES, Create, Update, Write, run
 
 T = TypeVar("T")
 
@@ -41,11 +41,6 @@ class _Custom(Write):
     def is_verbatim(self) -> bool:
         """Whether the content stays as it is stored, unchecked and unconverted."""
         return False
-
-    @property
-    def is_large(self) -> bool:
-        """Whether a step that walks the objects is long."""
-        return bool(max(self.obj.ByteSize(), self.old.ByteSize() if self.old else 0) > LONG_BYTES)
 
     async def aside(self, step: Callable[[], T]) -> T:
         return await run(self.is_large or (self.form.is_slow_to_load and not self.is_verbatim), step)

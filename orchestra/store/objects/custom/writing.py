@@ -13,10 +13,10 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.layouts import Layout
 from orchestra.objects.ownership.scopes import CustomForm, Scope
-from orchestra.store.objects.custom.conversion import LONG_BYTES, Converter, run
+from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.custom.operations import CustomCreate, CustomUpdate
 from orchestra.store.objects.managers import Managers
-from orchestra.store.objects.operations import Create, Update
+from orchestra.store.objects.operations import LONG_BYTES, Create, Update, run
 from orchestra.store.objects.options import WriteOptions
 
 T = TypeVar("T")
@@ -50,10 +50,6 @@ class CustomWriter:
         if how.view is not None or definition is None:
             return how
         return replace(how, view=definition.versions.get(stored.apiVersion, definition.storage))
-
-    async def pure(self, how: WriteOptions, size: int, step: Callable[[], T]) -> T:
-        """Runs a step that converts nothing, and works on about `size` bytes in the version `how.view`."""
-        return await run(size > LONG_BYTES or cast("Version", how.view).is_slow_to_load, step)
 
     async def create(self, plain: Create) -> Create:
         """The request that creates a custom object in the version `plain.how.view`."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from orchestra.aio.turns import ACCOUNT, Turns
+from orchestra.aio.turns import ACCOUNT, Turns, aside_if
 from orchestra.base.errors import ApiError, InternalError
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds.resources import Resource
@@ -16,14 +16,15 @@ from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.store.objects.admission.attributes import Attributes, Json
 from orchestra.store.objects.admission.webhooks import advice, reviews
 from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks, Key
+from orchestra.store.objects.operations import LONG_BYTES
 from orchestra.store.objects.remote import Remote, RemoteError, Why
 
 log = get_logger("admission")
 
 # Further calls of one webhook wait. The transport allows a server more, so its other webhooks have room.
 CALLS_AT_ONCE: Final = 96
-# Reading a longer answer is a long step.
-LARGE_BYTES: Final = 16 << 10
+# Longer reviews take turns, because many webhooks may get theirs at once.
+_LARGE_REVIEW_BYTES: Final = 256 << 10
 # A call ends this long before its caller's deadline, so that the caller learns which webhook was slow.
 _MARGIN_SECONDS: Final = 0.25
 # A JSON patch may have 10,000 operations, and each is four values.
@@ -55,7 +56,7 @@ class Calls:
 
     def __init__(self, remote: Remote, rng: random.Random) -> None:
         self.records: dict[Key, Record] = {}
-        self.turns = Turns()
+        self._turns = Turns()
         self._remote = remote
         self._rng = rng
 
@@ -119,19 +120,24 @@ class Calls:
             why = f"context deadline exceeded: {CALLS_AT_ONCE} earlier calls wait for their answers"
             raise RemoteError(Why.TIMEOUT, why) from None
         try:
-            body = reviews.review_of(version, uid, attributes.request(form), *await attributes.objects(form))
+            objects = await attributes.encoded(form)
+            if sum(map(len, objects)) > _LARGE_REVIEW_BYTES:
+                await self._turns.wait()
+            body = reviews.review_of(version, uid, attributes.request(form), *objects)
             if (seconds := ends - _now()) <= 0:
                 raise RemoteError(Why.TIMEOUT, "context deadline exceeded")
             limit = reviews.ANSWER_BYTES + 2 * len(body)
             answer = await self._remote.post(hook.spec.clientConfig, body, seconds=seconds, limit=limit)
-            if len(answer) > LARGE_BYTES:
-                await self.turns.wait()
+
+            def read() -> tuple[reviews.Verdict, list[Json]]:
+                verdict = reviews.verdict_of(answer, hook.name, version, uid, is_mutating=hook.is_mutating)
+                if verdict.refusal is not None or not verdict.patch:
+                    return verdict, []
+                return verdict, reviews.operations_of(verdict.patch, max(values_max(form), _PATCH_VALUES))
+
+            return await aside_if(len(answer) > LONG_BYTES, read, "decoding")
         finally:
             record.turns.release()
-        verdict = reviews.verdict_of(answer, hook.name, version, uid, is_mutating=hook.is_mutating)
-        if verdict.refusal is not None or not verdict.patch:
-            return verdict, []
-        return verdict, reviews.operations_of(verdict.patch, max(values_max(form), _PATCH_VALUES))
 
 
 def values_max(form: Resource) -> int:

@@ -4,22 +4,21 @@ import asyncio
 import json
 import random
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Any
 
 from orchestra.aio.loading import load
 from orchestra.base.errors import ApiError, BadRequest, Invalid
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.patches import json_patch
+from orchestra.objects.patches.values import is_longer
 from orchestra.objects.syntax.json_values import check_tree
 from orchestra.store.objects.admission.attributes import Attributes, Json
 from orchestra.store.objects.admission.matching import matching_form
 from orchestra.store.objects.admission.reviewing import Reviewer
 from orchestra.store.objects.admission.webhooks.calling import Calls, annotation, internal, values_max
 from orchestra.store.objects.admission.webhooks.hooks import Hook, Hooks
+from orchestra.store.objects.operations import LONG_BYTES, run
 from orchestra.store.objects.remote import Remote
-
-# A patch with more operations is applied in its turn, as a long step.
-_FEW_OPERATIONS: Final = 64
 
 
 class Webhooks(Reviewer):
@@ -87,14 +86,21 @@ class Webhooks(Reviewer):
         if before is None:
             why = "attempted to modify the object, which is not supported for this operation"
             raise internal(f'admission webhook "{hook.name}" {why}')
-        if len(operations) > _FEW_OPERATIONS or any(each.get("op") == "copy" for each in operations):
-            await self.calls.turns.wait()
-        try:
+        is_long = (
+            attributes.is_large
+            or is_longer(operations, LONG_BYTES)
+            or any(each.get("op") == "copy" for each in operations)
+        )
+
+        def patched() -> Any:
             after = json_patch(before, operations, lenient=True)
             check_tree(after, "the patched object", values_max(form))
-            if after == before:
+            return after
+
+        try:
+            if (after := await run(is_long, patched)) == before:
                 return False
-            await attributes.replace(form, after)
+            await attributes.replace(form, after, is_long=is_long)
         except (BadRequest, Invalid) as error:
             raise internal(
                 f'the patch of admission webhook "{hook.name}" of the {hook.kind.kind} '
@@ -122,7 +128,7 @@ class Webhooks(Reviewer):
         with attributes.author.waiting():
             for _, form in matching:
                 # Each form is converted once, and not by all calls together.
-                await attributes.objects(form)
+                await attributes.encoded(form)
             async with asyncio.TaskGroup() as calls:
                 for hook, form in matching:
                     calls.create_task(call(hook, form))

@@ -45,11 +45,12 @@ def review_version(accepted: Sequence[str]) -> str:
     return next((each for each in accepted if each in ("v1", "v1beta1")), "v1")
 
 
-def review_of(version: str, uid: str, request: Json, obj: Json | None, old: Json | None) -> bytes:
-    """Encodes the review of a request."""
-    request = {"uid": uid, **request, "object": obj, "oldObject": old}
+def review_of(version: str, uid: str, request: Json, obj: bytes, old: bytes) -> bytes:
+    """Encodes the review of a request, whose objects are JSON text."""
+    request = {"uid": uid, **request}
     review = {"kind": "AdmissionReview", "apiVersion": f"{GROUP}/{version}", "request": request}
-    return json.dumps(review, separators=(",", ":")).encode()
+    head = json.dumps(review, separators=(",", ":")).encode()[:-2]
+    return b'%b,"object":%b,"oldObject":%b}}' % (head, obj, old)
 
 
 def verdict_of(answer: bytes, name: str, version: str, uid: str, *, is_mutating: bool) -> Verdict:
