@@ -103,14 +103,19 @@ class AuditedObject(_CallerPlugin):
 
 
 class RightToCreate(_CallerPlugin):
-    """Demands the right to create, which an apply or an update that creates has not asked for."""
+    """Demands the right to create, which an apply or an update that creates has not asked for.
+
+    Their path has the name, so a rule with `resourceNames` is enough for them, as in Kubernetes.
+    """
 
     operations = (CREATE,)
 
     async def admit(self, request: Request) -> None:
         caller, form = CALLER.get(), request.how.view or request.kind
         if not caller.user.is_superuser:
-            await caller.require(Attributes("create", form.group, form.plural, request.namespace))
+            await caller.require(
+                Attributes("create", form.group, form.plural, request.namespace, request.name)
+            )
 
 
 class CallerObjects(_CallerPlugin):

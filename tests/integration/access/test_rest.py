@@ -202,6 +202,16 @@ async def test_no_path_leads_around_a_right(master):
     assert await root.status("PATCH", f"{lease}?fieldManager=a", body, **apply) == 400
 
 
+async def test_a_right_to_one_name_lets_an_apply_create_it(master):
+    await master.good("create role one --verb create,patch --resource configmaps --resource-name one")
+    await master.good("create rolebinding one --role one --user ada")
+    ada = Rest(master, await master.user("ada", "view"))
+    body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "one"}}
+    apply = {"content-type": "application/apply-patch+yaml"}
+    assert await ada.status("POST", f"{DEFAULT}/configmaps", body) == 403
+    assert await ada.status("PATCH", f"{DEFAULT}/configmaps/one?fieldManager=a", body, **apply) == 201
+
+
 @pytest.mark.parametrize("line", ["delete rolebinding ada", "user revoke ada"])
 async def test_a_watch_ends_with_its_right(master, line):
     ada = Rest(master, await master.user("ada", "view"))
