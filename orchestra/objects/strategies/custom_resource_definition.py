@@ -150,6 +150,9 @@ class DefinitionStrategy(Strategy[Definition]):
             if all(getattr(each, ours) == getattr(versions[0], ours) for each in versions[1:])
         }
 
+        if not all(each.schema.HasField("openAPIV3Schema") for each in versions):
+            shared.pop("schema", None)
+
         def translate(path: str) -> str:
             path = re.sub(r"(\.additionalPrinterColumns\[\d+\]\.)jsonPath$", r"\1JSONPath", path)
             found = re.match(r"spec\.versions\[\d+\]\.(\w+)(?=[.[])", path)

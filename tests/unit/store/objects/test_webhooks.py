@@ -425,6 +425,12 @@ async def test_the_audit_log_hears_of_mutations_and_ignored_failures(objects, se
     assert noted == {"m.example.com/why": "so", f"failed-open.validating{call}": "v.example.com"}
 
 
+async def test_a_new_namespace_is_shown_as_active(objects, servers):
+    await install(objects, servers, "Mutating", lambda _: {}, rule("namespaces"))
+    await objects.create(core.Namespace(metadata={"name": "new"}))
+    assert servers.seen("h")[0]["object"]["status"] == {"phase": "Active"}
+
+
 async def test_a_pod_gets_the_default_tolerations_again_after_a_patch(objects, servers):
     await install(objects, servers, "Mutating", lambda _: patch(add("/spec/tolerations", [])), rule("pods"))
     pod = samples.pod("p")

@@ -28,6 +28,7 @@ def causes(answer):
     ("sent", "field"),
     [
         (defining(fields(a={}), fields(a={})), "spec.validation.openAPIV3Schema.properties[a].type"),
+        (defining(None), "spec.versions[0].schema.openAPIV3Schema"),
         (defining(fields(), fields(a={})), "spec.versions[1].schema.openAPIV3Schema.properties[a].type"),
         (
             defining(fields(), additionalPrinterColumns=[{"name": "A", "type": "date", "jsonPath": "a"}]),
