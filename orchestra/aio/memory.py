@@ -6,9 +6,19 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 _WAIT_SECONDS: Final = 3.0
+_M_ARENA_MAX: Final = -8
 
 # The loops with a release to come, and whether that one collects garbage first.
 _waiting: WeakKeyDictionary[asyncio.AbstractEventLoop, bool] = WeakKeyDictionary()
+
+
+def share_one_heap() -> None:
+    """Makes later threads allocate from the main heap. glibc keeps up to 64 MB of each other one for good."""
+    import ctypes
+
+    libc = ctypes.CDLL(None)
+    if hasattr(libc, "malloc_trim"):
+        libc.mallopt(_M_ARENA_MAX, 1)
 
 
 def release_memory() -> None:

@@ -1,6 +1,7 @@
 """Keeps long steps of work apart, so that the rest of the process runs between any two of them."""
 
 import asyncio
+import threading
 import time
 from collections.abc import Callable
 from contextvars import ContextVar
@@ -9,11 +10,14 @@ from weakref import WeakValueDictionary
 
 from orchestra.aio.memory import release_memory_soon
 from orchestra.aio.waiting import in_thread
+from orchestra.base.pauses import PAUSE
 
 T = TypeVar("T")
 
 # Enough for Raft's heartbeats and for a few small requests.
 _PAUSE_SECONDS: Final = 0.005
+# A thread that has computed for so long gives way for as long, which is enough for a round of Raft.
+_WAY_SECONDS: Final = 0.05
 
 
 class Turns:
@@ -65,10 +69,23 @@ async def aside(work: Callable[[], T], line: str) -> T:
     ):
         began = time.monotonic()
         try:
-            return await in_thread(work)
+            return await in_thread(_giving_way, work, threading.get_ident())
         finally:
             account.charge(began)
             release_memory_soon()
+
+
+def _giving_way(work: Callable[[], T], loop_thread: int) -> T:
+    since = time.thread_time()
+
+    def pause() -> None:
+        nonlocal since
+        if time.thread_time() - since > _WAY_SECONDS and threading.get_ident() != loop_thread:
+            time.sleep(_WAY_SECONDS)
+            since = time.thread_time()
+
+    PAUSE.set(pause)
+    return work()
 
 
 async def aside_if(is_long: bool, work: Callable[[], T], line: str) -> T:

@@ -5,11 +5,10 @@ import contextlib
 import ctypes
 import gc
 
-from orchestra.aio.memory import release_memory
+from orchestra.aio.memory import release_memory, share_one_heap
 from orchestra_agent.runtime.spawner.code_pages import release_code_pages
 
 _OOM_SCORE = "-999"
-_M_ARENA_MAX = -8
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
 # Buffers of logs and streams stay below these, so that malloc reuses them without the kernel.
@@ -20,9 +19,9 @@ _WAIT_S, _WAIT_MAX_S = 10.0, 600.0
 
 def limit_arenas() -> None:
     """Makes glibc use one malloc arena for all threads, and reuse large buffers."""
+    share_one_heap()
     libc = ctypes.CDLL(None)
     if hasattr(libc, "mallopt"):
-        libc.mallopt(_M_ARENA_MAX, 1)
         libc.mallopt(_M_TRIM_THRESHOLD, _TRIM_BYTES)
         libc.mallopt(_M_MMAP_THRESHOLD, _MMAP_BYTES)
 

@@ -9,6 +9,7 @@ from contextvars import ContextVar
 from functools import lru_cache
 from typing import Any, Final
 
+from orchestra.base.pauses import give_way
 from orchestra.objects.cel.values import shown, utf8
 
 LENGTH_MAX: Final = 32 * 1024
@@ -144,3 +145,4 @@ def _compile(pattern: str, memory: int) -> Pattern | str:
     finally:
         # The library has a cache of its own.
         re2.purge()
+        give_way()

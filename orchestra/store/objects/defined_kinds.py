@@ -41,6 +41,8 @@ _END: Final = prefix_end(_PREFIX)
 # Replaced definitions and their compiled schemas are reference cycles. Garbage is collected whenever new ones
 # of this many stored bytes have been made.
 _COLLECT_BYTES: Final = 4 << 20
+# The smallest definition has routes, watches and caches too.
+_OVERHEAD_BYTES: Final = 64 << 10
 
 
 class Known(NamedTuple):
@@ -173,7 +175,7 @@ class DefinedKinds:
         self._known[kv.key] = known
         if new is not None and new is not old:
             self._serve(kv.key, new)
-            self._made_bytes += len(kv.value)
+            self._made_bytes += len(kv.value) + _OVERHEAD_BYTES
         rounds, self._made_bytes = divmod(self._made_bytes, _COLLECT_BYTES)
         release_memory_soon(collect=bool(rounds))
 

@@ -157,6 +157,12 @@ async def test_bad_answers(objects, hook, answer, why):
     assert why in text
 
 
+async def test_more_large_answers_than_are_read_at_once_all_arrive(objects, hook):
+    body = bytes(range(256)) * 1200
+    hook.answers = [ok(body), ok(gzip.compress(body), "Content-Encoding: gzip\r\n"), ok(body)]
+    assert await asyncio.gather(*(post(objects, hook.port) for _ in range(10))) == [body] * 10
+
+
 async def test_silence_and_refusal(objects, hook, closed_port):
     hook.answers = [b""]
     cause, text = await failure(objects, hook.port, seconds=0.05)

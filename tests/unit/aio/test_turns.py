@@ -1,0 +1,26 @@
+"""Callers take turns in the thread of a line."""
+
+import asyncio
+from functools import partial
+
+from orchestra.aio.turns import ACCOUNT, Account, aside
+
+
+class Named(Account):
+    def __init__(self, name):
+        self.name = name
+
+    @property
+    def caller(self):
+        return self.name
+
+
+async def test_a_backlog_delays_another_caller_by_one_piece_of_work():
+    done = []
+
+    async def ask(name):
+        ACCOUNT.set(Named(name))
+        await aside(partial(done.append, name), "line")
+
+    await asyncio.gather(*map(ask, "aaaabb"))
+    assert "".join(done) == "ababaa"
