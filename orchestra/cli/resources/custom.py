@@ -36,7 +36,7 @@ class DefinedKind(CustomKind):
 
 
 async def load_all(session: Session, names: Sequence[str], **how: Any) -> Loaded:
-    """`load`, also of custom objects. Only for those does it ask the master for its kinds."""
+    """Loads manifests as `load` does. If they have custom objects, it asks the master for its kinds."""
     loaded = load(names, recursive=getattr(session.options, "recursive", False), custom=True, **how)
     if wanted := {_type(obj) for obj in loaded.objects if isinstance(obj, dict)}:
         aggregated: Sequence[str] = ()

@@ -22,7 +22,7 @@ from orchestra.store.replication.member import Member
 async def restore_on_trial(file: Path, key_file: Path, data_dir: Path) -> list[str]:
     """Restores a backup into `data_dir`, and checks its number of keys and its encrypted objects.
 
-    Returns those that do not decrypt, as secrets/NAMESPACE/NAME. Raises: OrchestraError.
+    Returns the objects that do not decrypt, as secrets/NAMESPACE/NAME. Raises: OrchestraError.
     """
     info = restore_backup(SystemDisk(), file, data_dir, single_member("trial"))
     keys = restored_keys(store_of(file), key_file) or MasterKeys()

@@ -31,7 +31,7 @@ class Verdict(NamedTuple):
     """What a policy says of a request with one parameter. The failure policy is not applied yet."""
 
     failures: Sequence[Failure] = ()
-    # The keys and values of audit annotations, and the errors of those that have no value.
+    # The keys and values of audit annotations, and the error of each annotation without a value.
     annotations: Sequence[tuple[str, str]] = ()
     annotation_errors: Sequence[str] = ()
 

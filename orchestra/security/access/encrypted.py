@@ -1,4 +1,4 @@
-"""Which resources the store holds encrypted: Secrets, and those that an administrator has named. Pure."""
+"""Which resources the store holds encrypted: Secrets, and the further ones of `cluster encrypt`. Pure."""
 
 from collections.abc import Iterable
 from typing import Final

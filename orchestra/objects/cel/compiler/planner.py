@@ -1,6 +1,6 @@
 """Turns a checked tree into nested functions.
 
-What a node costs whatever its values are is added up beforehand, and charged once for each branch that is
+The fixed costs of nodes are added up beforehand, and charged once for each branch that is
 taken and each round of a loop.
 """
 

@@ -1,4 +1,4 @@
-"""The functions of strings, and those that search them for patterns. Positions count characters."""
+"""The functions of strings, including the searches for patterns. Positions count characters."""
 
 from collections.abc import Sequence
 from itertools import islice

@@ -75,7 +75,7 @@ def _is_in_metadata(node: Node | None, path: Path) -> bool:
 
 
 def _violations(node: Node, effort: Effort) -> list[Violation]:
-    """Those of a default, both as a new value and as an unchanged one. Their paths start with `default`."""
+    """The faults of a default, as a new value and as an unchanged one. Their paths start with `default`."""
     walk = Validator(effort, Comparison())
     walk.check(node, node.default, _LINK)
     if walk.embedded or walk.faults or not node.has_rules:
