@@ -77,10 +77,9 @@ async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> F
             return (
                 await session.client.list(kind, scope(kind, namespace), labels=labels, fields=fields)
             ).items
-        except (NotFound, Forbidden):
-            # `all` had no autoscalers in 0.4.0: masters of that release, and roles written for it, lack them.
-            # Such roles lack custom kinds too.
-            is_new = kind is HORIZONTAL_POD_AUTOSCALER or not kind.is_built_in
+        except (NotFound, Forbidden) as error:
+            # Older masters lack some kinds of `all`. Roles for 0.4.0 lack autoscalers and custom kinds.
+            is_new = isinstance(error, NotFound) or kind is HORIZONTAL_POD_AUTOSCALER or not kind.is_built_in
             if is_new and "all" in ",".join(session.words).split(","):
                 return ()
             raise
