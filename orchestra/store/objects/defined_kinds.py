@@ -41,7 +41,7 @@ _END: Final = prefix_end(_PREFIX)
 # Replaced definitions and their compiled schemas are reference cycles. Garbage is collected whenever new ones
 # of this many stored bytes have been made.
 _COLLECT_BYTES: Final = 4 << 20
-# The smallest definition has routes, watches and caches too.
+# What a definition that goes counts for its routes, watches and caches.
 _OVERHEAD_BYTES: Final = 64 << 10
 
 
@@ -175,7 +175,7 @@ class DefinedKinds:
         self._known[kv.key] = known
         if new is not None and new is not old:
             self._serve(kv.key, new)
-            self._made_bytes += len(kv.value) + _OVERHEAD_BYTES
+            self._made_bytes += len(kv.value) + (0 if old is None else _OVERHEAD_BYTES)
         rounds, self._made_bytes = divmod(self._made_bytes, _COLLECT_BYTES)
         release_memory_soon(collect=bool(rounds))
 
@@ -189,6 +189,7 @@ class DefinedKinds:
             self._refused.pop(key, None)
 
     def _forget(self, key: bytes) -> None:
+        self._made_bytes += _OVERHEAD_BYTES
         self._refused.pop(key, None)
         if (definition := self._known.pop(key, Known(0)).definition) is not None:
             self._kinds.remove(definition.kind)

@@ -233,7 +233,18 @@ def _last_applied(obj: ApiObject, manifest: dict[str, Any]) -> str:
     if isinstance(obj, core.Secret) and "data" in manifest:
         manifest = {**manifest, "data": dict.fromkeys(manifest["data"], "")}
     text = _json(manifest)
-    return text if len(text) <= LAST_APPLIED_LENGTH_MAX else _json(_without_long_texts(manifest))
+    if len(text) > LAST_APPLIED_LENGTH_MAX:
+        text = _json(manifest := _without_long_texts(manifest))
+    if len(text) > LAST_APPLIED_LENGTH_MAX and schema_of(type(obj)).is_custom:
+        text = _json(_without_items(manifest))
+    return text
+
+
+def _without_items(value: Any) -> Any:
+    """An apply replaces each list of a custom object as a whole, so the items need no record."""
+    if isinstance(value, dict):
+        return {key: _without_items(inner) for key, inner in value.items()}
+    return [] if isinstance(value, list) else value
 
 
 def _json(data: Any) -> str:

@@ -11,7 +11,7 @@ from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.haste import NeedsTime, quickly
 from orchestra.objects.schemas.nodes import compile_node
 from tests.unit.api.rest.custom.widgets import APPLY, MERGE, good
-from tests.unit.objects.custom.samples import crd, manifest, version
+from tests.unit.objects.custom.samples import crd, custom, definition, manifest, version
 from tests.unit.objects.schemas.making import TEXT, definition_of, having, ruled, schema_of
 
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
@@ -35,6 +35,14 @@ async def test_a_large_definition_takes_every_verb(rest):
         (await rest.ask("GET", DEFINITIONS, accept="application/yaml")).body, yaml.CSafeLoader
     )["items"]
     assert listed["spec"] == applied["spec"] == json.loads((await rest.ask("GET", place)).body)["spec"]
+
+
+async def test_an_object_with_long_lists_applies_and_loses_what_is_left_out(rest):
+    rest.objects.kinds.add(defined := definition(version()))
+    rules = [{"alert": f"a{number}", "expr": "x" * 200} for number in range(2000)]
+    await rest.objects.apply(custom(defined.storage, "a", spec={"rules": rules, "more": [1], "size": 1}))
+    applied, _ = await rest.objects.apply(custom(defined.storage, "a", spec={"rules": rules[1:]}))
+    assert json.loads(applied.content) == {"spec": {"rules": rules[1:]}}
 
 
 def test_versions_are_limited():
