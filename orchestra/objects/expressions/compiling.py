@@ -5,7 +5,6 @@ compilation, and a change to anything else needs none.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from orchestra.objects.cel import (
@@ -29,8 +28,8 @@ CHARACTERS_MAX: Final = 256 << 10
 INSTRUCTIONS_MAX: Final = 2_000_000
 # An expression counts as so many characters more.
 _OVERHEAD: Final = 16
-# Few sources above this size are remembered, and many below it: in both cases all that one object can have.
-_LARGE: Final = 16 << 10
+# The size of all remembered sources. A character takes about a hundred bytes when it is compiled.
+_KEPT_MAX: Final = 2 * CHARACTERS_MAX
 _SMALLEST: Final = 256
 
 
@@ -94,13 +93,22 @@ class Compiled:
         self.names = {name for each in every if each.program for name in each.program.variables}
 
 
-_small = lru_cache(CHARACTERS_MAX // _SMALLEST)(Compiled)
-_large = lru_cache(CHARACTERS_MAX // _LARGE)(Compiled)
+# With their sizes, the least recently used first. The loop and a thread may change it at the same time.
+_kept: Final[dict[Source, tuple[Compiled, int]]] = {}
 
 
 def compiled(source: Source) -> Compiled:
     """Returns the programs of a source. Its size decides how long that takes the first time."""
-    return _small(source) if source.size <= _LARGE else _large(source)
+    if (found := _kept.pop(source, None)) is not None:
+        _kept[source] = found
+        return found[0]
+    made = Compiled(source)
+    _kept[source] = made, source.size
+    room = _KEPT_MAX
+    for each, (_, size) in reversed(_kept.copy().items()):
+        if (room := room - size) < 0:
+            _kept.pop(each, None)
+    return made
 
 
 class TooMuch(Exception):

@@ -6,6 +6,7 @@ import pytest
 import yaml
 
 from orchestra.objects.cel import patterns
+from orchestra.objects.expressions.compiling import Source, compiled
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.haste import NeedsTime, quickly
@@ -73,6 +74,15 @@ async def test_the_patterns_of_a_policy_are_limited_together(rest):
     answer = await rest.ask("POST", place, {"metadata": {"name": "a"}, "spec": spec})
     assert answer.status == 422
     assert "at most 2000000 instructions together" in answer.json["message"]
+
+
+def test_compiled_sources_are_remembered_up_to_a_size_in_all():
+    def source(number):
+        return Source((f"true // {number} {'x' * 16_000}",))
+
+    made = [compiled(source(number)) for number in range(40)]
+    assert compiled(source(24)) is made[24]
+    assert compiled(source(0)) is not made[0]
 
 
 def test_the_loop_compiles_no_large_pattern():
