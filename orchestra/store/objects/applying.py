@@ -124,6 +124,8 @@ class ApplyingWriter(Writer):
                     name=name,
                 )
             _check_place(kind, new, namespace, name)
+            # As in Kubernetes, an apply creates its object whatever version it names.
+            new.metadata.ClearField("resourceVersion")
             made = Create(kind, new, dry_run=dry_run, how=how, managers=managers, uid=self.new_uid())
             return made if kind.is_built_in else await self._custom.writer.create(made)
 
