@@ -15,7 +15,7 @@ from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, inva
 from orchestra.objects.codec.wire import count_values
 from orchestra.objects.haste import NeedsTime, quickly
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind
-from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.admission.contract import DELETE, Operation, Plugin
@@ -106,7 +106,7 @@ class Chain:
             return WriteConflict(kv)
         is_roomy = has_many_values(request.kind)
         if is_large := (is_roomy or bool(request.how.manager)) and request.obj.ByteSize() > _LARGE_BYTES:
-            await self._long_step(request, _check_values)
+            await self._long_step(request, check_values)
             await self._long_step(request, type(request).set_defaults)
             await self._long_step(request, self._managers.record)
         else:
@@ -159,16 +159,24 @@ async def _mutate_again(plugins: Sequence[Plugin], request: Write) -> None:
         await plugin.mutate_again(request)
 
 
-def _check_values(request: Write) -> None:
+def check_values(request: Write) -> None:
     """Refuses a strict write that takes an object over the limit of values. gRPC limits only definitions."""
-    limit = strategy_of(request.kind).values_max
+    kind, new, old = request.kind, request.obj, request.old
+    if not (request.how.strict or (kind is CUSTOM_RESOURCE_DEFINITION and request.how.manager)):
+        return
+    subject, limit = f'{kind.singular} "{request.name}"', strategy_of(kind).values_max
+    # Only schemas and the content of custom objects are cheap enough for the higher limit.
+    if has_many_values(kind) and _grows_over(new.metadata, old and old.metadata, Strategy.values_max):
+        raise too_many_values(f"the metadata of {subject}", Strategy.values_max)
+    if _grows_over(new, old, limit):
+        raise too_many_values(subject, limit)
 
+
+def _grows_over(new: ApiObject, old: ApiObject, limit: int) -> bool:
     def is_over(obj: ApiObject) -> bool:
         return obj is not None and count_values(obj.DESCRIPTOR, obj.SerializeToString(), limit) > limit
 
-    is_limited = request.how.strict or (request.kind is CUSTOM_RESOURCE_DEFINITION and request.how.manager)
-    if is_limited and is_over(request.obj) and not is_over(request.old):
-        raise too_many_values(f'{request.kind.singular} "{request.name}"', limit)
+    return is_over(new) and not is_over(old)
 
 
 def _validate(request: Write) -> None:

@@ -13,6 +13,7 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.layouts import Layout
 from orchestra.objects.ownership.scopes import CustomForm, Scope
+from orchestra.store.objects.chain import check_values
 from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.custom.operations import CustomCreate, CustomUpdate
 from orchestra.store.objects.managers import Managers
@@ -110,6 +111,8 @@ class CustomWriter:
 
     async def _record(self, request: CustomCreate | CustomUpdate) -> None:
         """Takes the chain's first steps, which may be long, or need the webhook."""
+        if request.is_large:
+            await request.aside(partial(check_values, request))
         await request.aside(request.set_defaults)
         if request.managers is not None:
             return

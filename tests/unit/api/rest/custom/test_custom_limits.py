@@ -11,7 +11,7 @@ from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.haste import NeedsTime, quickly
 from orchestra.objects.schemas.nodes import compile_node
-from tests.unit.api.rest.custom.widgets import APPLY, MERGE, good
+from tests.unit.api.rest.custom.widgets import APPLY, MERGE, good, path, widget
 from tests.unit.objects.custom.samples import crd, custom, definition, manifest, version
 from tests.unit.objects.schemas.making import TEXT, definition_of, having, ruled, schema_of
 
@@ -44,6 +44,15 @@ async def test_an_object_with_long_lists_applies_and_loses_what_is_left_out(rest
     await rest.objects.apply(custom(defined.storage, "a", spec={"rules": rules, "more": [1], "size": 1}))
     applied, _ = await rest.objects.apply(custom(defined.storage, "a", spec={"rules": rules[1:]}))
     assert json.loads(applied.content) == {"spec": {"rules": rules[1:]}}
+
+
+async def test_the_metadata_of_a_custom_object_has_the_limit_of_other_objects(rest):
+    rest.objects.kinds.add(definition(version()))
+    sent = widget()
+    sent["metadata"]["labels"] = {f"a{number}": "" for number in range(25_000)}
+    answer = await rest.ask("POST", path(), sent)
+    assert answer.status == 413
+    assert 'the metadata of widget "a" has more than 25000 values' in answer.json["message"]
 
 
 def test_versions_are_limited():
