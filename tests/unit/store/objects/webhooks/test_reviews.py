@@ -1,59 +1,33 @@
 """Admission webhooks in the chain: what they see, what they may do, and what their failures cost."""
 
 import asyncio
-import base64
 import json
 import random
 from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
 from orchestra.api.grpc.streams import StreamsService
-from orchestra.api.rest.status import failure
-from orchestra.base.errors import Forbidden, InternalError, NotFound, TooManyRequests
+from orchestra.base.errors import Forbidden, InternalError, TooManyRequests
 from orchestra.objects.codec import served_json
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, VALIDATING_WEBHOOK_CONFIGURATION
 from orchestra.pb import core, meta
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.web import WebContext
 from orchestra.store.objects import ObjectStore, WriteOptions, authors
-from orchestra.store.objects.admission.webhooks import reviews
 from orchestra.store.objects.encoding import public
-from orchestra.store.objects.remote import Answer
-from tests.unit.api.rest.asking import Exchange, Rest
+from tests.unit.api.rest.asking import Exchange
 from tests.unit.objects.custom import samples as custom
 from tests.unit.store import samples
-from tests.webhook_servers import Servers, add, configuration, dead, deny, hang, hook, patch, rule
+from tests.unit.store.objects.webhooks.helpers import USER, config_map, install
+from tests.webhook_servers import add, configuration, dead, deny, hang, hook, patch, rule
 
 MAPS = "/api/v1/namespaces/default/configmaps"
 PODS = "/api/v1/namespaces/default/pods"
 MERGE = {"content_type": "application/merge-patch+json"}
-USER = WriteOptions("me", strict=True)
-
-
-@pytest.fixture
-def rest(objects):
-    return Rest(objects)
-
-
-@pytest.fixture
-def servers(objects, rest):
-    objects.remote.transport = made = Servers()
-    return made
-
-
-def config_map(name="a", namespace="default", **labels):
-    return core.ConfigMap(metadata=samples.metadata(name, labels, namespace), data={"k": "v"})
-
-
-async def install(objects, servers, sort, handler, *rules, **more):
-    servers.handlers["h"] = handler
-    await objects.create(configuration(sort, hook("h", *rules, **more)))
 
 
 def now():
@@ -319,75 +293,6 @@ async def test_a_denied_write_uses_no_quota(objects, servers):
     with pytest.raises(Forbidden, match="denied"):
         await objects.create(config_map("a"))
     await objects.create(config_map("b"))
-
-
-def _patch_text(text):
-    return {"patchType": "JSONPatch", "patch": base64.b64encode(text).decode()}
-
-
-_DOUBLING = [add("/x", [[]] * 8), *({"op": "copy", "from": "/x", "path": "/x/-"} for _ in range(60))]
-_NESTING = [
-    add("/y", {}),
-    {"op": "move", "from": "/x", "path": "/y/x"},
-    {"op": "move", "from": "/y", "path": "/x"},
-]
-_BAD = {
-    "no JSON": (Answer(200, b"<html>"), "cannot read the answer"),
-    "deep": (Answer(200, b"[" * 100_000), "nested too deeply"),
-    "many values": (Answer(200, b"[" + b"[]," * 900_000), "more than 300000 values"),
-    "no response": (Answer(200, b"{}"), "response was absent"),
-    "another uid": ({"uid": "x"}, "expected response.uid="),
-    "wrong type": ({"allowed": "yes"}, "wrong type"),
-    "no patch type": ({"patch": "W10="}, "but not response.patchType"),
-    "no base64": ({"patch": "[]", "patchType": "JSONPatch"}, "not base64"),
-    "deep patch": (_patch_text(b"[" * 100_000), "undecodable patch"),
-    "doubling": (patch(*_DOUBLING), "does not apply"),
-    "nesting": (patch(add("/x", {}), *_NESTING * 2000), "levels deep"),
-    "missing path": (patch(add("/no/where", 1)), "does not apply"),
-    "wrong value": (patch(add("/data", [1])), "does not apply: data"),
-    "other kind": (patch(add("/kind", "Secret")), "apiVersion or kind"),
-    "other namespace": (patch(add("/metadata/namespace", "kube-system")), "namespace"),
-}
-
-
-@pytest.mark.parametrize("case", _BAD)
-async def test_a_bad_answer_refuses_the_write(objects, servers, case):
-    answer, said = _BAD[case]
-    await install(objects, servers, "Mutating", lambda _: answer)
-    with pytest.raises(InternalError, match=said) as raised:
-        await objects.create(config_map())
-    assert '"checks"' in raised.value.message
-    with pytest.raises(NotFound):
-        await objects.get(CONFIG_MAP, "default", "a")
-
-
-async def test_the_older_review_needs_no_uid_and_no_patch_type(objects, servers):
-    response = patch(add("/data/k", "w")) | {"uid": None, "patchType": None}
-    await install(objects, servers, "Mutating", lambda _: response, admissionReviewVersions=["v9", "v1beta1"])
-    assert (await objects.create(config_map())).data == {"k": "w"}
-
-
-_KEYS = st.sampled_from(
-    "allowed status patch patchType warnings auditAnnotations code message reason details causes field".split()  # noqa: SIM905
-)
-_VALUES = st.recursive(
-    st.none() | st.booleans() | st.integers() | st.text(st.characters(), max_size=4),
-    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(_KEYS, inner, max_size=4),
-    max_leaves=12,
-)
-
-
-@given(st.dictionaries(_KEYS, _VALUES, max_size=5))
-def test_any_response_is_a_verdict_or_a_bad_answer(response):
-    try:
-        verdict = reviews.verdict_of(
-            json.dumps({"response": response}).encode(), "h", "v1beta1", "", is_mutating=True
-        )
-    except reviews.BadAnswer:
-        return
-    assert (verdict.refusal is None) == (response.get("allowed") is True)
-    if verdict.refusal is not None:
-        assert 400 <= failure(verdict.refusal).code < 600
 
 
 @pytest.mark.parametrize("policy", ["Fail", "Ignore"])
