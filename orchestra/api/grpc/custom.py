@@ -89,6 +89,8 @@ class CustomForm(Form):
             )
         obj = custom.CustomObject(metadata=given.metadata, content=encoded_content(content))
         self._refuse_unknown(content, given.metadata.name)
+        # Charts often give every object a namespace, and Kubernetes drops it where the kind has none.
+        obj.metadata.namespace = self.scope(obj.metadata.namespace)
         clear_zeros(obj.metadata)
         return self.version.adopt(obj)
 

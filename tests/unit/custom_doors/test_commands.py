@@ -36,6 +36,16 @@ async def test_a_definition_and_its_objects_in_one_go(shell, verb):
     assert await shell.good("delete -f all.yaml --ignore-not-found") == "No resources found\n"
 
 
+async def test_the_namespace_of_an_object_whose_kind_has_none_is_dropped(shell):
+    shell.write("kind.yaml", DEFINITION.replace("Namespaced", "Cluster"))
+    shell.write("w.yaml", text("a, namespace: shop"))
+    await shell.good("apply -f kind.yaml -f w.yaml")
+    assert await shell.good("apply -f w.yaml") == "widget.example.com/a unchanged\n"
+    for verb in ("diff", "replace", "delete", "create"):
+        await shell.good(f"{verb} -f w.yaml")
+    assert "namespace" not in json.loads(await shell.good("get wg a -o json"))["metadata"]
+
+
 @pytest.mark.parametrize(
     "line", ["apply --dry-run=client", "apply --dry-run=server", "create --dry-run=server", "diff"]
 )
