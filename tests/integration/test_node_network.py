@@ -98,9 +98,16 @@ def test_a_node_follows_its_machines_address(cluster: NetnsCluster, network: str
         lambda: cluster.ask("m", f"http://{new}:30913/", f"http://{new}:30914/"),
         lambda found: found == ["200", "200"],
     )
-    addresses = {one["type"]: one["address"] for one in cluster.get("m", "node", "pi")["status"]["addresses"]}
-    assert addresses["InternalIP"] == new
-    assert cluster.get("m", "pod", "web")["status"]["podIP"].startswith(new if network == HOST else "10.244.")
+    # Node ports may answer before the agent has reported the new address.
+    until(
+        lambda: cluster.get("m", "node", "pi")["status"]["addresses"],
+        lambda found: [one["address"] for one in found if one["type"] == "InternalIP"] == [new],
+    )
+    until(
+        lambda: cluster.get("m", "pod", "web")["status"]["podIP"],
+        lambda found: found.startswith(new if network == HOST else "10.244."),
+    )
+    until(lambda: restarts(cluster, "web"), lambda found: found >= (network == HOST))
     # A container that listens on all addresses, or on its own, need not be restarted.
     assert (restarts(cluster, "web"), restarts(cluster, "all")) == (int(network == HOST), 0)
 
