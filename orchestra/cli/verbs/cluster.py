@@ -223,7 +223,7 @@ COMMANDS = (
         commands=(
             Command("cluster authority", "Print the certificates that clients trust, as PEM.", "", (),
                     "orchestra cluster authority", _authority),
-            Command("cluster encrypt", "Store further resources encrypted, like Secrets.",
+            Command("cluster encrypt", "Encrypt further resources like Secrets. This cannot be undone.",
                     "RESOURCE... [options]", (_TIMEOUT,),
                     "orchestra cluster encrypt configmaps widgets.example.com '*.example.org'", _encrypt),
             Command("cluster rotate-authority", "Replace the cluster's authority, in two steps.",

@@ -72,7 +72,7 @@ class Version(Resource, CustomForm):
         return self.spec.subresources.HasField("status")
 
     def props(self) -> apiextensions.JSONSchemaProps:
-        """Decodes the version's `openAPIV3Schema`, anew at each call."""
+        """Decodes the version's `openAPIV3Schema`. The result is not cached."""
         return apiextensions.JSONSchemaProps.FromString(self._schema)
 
     @cached_property

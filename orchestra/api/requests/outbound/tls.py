@@ -1,4 +1,4 @@
-"""The TLS of a master's calls: whom it trusts, and the certificate that it shows."""
+"""Secures a master's calls with TLS: it checks the server's certificate, and may show its own."""
 
 import asyncio
 import ssl

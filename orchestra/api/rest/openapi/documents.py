@@ -32,7 +32,7 @@ def v3_json(routes: Sequence[Route]) -> Iterator[bytes]:
 
 
 class V2Json:
-    """Writes the one document of all groups from parts, so that a change of one kind makes only its own anew.
+    """Joins the document of all groups from parts, so that a changed kind needs only one new part.
 
     A part has the paths or the definitions of the built-in kinds, which come first, or of one custom kind.
     """

@@ -56,7 +56,7 @@ class Reviewer:
 
 @dataclass(slots=True)
 class _Fresh:
-    """Makes `Facts` read each object anew, for a request that has no transaction."""
+    """Makes `Facts` read from the store and not from its cache, for a request that has no transaction."""
 
     dry_run: bool = True
     premises: dict[bytes, Sequence[Compare]] = field(default_factory=dict)

@@ -15,7 +15,7 @@ from tests.waiting import DEADLINE_SECONDS, until
 
 
 class Site:
-    """admin: an administrator's shell, whose master has never been killed while it was in use."""
+    """The cluster and its registry. `admin` is an administrator's shell, which calls a master that runs."""
 
     def __init__(self, cluster: LocalCluster, owner: Client, images: Registry, folder: Path) -> None:
         self._cluster, self._owner, self._folder = cluster, owner, folder
