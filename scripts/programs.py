@@ -16,6 +16,7 @@ DEBIAN = {
     "network": {"ip": "iproute2", "nft": "nftables", "iptables": "iptables"},
     "rootless": {"newuidmap": "uidmap", "slirp4netns": "slirp4netns"},
     "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
+    "edge": {"haproxy": "haproxy", "pebble": "pebble"},
     "terminal": {"tmux": "tmux"},
     "systemd": {"systemd-analyze": "systemd"},
     "http": {"nginx": "nginx-light", "wrk": "wrk"},
