@@ -1,8 +1,8 @@
-"""Builds the Node condition PodNetwork, which tells users how a node's pods are connected, and why."""
+"""Builds the Node conditions PodNetwork and PoliciesEnforced, which say how a node's pods are connected."""
 
 from collections.abc import Sequence
 
-from orchestra.objects.pods.network import FIREWALL, POD_NETWORK, USER_NAMESPACE
+from orchestra.objects.pods.network import FIREWALL, POD_NETWORK, POLICIES_ENFORCED, USER_NAMESPACE
 from orchestra.objects.pods.path_faults import Fault, Trouble, describe
 from orchestra.pb import core
 from orchestra_agent.network.layout import Layout
@@ -61,6 +61,17 @@ def pod_network(
         parts.append(f"no route leads to {_some(paths.unreachable)}")
     message = "; ".join(filter(None, [*parts, paths.error]))
     return core.NodeCondition(type=POD_NETWORK, status="True", reason=reason, message=message)
+
+
+def policies(why_no_network: str, error: str) -> core.NodeCondition:
+    """Returns the condition PoliciesEnforced. `error` says why the policies' rules cannot be changed."""
+    status, reason, message = "True", "Nftables", "nftables enforces network policies"
+    if why_no_network:
+        status, reason = "False", "HostNetwork"
+        message = f"network policies need a pod network, and the node has none: {why_no_network}"
+    elif error:
+        status, reason, message = "False", "RulesFailed", f"network policies do not follow changes: {error}"
+    return core.NodeCondition(type=POLICIES_ENFORCED, status=status, reason=reason, message=message)
 
 
 def _some(names: Sequence[str]) -> str:

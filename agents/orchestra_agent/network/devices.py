@@ -33,7 +33,7 @@ _SIOCETHTOOL, _ETHTOOL_STXCSUM = 0x8946, 0x17
 
 @netns.of_node
 def make_gateway(layout: Layout) -> None:
-    """Makes the device with the node's gateway addresses, and lets the machine forward packets."""
+    """Makes the device with the node's own addresses in its ranges, and lets the machine forward packets."""
     name = layout.names.gateway
     with Rtnetlink() as kernel:
         # The device is a bridge without ports, because every kernel has bridges but not every one has dummy
@@ -46,6 +46,7 @@ def make_gateway(layout: Layout) -> None:
         kernel.set_up(link)
         for family in layout.families:
             kernel.add_address(link, family.gateway)
+            kernel.add_address(link, family.proxy_address)
     start_forwarding(layout)
 
 

@@ -6,6 +6,7 @@ from functools import cached_property
 from ipaddress import ip_network
 from typing import Final
 
+from orchestra.objects.network.proxy_source import proxy_address
 from orchestra_agent.kernel.ip import Ip, Range
 
 # The prefixes of device names, which are the same for all agents.
@@ -84,6 +85,11 @@ class Family:
     def gateway(self) -> Ip:
         """The node's address in its range: its pods' router and DNS server."""
         return gateway_of(self.own)
+
+    @property
+    def proxy_address(self) -> Ip:
+        """The node's second address in its range, from which its proxy connects to local and remote pods."""
+        return proxy_address(self.own)
 
     @property
     def trial_address(self) -> Ip:

@@ -46,7 +46,8 @@ def mend(kernel: Rtnetlink, layout: Layout, numbers: Sequence[int]) -> Snapshot:
     """
     found = Snapshot.read(kernel)
     mended = []
-    if not found.is_whole(found.links.get(layout.names.gateway), layout):
+    has_proxy = all(found.holders(each.proxy_address) for each in layout.families)
+    if not (has_proxy and found.is_whole(found.links.get(layout.names.gateway), layout)):
         devices.make_gateway(layout)
         mended.append(layout.names.gateway)
     for link, number in _damaged_pods(found, layout, numbers):

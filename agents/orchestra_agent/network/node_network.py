@@ -121,6 +121,10 @@ class NodeNetwork:
             layout, routes.paths, self._rules.error, self._firewall.problem, routes.faults, routes.deaf_nodes
         )
 
+    def policies_condition(self) -> core.NodeCondition:
+        """Returns the Node condition PoliciesEnforced, without its timestamps."""
+        return condition.policies(self._why_not if self.pods.layout is None else "", "")
+
     async def open(self, stored: bytes, *, has_pods: bool) -> None:
         """Sets up the network from what the previous agent knew.
 

@@ -93,10 +93,11 @@ class NodeStatus:
     def _conditions(self) -> list[core.NodeCondition]:
         address = self._address
         network = facts.network_condition(address.value, address.assigned.is_set(), self._clock.wall_ns())
-        pods = self._network.condition()
-        pods.lastHeartbeatTime.CopyFrom(network.lastHeartbeatTime)
-        pods.lastTransitionTime.CopyFrom(network.lastTransitionTime)
-        return [*self._pressure_conditions(), network, pods]
+        of_pods = self._network.condition(), self._network.policies_condition()
+        for each in of_pods:
+            each.lastHeartbeatTime.CopyFrom(network.lastHeartbeatTime)
+            each.lastTransitionTime.CopyFrom(network.lastTransitionTime)
+        return [*self._pressure_conditions(), network, *of_pods]
 
     def _addresses(self) -> list[core.NodeAddress]:
         return facts.addresses(self.settings.name, self._address.value)

@@ -10,7 +10,7 @@ from orchestra.objects.kinds import NODE, ApiObject
 from orchestra.objects.names import dns_subdomain, own_node_label
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
-from orchestra.objects.pods.network import POD_NETWORK
+from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
 from orchestra.store.objects import ObjectStore, authors
@@ -26,7 +26,7 @@ ANNOTATION_LABELS: Final = "orchestra.dev/agent-labels"
 # Node conditions that agents may set. Ready is the node controller's.
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",
-    POD_NETWORK, *REBOOT_CONDITIONS,
+    POD_NETWORK, POLICIES_ENFORCED, *REBOOT_CONDITIONS,
 )  # fmt: skip
 _INSTANCE_CHARS_MAX: Final = 128
 # How long webhooks may take for one write of a registration. They may run behind this very agent.
@@ -97,7 +97,7 @@ def update_node_status(node: ApiObject, register: agent.Register) -> bool:
             getattr(status, field)[name].CopyFrom(quantity)
     status.nodeInfo.CopyFrom(register.node_info)
     update_conditions(node, register.conditions)
-    withdrawn = set(REBOOT_CONDITIONS) - {each.type for each in register.conditions}
+    withdrawn = {POLICIES_ENFORCED, *REBOOT_CONDITIONS} - {each.type for each in register.conditions}
     for condition in [each for each in status.conditions if each.type in withdrawn]:
         status.conditions.remove(condition)
     _update_images(node, register.images)

@@ -21,6 +21,8 @@ USER_NAMESPACE: Final = "UserNamespace"
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
 # The cause that ordinary users' agents of version 0.4.0 gave. Later ones say what the machine lacks.
 NOT_ROOT: Final = "the agent does not run as root"
+# This condition of a node is True while it can enforce network policies. Agents of version 0.4.0 lack it.
+POLICIES_ENFORCED: Final = "PoliciesEnforced"
 # The label that names a node's zone, for Services with a trafficDistribution.
 ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 
@@ -29,6 +31,14 @@ def gives_addresses(node: core.Node) -> bool:
     """Whether new pods get addresses of their own on a node, however well its paths work."""
     found = (each for each in node.status.conditions if each.type == POD_NETWORK)
     return any(each.status == "True" or each.reason in (FIREWALL, *Trouble.__members__) for each in found)
+
+
+def why_no_policies(node: core.Node) -> str:
+    """Returns why a node cannot enforce network policies, or "" if it can."""
+    for each in node.status.conditions:
+        if each.type == POLICIES_ENFORCED:
+            return "" if each.status == "True" else each.message or each.reason or "the node does not say why"
+    return "the node's agent is too old to enforce network policies"
 
 
 def is_network_sysctl(name: str) -> bool:
