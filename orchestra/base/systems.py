@@ -58,6 +58,12 @@ def own_libc() -> str:
         return "musl-1.2" * (os.path.isdir("/lib") and any("ld-musl-" in each for each in os.listdir("/lib")))
 
 
+def cache_folder() -> str:
+    """Returns the folder for what Orchestra has downloaded or built for this user."""
+    caches = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    return os.path.abspath(os.path.join(caches, "orchestra"))
+
+
 def socket_failure(error: OSError) -> str:
     """Returns the usual words for an error of a socket, without what asyncio adds to them."""
     number = getattr(error, "winerror", None) or error.errno or 0

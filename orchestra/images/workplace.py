@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.systems import cache_folder
 from orchestra.images.oci.digests import digest_of
 
 
@@ -63,8 +64,7 @@ def workplace(say: Callable[[str], None], cache: Path | None = None) -> Iterator
 
     Raises: OrchestraError.
     """
-    caches = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    cache = (cache or Path(caches, "orchestra")).absolute()
+    cache = (cache or Path(cache_folder())).absolute()
     try:
         cache.mkdir(mode=0o700, parents=True, exist_ok=True)
         # After Ctrl-C a thread may still write there.
