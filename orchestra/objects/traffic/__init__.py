@@ -1,0 +1,1 @@
+"""What NetworkPolicies mean: the verdict on a connection, and what each node needs to enforce them."""
