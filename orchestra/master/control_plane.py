@@ -20,6 +20,7 @@ from orchestra.control.controllers.certificates import Authority
 from orchestra.control.controllers.group import ControllerGroup
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.edge.waking import EdgeWaker
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.control.scheduling.trial import why_unplaced
 from orchestra.master.unreached_leader import leave_when_unreached
@@ -97,6 +98,7 @@ class ControlPlane:
             lease_ms=settings.node_lease_ms,
             eviction_grace_ms=settings.node_eviction_grace_ms,
         )
+        self.edge_waker = EdgeWaker(self.controllers.context, self.hub.routes)
 
     async def run(self, supervisor: Supervisor, agents: AgentsEndpoint, cluster: str = "") -> None:
         """Starts everything, and runs until cancelled. The caller stops the supervisor.
@@ -111,6 +113,7 @@ class ControlPlane:
         self.controllers.start(supervisor)
         self.scheduler.start(supervisor)
         await self.informers.wait_synced()
+        supervisor.start("edge", self.edge_waker.run)
         await self._wait_for_ranges()
         if cluster:
             self.hub.restored_ns = await self._last_restore_ns(cluster)

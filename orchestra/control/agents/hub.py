@@ -26,6 +26,7 @@ from orchestra.control.agents.reach import Reach
 from orchestra.control.agents.registration import refusal, refused_message, write_node
 from orchestra.control.agents.relays import Relays
 from orchestra.control.agents.restores import restore_orders
+from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.agents.tag_feed import TagFeed
@@ -92,6 +93,7 @@ class AgentHub:
         self._draining = DrainNotifier(self._sessions, objects.clock)
         self._feed = Feed(informers, self._sessions, self._draining)
         self.tags = TagFeed(objects.store, self._sessions)
+        self.routes = RouteFeed(self._sessions)
         self._ranges = NodeRanges(objects, informers)
         self._vouching = Vouching(liveness, eviction_grace_ms / 1000)
         self._writes = asyncio.Semaphore(WRITES_AT_ONCE)
@@ -225,7 +227,10 @@ class AgentHub:
         self.image_peers.take(session.node, register.images)
         self._draining.drains.session_opened(session.node)
         restored = restore_orders(self.restored_ns, self._objects.clock.wall_ns())
-        session.outbox.begin({**restored, **self.tags.snapshot, **self._feed.snapshot(session.node)})
+        routes = self.routes.snapshot(session.node)
+        session.outbox.begin(
+            {**restored, **self.tags.snapshot, **self._feed.snapshot(session.node), **routes}
+        )
         self._draining.notify([(session.node, uid) for uid in self._draining.drains.drained_on(session.node)])
         log.info("agent connected", node=session.node, pods=len(register.pods))
 
@@ -306,6 +311,8 @@ class AgentHub:
                 self.image_peers.take(node, message.node_report.images)
         elif kind == "volume_report":
             session.volume_reports.take(message.volume_report)
+        elif kind == "proxy_report":
+            self.routes.take_report(node, message.proxy_report)
         elif kind == "event_report":
             record_events(self._recorder, node, message.event_report, self._is_own_pod(node))
         else:

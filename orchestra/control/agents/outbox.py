@@ -59,7 +59,10 @@ class Outbox:
         self._sequence = 0
         # (sequence, version) of each batch that the agent has not acknowledged.
         self._unacknowledged: deque[tuple[int, int]] = deque()
-        self._snapshot_sent = False
+        # The calls of applied(), each with the sequence number that it waits for.
+        self._waiters: list[tuple[int, asyncio.Event]] = []
+        # Whether the initial snapshot is queued, and whether it is sent.
+        self.has_begun = self._snapshot_sent = False
         self._closed = False
         self._reason: ApiError | None = None
         self._task = asyncio.current_task()
@@ -73,12 +76,27 @@ class Outbox:
     def begin(self, snapshot: Mapping[Hashable, bytes]) -> None:
         """Queues the initial snapshot. Orders pushed before are newer and win."""
         self._orders = {**snapshot, **self._orders}
+        self.has_begun = True
         self._wake.set()
 
     def push(self, key: Hashable, entry: bytes) -> None:
         """Queues an order made by order()."""
         self._orders[key] = entry
         self._wake.set()
+
+    def push_all(self, entries: Mapping[Hashable, bytes]) -> None:
+        """Queues orders behind all that are queued, also where they replace one."""
+        for key in self._orders.keys() & entries.keys():
+            del self._orders[key]
+        self._orders.update(entries)
+        self._wake.set()
+
+    async def applied(self) -> None:
+        """Returns once the agent has applied all orders that are queued so far, or its session is over."""
+        if (self._orders or self._unacknowledged) and not self._closed:
+            done = asyncio.Event()
+            self._waiters.append((self._sequence + bool(self._orders), done))
+            await done.wait()
 
     def send(self, message: agent.MasterMessage) -> None:
         """Queues a message, behind all orders queued so far."""
@@ -92,14 +110,20 @@ class Outbox:
         """Ends the call, with an error if a reason is given. Only the first call counts."""
         if not self._closed:
             self._closed, self._reason = True, reason
+            self._release(self._sequence + 1)
             self._wake.set()
 
     def acknowledge(self, sequence: int) -> int | None:
         """The version that an agent has applied when it acknowledges a sequence number; None: nothing new."""
         version = None
         while self._unacknowledged and self._unacknowledged[0][0] <= sequence:
-            version = self._unacknowledged.popleft()[1]
+            batch, version = self._unacknowledged.popleft()
+            self._release(batch)
         return version
+
+    def _release(self, sequence: int) -> None:
+        while self._waiters and self._waiters[0][0] <= sequence:
+            self._waiters.pop(0)[1].set()
 
     async def outgoing(self) -> AsyncGenerator[bytes | agent.MasterMessage, None]:
         """What to write to the stream, until close(). Raises: the reason given to close()."""

@@ -1,0 +1,189 @@
+"""Which nodes run the proxy, and what their proxies say that they serve."""
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from orchestra.base.versions import release_in
+from orchestra.control.agents.route_feed import RouteFeed
+from orchestra.objects.network.ingress_classes import PROXY_LABEL
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.pb import core
+from orchestra.pb import routes_v1_pb2 as routes
+from orchestra.store.informer import Informer
+
+# How many nodes run the proxy unless labels choose them. Each gets every route and every key.
+NODES_MAX: Final = 32
+# How long a ready node may take to say whether it serves a front.
+REPORT_SECONDS: Final = 15.0
+
+
+class ProxyNode(NamedTuple):
+    """A node that serves a front."""
+
+    name: str
+    # Its InternalIPs, the primary one first.
+    addresses: tuple[str, ...]
+    # Its ExternalIPs, or else its InternalIPs: those for a status.
+    outer_addresses: tuple[str, ...]
+    # Where the front is on these addresses.
+    port: int
+
+
+class Serving(NamedTuple):
+    """Who serves a front."""
+
+    # The ready nodes that do, by name.
+    nodes: tuple[ProxyNode, ...]
+    # Why no node does, as a sentence without a full stop. It is "" if one does.
+    why_none: str
+    # False while a ready node has yet to report, as after a change of leader. A status must then not lose
+    # an address, nor say that nothing serves.
+    is_known: bool
+
+
+class _Node(NamedTuple):
+    """All that matters of a Node here."""
+
+    created: int
+    label: str
+    is_able: bool
+    is_ready: bool
+    addresses: tuple[str, ...]
+    outer_addresses: tuple[str, ...]
+
+
+def _summary(node: core.Node) -> _Node:
+    inner, outer = (
+        tuple(each.address for each in node.status.addresses if each.type == wanted)
+        for wanted in ("InternalIP", "ExternalIP")
+    )
+    # A Node without a version has no agent.
+    release = release_in(node.status.nodeInfo.kubeletVersion)
+    is_able = bool(release) and not release.startswith(("0.3.", "0.4."))
+    label = node.metadata.labels.get(PROXY_LABEL, "")
+    return _Node(
+        node.metadata.creationTimestamp.seconds, label, is_able, is_ready(node), inner, outer or inner
+    )
+
+
+def _choose(nodes: Mapping[str, _Node]) -> list[str]:
+    """The labelled nodes, or else the oldest ones, so that a new node never moves the proxy."""
+    labelled = [name for name, node in nodes.items() if node.label == "true"]
+    if labelled:
+        return sorted(name for name in labelled if nodes[name].is_able)
+    able = [(node.created, name) for name, node in nodes.items() if node.is_able and node.label != "false"]
+    return sorted(name for _, name in sorted(able)[:NODES_MAX])
+
+
+class Proxies:
+    """Follows the Nodes and the reports.
+
+    chosen_changed: called with the nodes that were added and those that were dropped. serving_changed: called
+    when serving() may have a new answer. refusals_changed: called with a name for which refusal() may.
+    """
+
+    def __init__(
+        self,
+        nodes: Informer,
+        feed: RouteFeed,
+        chosen_changed: Callable[[Iterable[str], Iterable[str]], None],
+        serving_changed: Callable[[], None],
+        refusals_changed: Callable[[str], None],
+    ) -> None:
+        self._feed = feed
+        self._chosen_changed = chosen_changed
+        self._serving_changed, self._refusals_changed = serving_changed, refusals_changed
+        self._nodes = {node.metadata.name: _summary(node) for node in nodes.list()}
+        self._reports: dict[str, routes.ProxyReport] = {}
+        # For each front and silent node, whether the time for its report is over.
+        self._is_overdue: dict[tuple[str, str], bool] = {}
+        self.chosen = _choose(self._nodes)
+        nodes.subscribe(self._node_changed)
+        feed.reported = self._reported
+        for node in feed.reports:
+            self._reported(node)
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        known = new if new is not None else old
+        assert known is not None
+        name, after = known.metadata.name, None if new is None else _summary(new)
+        before = self._nodes.pop(name, None)
+        if after is None:
+            self._feed.reports.pop(name, None)
+            self._take(name, routes.ProxyReport())
+            del self._reports[name]
+        else:
+            self._nodes[name] = after
+        if before == after:
+            return
+        chosen = self.chosen
+        if before is None or after is None or (before.label, before.is_able) != (after.label, after.is_able):
+            self.chosen = _choose(self._nodes)
+        if chosen != self.chosen:
+            self._chosen_changed(sorted({*self.chosen} - {*chosen}), sorted({*chosen} - {*self.chosen}))
+        if name in self.chosen or chosen != self.chosen or not chosen:
+            self._serving_changed()
+
+    def _reported(self, node: str) -> None:
+        try:
+            report = routes.ProxyReport.FromString(self._feed.reports[node])
+        except DecodeError:
+            report = routes.ProxyReport(problem="its agent's report cannot be read")
+        self._take(node, report)
+        self._serving_changed()
+
+    def _take(self, node: str, report: routes.ProxyReport) -> None:
+        before = dict(self._reports.get(node, routes.ProxyReport()).refused)
+        self._reports[node] = report
+        for name in sorted({name for name, _ in before.items() ^ dict(report.refused).items()}):
+            self._refusals_changed(name)
+
+    def refusal(self, name: str) -> str:
+        """Why a proxy has left out the rules of a source, or a certificate. It is "" if none has."""
+        reports = (self._reports[node] for node in self.chosen if node in self._reports)
+        return next((report.refused[name] for report in reports if name in report.refused), "")
+
+    def serving(self, front: str) -> Serving:
+        """Who serves a front of the table."""
+        nodes, problems, is_known = [], [], True
+        for name in self.chosen:
+            node, report = self._nodes[name], self._reports.get(name) or routes.ProxyReport()
+            port, why = report.ports.get(front, 0), report.problem or report.unserved_fronts.get(front, "")
+            if not node.is_ready:
+                problems.append((1, f"node {name} is not ready"))
+            elif why:
+                problems.append((0, f"on node {name}: {why}"))
+            elif 0 < port < 1 << 16:
+                nodes.append(ProxyNode(name, node.addresses, node.outer_addresses, port))
+            else:
+                problems.append((0, f"the proxy of node {name} has not reported"))
+                is_known &= self._has_waited(front, name)
+                continue
+            self._is_overdue.pop((front, name), None)
+        why_none = "" if nodes else min(problems)[1] if problems else self._why_none_is_chosen()
+        return Serving(tuple(nodes), why_none, is_known)
+
+    def forget(self, front: str) -> None:
+        """A front has left the table. If it comes back, the nodes have their time to report again."""
+        for node in self.chosen:
+            self._is_overdue.pop((front, node), None)
+
+    def _has_waited(self, front: str, node: str) -> bool:
+        def overdue() -> None:
+            if (front, node) in self._is_overdue:
+                self._is_overdue[front, node] = True
+                self._serving_changed()
+
+        if (front, node) not in self._is_overdue:
+            asyncio.get_running_loop().call_later(REPORT_SECONDS, overdue)
+        return self._is_overdue.setdefault((front, node), False)
+
+    def _why_none_is_chosen(self) -> str:
+        if not self._nodes:
+            return "the cluster has no node"
+        if all(node.label == "false" for node in self._nodes.values()):
+            return f"every node has the label {PROXY_LABEL}=false"
+        return "the agents of the nodes that may run the proxy are too old for it: upgrade them"

@@ -1,0 +1,186 @@
+"""Services that lead to fronts. They have no selector: their endpoints are the nodes that serve."""
+
+import hashlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from ipaddress import ip_address
+from typing import Final
+
+from orchestra.base.errors import AlreadyExists
+from orchestra.control.controllers.contract import ControllerContext, Key, key_of
+from orchestra.control.controllers.writes import OwnWrites, unless_gone
+from orchestra.control.edge.proxies import Proxies, ProxyNode
+from orchestra.objects import intstr
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, SERVICE_CIDR, ApiObject
+from orchestra.objects.network.ranges import KUBERNETES, ranges_of
+from orchestra.pb import core, discovery, meta
+from orchestra.pb import routes_v1_pb2 as routes
+from orchestra.store.informer import BY_CONTROLLER
+
+_MANAGED_BY, _MANAGER = "app.kubernetes.io/managed-by", "orchestra-edge"
+_SERVICE_NAME: Final = "kubernetes.io/service-name"
+
+
+def _is_ours(obj: ApiObject) -> bool:
+    return bool(obj.metadata.labels.get(_MANAGED_BY) == _MANAGER)
+
+
+def _port_name(front: routes.Front) -> str:
+    return f"{'https' if front.tls else 'http'}-{front.port}"
+
+
+def addresses_of(service: core.Service) -> list[str]:
+    """The addresses of a Service's load balancer: IP addresses, or the host names that others' have."""
+    return [each.ip or each.hostname for each in service.status.loadBalancer.ingress]
+
+
+class FrontServices:
+    """Writes such Services and their EndpointSlices, when a part's reconcile asks for it.
+
+    With a load-balancer pool they are LoadBalancers with the policy Local, so that the proxy sees the
+    client's address. Else they have only a cluster IP.
+    """
+
+    def __init__(self, context: ControllerContext, proxies: Proxies) -> None:
+        self._proxies = proxies
+        self._writes: OwnWrites[Key] = OwnWrites(context.objects)
+        self.informers = tuple(map(context.informers.of, (SERVICE, ENDPOINT_SLICE, SERVICE_CIDR)))
+        self._services, self._slices, self._cidrs = self.informers
+
+    @property
+    def has_pool(self) -> bool:
+        """Whether the cluster has addresses for load balancers. `informers[2]` tells of a change."""
+        default = self._cidrs.get("", KUBERNETES)
+        return default is not None and bool(ranges_of(default).pool)
+
+    def subscribe(self, changed: Callable[[Key], None]) -> list[Callable[[], None]]:
+        """Calls `changed` with the key of each such Service when it or one of its slices changes.
+
+        keep() is also due at `Edge.serving_changed`. Returns the functions that unsubscribe.
+        """
+
+        def handler(old: ApiObject | None, new: ApiObject | None) -> None:
+            if (obj := next((each for each in (new, old) if each and _is_ours(each)), None)) is not None:
+                changed((obj.metadata.namespace, obj.metadata.labels.get(_SERVICE_NAME, obj.metadata.name)))
+
+        return [self._services.subscribe(handler), self._slices.subscribe(handler)]
+
+    async def keep(
+        self, metadata: meta.ObjectMeta, fronts: Sequence[routes.Front], address: str = ""
+    ) -> core.Service:
+        """Creates or corrects a Service with a port for each front, and returns it.
+
+        metadata: its name, namespace, labels, annotations and owners. Labels and annotations of others stay.
+        address: the load balancer's wished address. Without it, one that a user has set on the Service stays.
+        Raises: AlreadyExists if a user's Service has the name, and what writes raise.
+        """
+        key = metadata.namespace, metadata.name
+        await self._writes.seen(key, self._services, self._slices)
+        service: core.Service | None = self._services.get(*key)
+        if service is not None and not _is_ours(service):
+            raise AlreadyExists(f'another Service has the name "{metadata.name}"')
+        wanted = core.Service(metadata=metadata) if service is None else copy_of(service)
+        self._correct(wanted, metadata, fronts, address)
+        if service is None:
+            service = await self._writes.create(key, wanted)
+        elif wanted != service:
+            service = await self._writes.update(key, wanted)
+        assert service is not None
+        await self._keep_slices(service, fronts)
+        return service
+
+    async def remove(self, namespace: str, name: str) -> None:
+        """Deletes a Service that keep() has made, if there is one. Its slices go with their owner."""
+        await self._writes.seen((namespace, name), self._services)
+        if (service := self._services.get(namespace, name)) is not None and _is_ours(service):
+            await unless_gone(self._writes.delete((namespace, name), service))
+            await self._writes.seen((namespace, name), self._services)
+
+    def _correct(
+        self, service: core.Service, metadata: meta.ObjectMeta, fronts: Sequence[routes.Front], address: str
+    ) -> None:
+        service.metadata.labels.update({**metadata.labels, _MANAGED_BY: _MANAGER})
+        service.metadata.annotations.update(metadata.annotations)
+        del service.metadata.ownerReferences[:]
+        service.metadata.ownerReferences.extend(metadata.ownerReferences)
+        spec = service.spec
+        spec.ClearField("selector")
+        if not spec.ipFamilyPolicy:
+            spec.ipFamilyPolicy = "PreferDualStack"
+        if self.has_pool:
+            spec.type, spec.externalTrafficPolicy = "LoadBalancer", "Local"
+            if not spec.HasField("allocateLoadBalancerNodePorts"):
+                spec.allocateLoadBalancerNodePorts = False
+            if address:
+                spec.loadBalancerIP = address
+        else:
+            spec.type = "ClusterIP"
+        node_ports = {port.port: port.nodePort for port in spec.ports if port.nodePort and self.has_pool}
+        del spec.ports[:]
+        for front in fronts:
+            target = intstr.of(front.target_port or front.port)
+            port = spec.ports.add(name=_port_name(front), protocol="TCP", port=front.port, targetPort=target)
+            if front.port in node_ports:
+                port.nodePort = node_ports[front.port]
+
+    async def _keep_slices(self, service: core.Service, fronts: Sequence[routes.Front]) -> None:
+        key = key_of(service)
+        serving = {_port_name(front): self._proxies.serving(front.name) for front in fronts}
+        found = self._slices.by_index(BY_CONTROLLER, service.metadata.uid)
+        stale = {each.metadata.name: each for each in found if _is_ours(each)}
+        if stale and not all(each.is_known for each in serving.values()):
+            return
+        for wanted in _slices(service, {name: each.nodes for name, each in serving.items()}):
+            if (live := stale.pop(wanted.metadata.name, None)) is None:
+                await self._writes.create(key, wanted)
+            elif (live.endpoints, live.ports) != (wanted.endpoints, wanted.ports):
+                await self._writes.mutate(key, live, partial(_replace_endpoints, wanted))
+        for live in stale.values():
+            await unless_gone(self._writes.delete(key, live))
+
+
+def _replace_endpoints(wanted: discovery.EndpointSlice, live: discovery.EndpointSlice) -> None:
+    del live.endpoints[:], live.ports[:]
+    live.endpoints.extend(wanted.endpoints)
+    live.ports.extend(wanted.ports)
+
+
+def _slices(
+    service: core.Service, serving: Mapping[str, Sequence[ProxyNode]]
+) -> Iterator[discovery.EndpointSlice]:
+    """One slice for each IP family and each set of ports, because nodes may serve at different ones."""
+    ports: dict[tuple[str, tuple[str, ...]], list[tuple[str, int]]] = {}
+    for port_name, nodes in serving.items():
+        for node in nodes:
+            ports.setdefault((node.name, node.addresses), []).append((port_name, node.port))
+    slices: dict[str, discovery.EndpointSlice] = {}
+    for (node_name, addresses), its_ports in sorted(ports.items()):
+        usable = {
+            f"IPv{ip.version}": str(ip) for ip in map(ip_address, reversed(addresses)) if not ip.is_loopback
+        }
+        for family in filter(usable.__contains__, service.spec.ipFamilies):
+            digest = hashlib.sha256(repr((service.metadata.uid, family, its_ports)).encode()).hexdigest()
+            name = f"{service.metadata.name}-{digest[:8]}"
+            if name not in slices:
+                slices[name] = _empty_slice(service, name, family, its_ports)
+            ready = discovery.EndpointConditions(ready=True, serving=True, terminating=False)
+            slices[name].endpoints.add(addresses=[usable[family]], nodeName=node_name, conditions=ready)
+    yield from slices.values()
+
+
+def _empty_slice(
+    service: core.Service, name: str, family: str, ports: Sequence[tuple[str, int]]
+) -> discovery.EndpointSlice:
+    its = service.metadata
+    labels = {
+        _SERVICE_NAME: its.name,
+        _MANAGED_BY: _MANAGER,
+        "endpointslice.kubernetes.io/managed-by": _MANAGER,
+    }
+    owner = meta.OwnerReference(apiVersion="v1", kind="Service", name=its.name, uid=its.uid, controller=True)
+    return discovery.EndpointSlice(
+        metadata=meta.ObjectMeta(namespace=its.namespace, name=name, labels=labels, ownerReferences=[owner]),
+        addressType=family,
+        ports=[discovery.EndpointPort(name=each, port=port, protocol="TCP") for each, port in ports],
+    )

@@ -1,0 +1,156 @@
+"""Reads TLS Secrets into certificates that a proxy can load."""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.x509.oid import NameOID
+
+from orchestra.base.errors import BadRequest
+from orchestra.pb import core
+from orchestra.pb import routes_v1_pb2 as routes
+from orchestra.store.informer import Informer
+
+# The limit of tls.crt and of tls.key. Clients refuse a chain of more than about 100 KiB.
+PEM_BYTES_MAX: Final = 128 * 1024
+# OpenSSL refuses smaller keys at the security level that distributions set.
+_RSA_BITS: Final = range(2048, 8193)
+_CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
+_BLOCK: Final = re.compile(rb"-----BEGIN ([A-Z0-9 ]{1,40})-----([A-Za-z0-9+/=\s]*)-----END \1-----")
+_UNREADABLE: Final = (
+    ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension,
+    x509.UnsupportedGeneralNameType,
+)  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class Checked:
+    """A certificate with its key."""
+
+    certificate: routes.Certificate
+    # The DNS names that it is for, in lower case. Without any, its common name.
+    names: frozenset[str]
+    # When it expires, in seconds since the Unix epoch.
+    not_after: int
+
+    def covers(self, host: str) -> bool:
+        """Whether the certificate is for a name, or for a wildcard."""
+        return host in self.names or f"*.{host.partition('.')[2]}" in self.names
+
+
+def check(secret: core.Secret) -> Checked:
+    """Reads `tls.crt` and `tls.key`, whatever the Secret's type and the order of the chain.
+
+    Raises: BadRequest, whose message quotes nothing of the Secret.
+    """
+    key = _key(_blocks(secret, "tls.key", b"PRIVATE KEY")[0])
+    blocks = _blocks(secret, "tls.crt", b"CERTIFICATE")
+    try:
+        chain = list(dict.fromkeys(map(x509.load_pem_x509_certificate, blocks)))
+        leaf = next((each for each in chain if each.public_key() == key.public_key()), None)
+        if leaf is None:
+            raise BadRequest("tls.key is not the key of a certificate in tls.crt")
+        chain.sort(key=lambda each: each is not leaf)
+        _check_strength(chain)
+        names, not_after = _names(leaf), int(leaf.not_valid_after_utc.timestamp())
+    except _UNREADABLE:
+        raise BadRequest("tls.crt has a certificate that cannot be read") from None
+    pem = b"".join(each.public_bytes(serialization.Encoding.PEM) for each in chain) + key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+    name = f"{secret.metadata.namespace}/{secret.metadata.name}"
+    return Checked(routes.Certificate(name=name, pem=pem), names, not_after)
+
+
+def _blocks(secret: core.Secret, field: str, label: bytes) -> list[bytes]:
+    """The PEM blocks of one kind, without the text, indentation and line ends that editors add."""
+    text = secret.data.get(field, b"")
+    if not text:
+        raise BadRequest(f"it has no {field}")
+    if len(text) > PEM_BYTES_MAX:
+        raise BadRequest(f"{field} has more than {PEM_BYTES_MAX // 1024} KiB")
+    if field == "tls.key" and (b"ENCRYPTED PRIVATE" in text or b",ENCRYPTED" in text):
+        raise BadRequest("tls.key is encrypted: store it without a password")
+    blocks = [
+        b"-----BEGIN %b-----\n%b\n-----END %b-----\n" % (found, b"".join(body.split()), found)
+        for found, body in _BLOCK.findall(text)
+        if found.endswith(label)
+    ]
+    if not blocks:
+        raise BadRequest(f"{field} has no {label.decode().lower()} in PEM")
+    return blocks
+
+
+def _key(block: bytes) -> PrivateKeyTypes:
+    try:
+        # OpenSSL's test of the primes would hold the loop for up to seconds. The master never uses the key.
+        key = serialization.load_pem_private_key(block, None, unsafe_skip_rsa_key_validation=True)
+    except _UNREADABLE:
+        raise BadRequest("tls.key cannot be read") from None
+    if isinstance(key, rsa.RSAPrivateKey):
+        if key.key_size not in _RSA_BITS:
+            raise BadRequest(f"tls.key has {key.key_size} bits: an RSA key needs 2048 to 8192")
+        numbers = key.private_numbers()
+        if min(numbers.p, numbers.q) < 2 or numbers.p * numbers.q != numbers.public_numbers.n:
+            raise BadRequest("tls.key is damaged")
+    elif not isinstance(key, ed25519.Ed25519PrivateKey) and not (
+        isinstance(key, ec.EllipticCurvePrivateKey) and isinstance(key.curve, _CURVES)
+    ):
+        raise BadRequest("tls.key is not a key of RSA, P-256, P-384, P-521 or Ed25519")
+    return key
+
+
+def _check_strength(chain: Sequence[x509.Certificate]) -> None:
+    for each in chain:
+        key = each.public_key()
+        if isinstance(key, rsa.RSAPublicKey) and key.key_size < _RSA_BITS.start:
+            raise BadRequest(f"tls.crt has a certificate with an RSA key of only {key.key_size} bits")
+        # Nobody checks the signature of a root.
+        if each.issuer != each.subject and isinstance(
+            each.signature_hash_algorithm, hashes.SHA1 | hashes.MD5
+        ):
+            raise BadRequest("tls.crt has a certificate that is signed with SHA-1 or MD5")
+
+
+def _names(leaf: x509.Certificate) -> frozenset[str]:
+    listed = [
+        name
+        for each in leaf.extensions
+        if isinstance(each.value, x509.SubjectAlternativeName)
+        for name in each.value.get_values_for_type(x509.DNSName)
+    ]
+    common = (str(each.value) for each in leaf.subject.get_attributes_for_oid(NameOID.COMMON_NAME))
+    return frozenset(name.lower() for name in listed or common)
+
+
+class TlsSecrets:
+    """Checks each version of a Secret once. To hear of changes, subscribe to `informer`."""
+
+    def __init__(self, secrets: Informer) -> None:
+        self.informer = secrets
+        self._known: dict[tuple[str, str], tuple[str, Checked | str]] = {}
+        secrets.subscribe(self._changed)
+
+    def _changed(self, old: core.Secret | None, new: core.Secret | None) -> None:
+        if old is not None:
+            self._known.pop((old.metadata.namespace, old.metadata.name), None)
+
+    def load(self, namespace: str, name: str) -> Checked | str:
+        """The certificate of a Secret, or a sentence without a full stop that says why it has none."""
+        secret = self.informer.get(namespace, name)
+        if secret is None:
+            return f'The Secret "{name}" does not exist in the namespace "{namespace}"'
+        version, found = self._known.get((namespace, name), ("", ""))
+        if version != secret.metadata.resourceVersion:
+            try:
+                found = check(secret)
+            except BadRequest as error:
+                found = f'The Secret "{name}" is not usable: {error.message}'
+            self._known[namespace, name] = secret.metadata.resourceVersion, found
+        return found

@@ -1,0 +1,80 @@
+"""Loads and starts each part of the edge when the cluster first has an object for it."""
+
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from orchestra.aio.loading import load
+from orchestra.aio.supervisor import Supervisor
+from orchestra.control.agents.route_feed import RouteFeed
+from orchestra.control.controllers.contract import ControllerContext
+from orchestra.objects.kinds import INGRESS, Kind
+
+if TYPE_CHECKING:
+    from orchestra.control.edge.edge import Edge
+
+# The module of each part, and the resources whose first object wakes it. The module has a coroutine function
+# `run(edge, caught_up)`, which works until it is cancelled and is called again after a crash. It calls
+# `caught_up()` once the table has the routes of all objects that existed at its start.
+PARTS: Final[Mapping[str, tuple[str, ...]]] = {
+    "orchestra.control.edge.ingress.part": (INGRESS.resource,),
+}
+
+
+class EdgeWaker:
+    """Keeps the feed incomplete until each part that a new leader has to wake has caught up."""
+
+    def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
+        self._context, self._feed = context, feed
+        self._wanted = frozenset(resource for resources in PARTS.values() for resource in resources)
+        self._changed = asyncio.Event()
+        self._caches = context.informers.of_all(self._is_wanted, self._object_changed)
+        # None while the cluster has had no routes.
+        self.edge: Edge | None = None
+        feed.completed.clear()
+
+    def _is_wanted(self, kind: Kind) -> bool:
+        return kind.resource in self._wanted
+
+    def _object_changed(self, old: object, new: object) -> None:
+        if old is None:
+            self._changed.set()
+
+    async def run(self) -> None:
+        """Works until it is cancelled."""
+        objects = self._context.objects
+        await objects.defined.catch_up()
+        for cache in tuple(self._caches.values()):
+            await cache.wait_revision(objects.store.revision)
+        async with Supervisor("edge", rng=objects.rng) as tasks:
+            asleep = dict(PARTS)
+            for caught_up in await self._wake(asleep, tasks):
+                await caught_up.wait()
+            if self.edge is not None:
+                await self.edge.flushed()
+            if not self._feed.completed.is_set():
+                self._feed.complete()
+            while asleep:
+                await self._changed.wait()
+                await self._wake(asleep, tasks)
+            await tasks.failed()
+
+    async def _wake(self, asleep: dict[str, tuple[str, ...]], tasks: Supervisor) -> list[asyncio.Event]:
+        """Starts the parts that have objects. Returns an event for each, set when it has caught up."""
+        self._changed.clear()
+        present = {kind.resource for kind, cache in self._caches.items() if len(cache)}
+        woken = [name for name, resources in asleep.items() if present.intersection(resources)]
+        if woken and self.edge is None:
+            self.edge = (await load("orchestra.control.edge.edge")).Edge(self._context, self._feed)
+        if woken and len(asleep) == len(PARTS) and self.edge is not None:
+            tasks.start("feed", self.edge.run)
+        events = []
+        for name in woken:
+            del asleep[name]
+            events.append(asyncio.Event())
+            tasks.start(name, partial(self._run_part, name, events[-1]))
+        return events
+
+    async def _run_part(self, name: str, caught_up: asyncio.Event) -> None:
+        await (await load(name)).run(self.edge, caught_up.set)
