@@ -19,6 +19,7 @@ from orchestra.hosts.fleet.control import Other
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.operation import Operation
 from orchestra.hosts.fleet.plans import Member, is_older, key_of
+from orchestra.hosts.fleet.proxies import bring_haproxy
 from orchestra.hosts.fleet.remote import Remote
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
@@ -160,6 +161,7 @@ async def upgrade(session: Session) -> int:
                 f"it runs {remote.installed.release}, and this computer the older {release}: upgrade this "
                 "computer, or name the older release with --to"
             )
+        await bring_haproxy(bundles, remote, dry_run=options.dry_run)
         if remote.installed.release == release and not remote.installed.fallback:
             remote.step(f"runs {release} already")
         elif options.dry_run:

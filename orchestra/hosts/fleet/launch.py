@@ -13,6 +13,7 @@ from orchestra.hosts.fleet.changes import Changes, bring
 from orchestra.hosts.fleet.moves import move_masters, point_agents
 from orchestra.hosts.fleet.operation import Operation
 from orchestra.hosts.fleet.plans import Settings
+from orchestra.hosts.fleet.proxies import bring_haproxy
 from orchestra.hosts.fleet.remote import Remote
 from orchestra.hosts.fleet.restoring import Restore
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
@@ -99,6 +100,7 @@ class Launch:
             steps += [f"move its master to {remote.address}"] * remote.has_moved
             steps += [f"restart its {role} with new settings" for role in _outdated(remote)]
             steps += [f"start its {role}" for role in await _stopped(remote)]
+            await bring_haproxy(self.bundles, remote, dry_run=True)
             remote.step(f"would {', '.join(steps)}" if steps else "unchanged")
 
         await self.fleet.each(self.fleet.remotes, say)
@@ -136,6 +138,7 @@ class Launch:
             await releases.switch(remote.shell, release)
             remote.installed = replace(remote.installed, release=release)
             remote.step("waits for its turn")
+        await bring_haproxy(self.bundles, remote)
         if MASTER in await _stopped(remote) and not remote.has_moved:
             await self._start(remote, MASTER, remote.wanted(MASTER))
 

@@ -15,6 +15,7 @@ ROOT = Path(__file__).parents[3]
 ROLLED_OUT = "orchestra rollout status deployment/web --timeout=5m"
 # A busy machine must not count as a lost one.
 INVENTORY = "master: {node-eviction-grace: 30s}\nhosts: [%s]\n"
+_NO_MIRROR = {"ORCHESTRA_DEBIAN_MIRROR": "file:///nowhere"}
 
 
 class Laptop:
@@ -37,7 +38,7 @@ class Laptop:
         process = await asyncio.create_subprocess_shell(
             line,
             cwd=self.home,
-            env={"HOME": str(self.home), "PATH": path, **self._played},
+            env={"HOME": str(self.home), "PATH": path, **_NO_MIRROR, **self._played},
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,

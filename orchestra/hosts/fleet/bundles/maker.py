@@ -7,6 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
+from orchestra.hosts.debian.archive import Archive
+from orchestra.hosts.debian.haproxy import cached_haproxy, newest_haproxy
 from orchestra.hosts.doctor.facts import Facts
 from orchestra.hosts.fleet.bundles import pythons, wheels
 from orchestra.hosts.fleet.bundles.archives import KEPT_MAX, Part, pack
@@ -22,12 +24,19 @@ class Bundles:
     """Builds the bundles of one release, once for each platform that a host has.
 
     `source` names a wheel or a checkout; if it is empty, the running Orchestra is packed. `say` is called to
-    tell the user about downloads. All methods raise OrchestraError.
+    tell the user about downloads. HAProxy comes from `debian`. All methods raise OrchestraError.
     """
 
     def __init__(
-        self, source: str = "", cache: Path | None = None, say: Callable[[str], None] = lambda _: None
+        self,
+        source: str = "",
+        cache: Path | None = None,
+        say: Callable[[str], None] = lambda _: None,
+        debian: Archive | None = None,
     ) -> None:
+        self._debian = debian or Archive()
+        self._haproxies: dict[str, Part | OrchestraError] = {}
+        self._downloading = asyncio.Lock()
         self._named, self._cache, self._say = source, cache, say
         self._source: Source | None = None
         self._reading = asyncio.Lock()
@@ -53,6 +62,22 @@ class Bundles:
         if isinstance(built, OrchestraError):
             raise built
         return replace(built, python=facts.python) if has_python else built
+
+    async def haproxy(self, arch: str, *, may_be_old: bool) -> Part:
+        """Returns the newest HAProxy for a processor, or with `may_be_old` at least the cached one."""
+        async with self._downloading:
+            if arch not in self._haproxies:
+                try:
+                    with self._place() as place:
+                        self._haproxies[arch] = Part(*await newest_haproxy(arch, place, self._debian))
+                except OrchestraError as error:
+                    self._haproxies[arch] = error
+        if isinstance(found := self._haproxies[arch], Part):
+            return found
+        with self._place() as place:
+            if may_be_old and (old := cached_haproxy(arch, place, self._debian)):
+                return Part(*old)
+        raise found
 
     async def _read(self) -> Source:
         async with self._reading:

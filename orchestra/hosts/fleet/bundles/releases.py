@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.haproxy import LINK, SYSTEM_FOLDERS
+from orchestra.base.haproxy import PROGRAM as HAPROXY
 from orchestra.hosts.fleet.bundles.archives import Part
 from orchestra.hosts.fleet.bundles.platform import Platform, dotted
 from orchestra.hosts.fleet.ssh.shell import Shell
@@ -25,7 +27,7 @@ _SECONDS: Final = 1200.0
 
 _PRELUDE: Final = (
     f"""set -eu
-root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra
+root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={LINK} haproxy_program={HAPROXY}
 """
     + r"""
 umask 022
@@ -43,6 +45,17 @@ publish() {
     flush
     [ ! -e "$2" ] || mv "$2" .old
     mv "$1" "$2"
+}
+link() { ln -s "$1" .new; mv -fT .new "$2"; }
+# Errors of `cat` are ignored, because a process may end while its command line is read.
+running() { printf '%s\n' /proc/[0-9]*/cmdline | xargs cat 2>/dev/null | tr '\0' '\n'; }
+# Removes the parts whose names begin with $1, unless a release, the link to HAProxy or a process needs them.
+prune_parts() {
+    needed="$(running) /$(readlink "$haproxy" || :)/"
+    for part in "parts/$1"*; do
+        case $needed in *"/$part/"*) continue ;; esac
+        [ ! -d "$part" ] || grep -qsxF "${part#parts/}" releases/*/parts || discard "$part"
+    done
 }
 starts() {
     "$1/bin/python" -I -X utf8 -c '
@@ -102,7 +115,6 @@ publish .new "releases/$release"
 
 _SWITCH: Final = r"""
 fail() { echo "it is not on the host" >&2; exit 1; }
-link() { ln -s "$1" .new; mv -fT .new "$2"; }
 case $1 in '' | .* | */*) fail ;; esac
 [ -d "$root" ] || fail
 enter
@@ -119,20 +131,37 @@ link "releases/$1" current
 sync "$root"
 """
 
-# Removes unused releases and parts. Errors of `cat` are ignored, because a process may end while its command
-# line is read.
+# Prints the name of the brought HAProxy if it runs, and then what each HAProxy in the named folders says of
+# itself. Each text ends with a zero byte.
+_HAPROXIES: Final = r"""
+if "$root/$haproxy/$haproxy_program" -v >/dev/null 2>&1; then basename "$(readlink "$root/$haproxy")"; fi
+printf '\0'
+for folder; do
+    if [ -x "$folder/haproxy" ]; then "$folder/haproxy" -vv </dev/null || :; printf '\0'; fi
+done
+"""
+
+_ADD_HAPROXY: Final = r"""
+mkdir -p "$root/parts"
+enter
+mkdir .new
+tar -xzf - -C .new
+"$root/.new/$haproxy_program" -v >/dev/null
+publish .new "parts/$1"
+link "parts/$1" "$haproxy"
+sync "$root"
+prune_parts "${1%%-*}"
+"""
+
 _PRUNE: Final = r"""
 [ -d "$root" ] || exit 0
 enter
-running=$(printf '%s\n' /proc/[0-9]*/cmdline | xargs cat 2>/dev/null | tr '\0' '\n')
-used="$running $root/$(readlink current || :)/ $root/$(readlink previous || :)/"
+used="$(running) $root/$(readlink current || :)/ $root/$(readlink previous || :)/"
 for release in releases/*; do
     [ -d "$release" ] || continue
     case $used in *"$root/$release/"*) ;; *) discard "$release" ;; esac
 done
-for part in parts/*; do
-    [ ! -d "$part" ] || grep -qsxF "${part#parts/}" releases/*/parts || discard "$part"
-done
+prune_parts ''
 """
 
 # Removes only what a fleet has installed: a manual installation may share the folder or own the command.
@@ -145,6 +174,7 @@ fi
 [ -d "$root" ] || exit 0
 enter
 rm -f current previous
+[ ! -L "$haproxy" ] || rm "$haproxy"
 for folder in releases parts; do [ ! -d "$folder" ] || discard "$folder"; done
 cd /
 [ -n "$(ls -A "$root")" ] || [ -L "$root" ] || grep -qF " $root " /proc/mounts || rmdir "$root"
@@ -187,6 +217,17 @@ async def unpack(shell: Shell, bundle: Bundle) -> None:
         await _run(shell, what, _ADD_RELEASE, *words, stdin=bundle.code.archive)
 
 
+async def haproxies(shell: Shell) -> tuple[str, list[str]]:
+    """Returns the name of a host's brought HAProxy or "", and the output of `haproxy -vv` for each other."""
+    brought, *reports, _ = (await _run(shell, "look for HAProxy", _HAPROXIES, *SYSTEM_FOLDERS)).split("\0")
+    return brought.strip(), reports
+
+
+async def add_haproxy(shell: Shell, part: Part) -> None:
+    """Makes a part the host's HAProxy if it runs there. A former one stays while a proxy runs from it."""
+    await _run(shell, "install HAProxy", _ADD_HAPROXY, part.name, stdin=part.archive)
+
+
 async def switch(shell: Shell, release: str) -> None:
     """Points `current` to a release and `previous` to the former one, unless it is current already."""
     await _run(shell, f"switch to release {release}", _SWITCH, release)
@@ -196,6 +237,7 @@ async def prune(shell: Shell) -> None:
     """Removes the releases and parts that a host does not need.
 
     It keeps `current`, `previous`, every release that a process runs from, and the parts of all these.
+    It keeps the newest HAProxy, and one that a proxy runs from.
     """
     await _run(shell, "remove old releases", _PRUNE)
 

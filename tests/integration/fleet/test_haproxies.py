@@ -1,0 +1,122 @@
+"""HAProxy comes from a mirror of Debian's archive to machines that have none."""
+
+import io
+import os
+import shutil
+from dataclasses import replace
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from orchestra.base.errors import OrchestraError
+from orchestra.base.systems import processor
+from orchestra.hosts.debian.archive import Archive
+from orchestra.hosts.fleet.bundles import releases
+from orchestra.hosts.fleet.bundles.maker import Bundles
+from orchestra.hosts.fleet.inventory.files import Host
+from orchestra.hosts.fleet.operation import Operation
+from orchestra.hosts.fleet.progress import Progress
+from orchestra.hosts.fleet.proxies import bring_haproxy
+from orchestra.hosts.fleet.ssh.shell import Ssh
+from tests.integration.fleet.debian_mirror import Mirror
+from tests.integration.fleet.machines import Machines
+from tests.needs import needs, needs_root
+from tests.waiting import until
+
+pytestmark = needs("haproxy", "ldd")
+
+START = """printf 'defaults\\n timeout client 9s\\nfrontend f\\n bind 127.0.0.1:80\\n' >/run/proxy.cfg
+/opt/orchestra/haproxy/bin/haproxy -W -D -f /run/proxy.cfg -p /run/proxy.pid >/dev/null 2>&1"""
+PARTS_IN_USE = "cat /proc/[0-9]*/cmdline | tr '\\0' '\\n' | grep -o 'haproxy-[0-9a-f]\\{12\\}' | sort -u"
+
+
+@pytest.fixture
+def mirror(tmp_path):
+    return Mirror(tmp_path / "mirror")
+
+
+def let_a_day_pass(cache):
+    for path in cache.glob("haproxies/*/*"):
+        os.utime(path, (1, 1))
+
+
+@needs_root
+async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirror, tmp_path):
+    out, cache = io.StringIO(), tmp_path / "cache"
+    with Machines(tmp_path, 1) as machines:
+        async with Ssh(str(machines.ssh_config)) as ssh:
+            fleet = Operation([Host("pi1", roles=frozenset(["agent"]))], ssh, Progress(out), 300)
+            await fleet.survey()
+            (remote,) = fleet.remotes
+
+            def run(script):
+                return machines.run("pi1", script).split()
+
+            async def bring(archive=mirror.archive):
+                before = out.tell()
+                let_a_day_pass(cache)
+                await bring_haproxy(Bundles(cache=cache, say=fleet.say, debian=archive), remote)
+                return out.getvalue()[before:]
+
+            away = Archive((tmp_path / "away").as_uri())
+            assert await bring(away) == ""
+            run("for each in $(which -a haproxy); do echo 'echo HA-Proxy version 2.2' >$each; done")
+            assert "warning: it gets no HAProxy, so it serves no Ingress" in await bring(away)
+            assert "copying HAProxy" in await bring()
+            assert await bring() == ""
+            assert run("cd /opt/orchestra/haproxy/licenses; cat haproxy common/GPL-2") == ["GPLGPL"]
+            run(START)
+            (first,) = run(PARTS_IN_USE)
+
+            assert "warning: it keeps its HAProxy" in await bring(away)
+            mirror.fix("2", b"no program")
+            assert "warning: it keeps its HAProxy" in await bring()
+            mirror.fix("3")
+            assert "has a newer HAProxy" in await bring()
+            await releases.prune(remote.shell)
+            (newer,) = set(run("ls /opt/orchestra/parts")) - {first}
+            assert run(f"{PARTS_IN_USE}; ls -d /opt/orchestra/parts/{first}")[0] == first
+
+            run("kill -USR2 $(cat /run/proxy.pid)")
+            await until(lambda: run(PARTS_IN_USE), lambda found: found == [newer])
+            await releases.prune(remote.shell)
+            assert run("ls /opt/orchestra/parts") == [newer]
+            await releases.remove_all(remote.shell)
+            assert "orchestra" not in run("ls /opt")
+
+
+async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_taken(mirror, tmp_path):
+    async def endless(request):
+        response = web.StreamResponse()
+        await response.prepare(request)
+        while True:
+            await response.write(bytes(1 << 20))
+
+    async def haproxy(archive, *, may_be_old=False):
+        return await Bundles(cache=cache, debian=archive).haproxy(processor(), may_be_old=may_be_old)
+
+    app, cache = web.Application(), tmp_path / "cache"
+    app.router.add_get("/endless/{rest:.*}", endless)
+    app.router.add_static("/", mirror.folder)
+    async with TestServer(app) as server:
+        served = replace(mirror.archive, url=f"http://user:sesame@127.0.0.1:{server.port}/debian")
+        for archive, why in (
+            (Archive(served.url), r"http://127\S+/InRelease lacks Debian's signature"),
+            (Archive(served.url.replace("debian", "endless")), "has more than 4194304 bytes"),
+            (Archive(f"{served.url}/other"), "answers with status 404"),
+            (Archive("mirror.example"), "ORCHESTRA_DEBIAN_MIRROR must be a URL"),
+        ):
+            with pytest.raises(OrchestraError, match=why):
+                await haproxy(archive)
+        first = await haproxy(served)
+        mirror.fix("2", b"a newer program")
+        assert await haproxy(served) == first
+        let_a_day_pass(cache)
+        (mirror.folder / "debian-security/pool/haproxy_2.deb").write_bytes(b"another")
+        with pytest.raises(OrchestraError, match="has another checksum than Debian has signed"):
+            await haproxy(served)
+        shutil.rmtree(mirror.folder)
+        assert await haproxy(served, may_be_old=True) == first
+    with pytest.raises(OrchestraError, match="brings none for armv6l"):
+        await Bundles(cache=cache).haproxy("armv6l", may_be_old=True)
