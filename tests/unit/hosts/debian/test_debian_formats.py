@@ -1,6 +1,7 @@
 """Debian's signatures, versions and lists of packages, and what makes an HAProxy fit."""
 
 import random
+from itertools import pairwise
 
 import pytest
 
@@ -35,7 +36,7 @@ def test_a_damaged_document_never_gives_another_text():
 def test_versions_sort_as_dpkg_sorts_them():
     ordered = ["1.0~rc1", "1.0", "1.0-1~deb13u3", "1.0-1", "1.0-1+b2", "1.0-1+deb13u9", "1.0-1+deb13u10"]
     ordered += ["1.0a", "1.0+x", "1.0.1", "1.10", "1:0.1"]
-    assert sorted([*ordered[5:], *ordered[:5]][::-1], key=version_order) == ordered
+    assert all(earlier < later for earlier, later in pairwise(map(version_order, ordered)))
 
 
 def listed(name, version="1", section="libs", depends=""):
