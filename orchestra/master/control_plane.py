@@ -83,9 +83,9 @@ class ControlPlane:
             api_endpoints,
             authority,
             None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
-            why_unplaced,
+            lambda pods, node, present: why_unplaced(pods, node, present, self.scheduler.selections),
         )
-        self.scheduler = Scheduler(
+        self.scheduler: Scheduler = Scheduler(
             self.objects, self.informers, self.recorder.for_component("default-scheduler"), clock
         )
         self.hub: AgentHub = AgentHub(

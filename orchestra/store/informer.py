@@ -17,7 +17,7 @@ from orchestra.objects.outlines import outline_of
 from orchestra.store.indexes import Index, IndexBy, Key
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
-from orchestra.store.objects.watch import ObjectBatch, ObjectEvent
+from orchestra.store.objects.watch import ObjectBatch, ObjectEvent, ObjectWatch
 
 log = get_logger("store.informer")
 
@@ -95,7 +95,7 @@ class Informer:
         self._lists = 0
         self._handler_errors = 0
         self._waiters: dict[asyncio.Future[None], int] = {}
-        self._request_progress: Callable[[], None] | None = None
+        self._watch: ObjectWatch | None = None
         self.add_index(BY_OWNER, owners)
         self.add_index(BY_CONTROLLER, controller)
         if "spec" in kind.message.DESCRIPTOR.fields_by_name and hasattr(kind.new().spec, "nodeName"):
@@ -155,6 +155,12 @@ class Informer:
 
         return unsubscribe
 
+    def has_seen(self, revision: int) -> bool:
+        """Whether the cache is known to have every change of its kind up to a revision, without waiting."""
+        return self._revision >= revision or (
+            self._watch is not None and self._watch.read_revision >= revision
+        )
+
     async def wait_revision(self, revision: int, timeout_seconds: float = WAIT_REVISION_SECONDS) -> None:
         """Returns once the cache has every change of its kind up to a revision: to read one's own writes.
 
@@ -164,8 +170,8 @@ class Informer:
             return
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters[waiter] = revision
-        if self._request_progress is not None:
-            self._request_progress()
+        if self._watch is not None:
+            self._watch.request_progress()
         try:
             async with asyncio.timeout(timeout_seconds):
                 await waiter
@@ -176,6 +182,14 @@ class Informer:
             ) from error
         finally:
             self._waiters.pop(waiter, None)
+
+    async def catch_up(self, revision: int) -> None:
+        """Returns once has_seen() holds, however long that takes. Mostly it holds at once."""
+        while not self.has_seen(revision):
+            try:
+                await self.wait_revision(revision)
+            except DeadlineExceeded as error:
+                log.warning("still waiting for a cache", why=error)
 
     async def run(self) -> None:
         """Lists, then watches, until cancelled; lists again when missed changes have been compacted.
@@ -205,7 +219,7 @@ class Informer:
         fresh: dict[Key, ApiObject] | None = None if self._resume else {}
         start = self._revision if self._resume else 0
         with self._objects.watch(self.kind, revision=start, shared=False) as watch:
-            self._request_progress = watch.request_progress
+            self._watch = watch
             try:
                 async for batch in watch:
                     backoff.reset()
@@ -219,7 +233,7 @@ class Informer:
                     else:
                         self._apply(batch)
             finally:
-                self._request_progress = None
+                self._watch = None
                 if fresh is not None:
                     self._resume = False
         raise Unavailable(f"the watch of {self.kind.resource} has ended")

@@ -24,6 +24,14 @@ def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser("./scripts/conformance", description=__doc__)
     parser.add_argument("--focus", default="", metavar="REGEX", help="run only the specs whose names match")
     parser.add_argument("--skip", default="", metavar="REGEX", help="leave out the specs whose names match")
+    parser.add_argument(
+        "--network-policies",
+        dest="labels",
+        action="store_const",
+        const="Feature:NetworkPolicy",
+        default="Conformance",
+        help="run the specs of [Feature:NetworkPolicy] in place of the conformance specs",
+    )
     parser.add_argument("--procs", type=int, default=12, help="specs at a time (default: %(default)s)")
     parser.add_argument(
         "--minutes",
@@ -57,7 +65,7 @@ def _run_part(
         command = [
             *ginkgo,
             f"--procs={procs}",
-            f"--label-filter=Conformance && {labels}",
+            f"--label-filter={options.labels} && {labels}",
             *chosen,
             SUITE / "e2e.test",
         ]

@@ -2,8 +2,17 @@
 
 import asyncio
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 
-from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed, TooManyRequests, UsageError
+from orchestra.base.errors import (
+    BadRequest,
+    Forbidden,
+    NotFound,
+    OrchestraError,
+    PreconditionFailed,
+    TooManyRequests,
+    UsageError,
+)
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, Flag
 from orchestra.cli.resources.changes import Changes
@@ -11,7 +20,7 @@ from orchestra.cli.session import Session
 from orchestra.client.waiting.replacements import WorkloadReader
 from orchestra.client.waiting.watches import gone
 from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
-from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
+from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
 from orchestra.objects.workloads.replacements import owner_of
 
 
@@ -24,7 +33,11 @@ async def _plan(session: Session, left_alone: Collection[str], *, heeds_budgets:
     owners = [each for kind in OWNER_KINDS for each in (await client.list(kind, namespace)).items]
     owners = [each for each in owners if each.metadata.uid not in left_alone]
     budgets = (await client.list(POD_DISRUPTION_BUDGET, namespace)).items if heeds_budgets else []
-    return filter(None, moves(nodes, (await client.list(POD, "")).items, owners, budgets))
+    policies = []
+    # Masters of 0.4.0 do not know the kind, and roles that were written for them do not name it.
+    with suppress(BadRequest, Forbidden):
+        policies = (await client.list(NETWORK_POLICY, namespace)).items
+    return filter(None, moves(nodes, (await client.list(POD, "")).items, owners, budgets, policies=policies))
 
 
 def _line(move: Move) -> str:

@@ -1,16 +1,18 @@
 """Sends agents what they need to know of the cluster, as orders.
 
-A pod goes to its node's agent, after the ConfigMaps and Secrets that it refers to; no other node gets these.
-Services, EndpointSlices and the pod network go to every agent.
+A pod goes to its node's agent, after its policies and the ConfigMaps and Secrets that it refers to; no other
+node gets these. Services, EndpointSlices and the pod network go to every agent.
 """
 
 from collections.abc import Callable, Hashable, Iterable
 from typing import Final
 
+from orchestra.base.clock import Clock
 from orchestra.control.agents.drain_notifier import DrainNotifier
 from orchestra.control.agents.drains import stopping_uids
 from orchestra.control.agents.network_feed import NetworkFeed
 from orchestra.control.agents.outbox import order
+from orchestra.control.agents.policy_feed import PolicyFeed
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.agents.trust_bundles import TrustBundles
 from orchestra.control.agents.volume_feed import VolumeFeed
@@ -46,10 +48,15 @@ def _config_keys(pod: ApiObject) -> Iterable[str]:
 class Feed:
     """Turns the informers' changes into orders, and tells the DrainNotifier of pods and slices."""
 
-    def __init__(self, informers: Informers, sessions: Sessions, draining: DrainNotifier) -> None:
+    def __init__(
+        self, informers: Informers, sessions: Sessions, draining: DrainNotifier, clock: Clock
+    ) -> None:
         self.pods = informers.of(POD)
         self.network = NetworkFeed(informers, sessions)
         self._volumes = VolumeFeed(informers, sessions)
+        self.policies = PolicyFeed(
+            informers, sessions, clock, lambda pod: self._send_pod(pod.spec.nodeName, pod)
+        )
         self._services = informers.of(SERVICE)
         self._selections = Selections()
         self._slices = informers.of(ENDPOINT_SLICE)
@@ -75,6 +82,7 @@ class Feed:
             *(configs.subscribe(self._config_changed) for configs in self._configs.values()),
             self._bundles.informer.subscribe(self._bundle_changed),
             self.pods.subscribe(self._pod_changed),
+            *self.policies.subscribe(),
         ]
 
     def stop(self) -> None:
@@ -93,8 +101,10 @@ class Feed:
             *self._configs.values(),
             *self.network.informers,
             *self._volumes.informers,
+            *self.policies.informers,
         ):
             await informer.wait_revision(revision)
+        await self.policies.settled()
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
         """All orders that a newly connected agent needs."""
@@ -104,7 +114,7 @@ class Feed:
         for config in self._referenced(pods).values():
             snapshot[_key(config)] = order(config)
         session = self._sessions.get(node)
-        for pod in map(for_agent, pods):
+        for pod in map(for_agent, filter(None, map(self.policies.released, pods))):
             snapshot[_key(pod)] = order(session.clock.pod_for_node(pod) if session is not None else pod)
         return snapshot
 
@@ -156,12 +166,14 @@ class Feed:
     def _pod_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         before = old.spec.nodeName if old is not None else ""
         after = new.spec.nodeName if new is not None else ""
+        is_held = self.policies.pod_changed(old, new)
         if old is not None and before and before != after:
             self._send_pod(before, old, removed=True)
             self._send_configs(before, old, None)
         if new is not None and after and (before != after or old is None or _concerns_agent(old, new)):
             self._send_configs(after, old if before == after else None, new)
-            self._send_pod(after, new)
+            if not is_held:
+                self._send_pod(after, new)
         if new is None:
             assert old is not None
             self._pod_gone(old)

@@ -91,7 +91,7 @@ class AgentHub:
         self._sessions = Sessions(liveness, objects.clock)
         self.reach = Reach(self._sessions, objects.rng)
         self._draining = DrainNotifier(self._sessions, objects.clock)
-        self._feed = Feed(informers, self._sessions, self._draining)
+        self._feed = Feed(informers, self._sessions, self._draining, objects.clock)
         self.tags = TagFeed(objects.store, self._sessions)
         self.routes = RouteFeed(self._sessions)
         self._ranges = NodeRanges(objects, informers)
@@ -228,6 +228,7 @@ class AgentHub:
         self._draining.drains.session_opened(session.node)
         restored = restore_orders(self.restored_ns, self._objects.clock.wall_ns())
         routes = self.routes.snapshot(session.node)
+        self._feed.policies.send_all(session.node)
         session.outbox.begin(
             {**restored, **self.tags.snapshot, **self._feed.snapshot(session.node), **routes}
         )

@@ -54,6 +54,7 @@ class Outbox:
         self._node = node
         self._version = version
         self._orders: dict[Hashable, bytes] = {}
+        self._ahead: dict[Hashable, bytes] = {}
         self._messages: deque[agent.MasterMessage] = deque()
         self._wake = asyncio.Event()
         self._sequence = 0
@@ -98,6 +99,12 @@ class Outbox:
             self._waiters.append((self._sequence + bool(self._orders), done))
             await done.wait()
 
+    def push_ahead(self, key: Hashable, entry: bytes) -> None:
+        """Queues an order before all that push() has queued, and behind all others of this method."""
+        self._ahead.pop(key, None)
+        self._ahead[key] = entry
+        self._wake.set()
+
     def send(self, message: agent.MasterMessage) -> None:
         """Queues a message, behind all orders queued so far."""
         if len(self._messages) >= MESSAGES_MAX:
@@ -134,7 +141,7 @@ class Outbox:
                 if self._reason is not None:
                     raise self._reason
                 return
-            if self._orders or not self._snapshot_sent:
+            if self._orders or self._ahead or not self._snapshot_sent:
                 for message in self._take_orders():
                     with self._stall_timer():
                         yield message
@@ -144,12 +151,13 @@ class Outbox:
 
     def _take_orders(self) -> list[bytes]:
         """The queued orders as encoded MasterMessages."""
-        orders, self._orders = self._orders, {}
+        orders = [*self._ahead.values(), *self._orders.values()]
+        self._ahead, self._orders = {}, {}
         version, is_snapshot, messages = self._version(), not self._snapshot_sent, []
         self._snapshot_sent = True
         entries: list[bytes] = []
         size, left = 0, len(orders)
-        for entry in orders.values():
+        for entry in orders:
             entries.append(entry)
             size += len(entry)
             left -= 1

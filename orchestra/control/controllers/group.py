@@ -43,6 +43,7 @@ from orchestra.control.controllers.stateful_sets import StatefulSetReconciler
 from orchestra.control.controllers.storage_classes import StorageClassesReconciler
 from orchestra.control.controllers.system_objects import SystemObjectsReconciler
 from orchestra.control.controllers.token_secrets import TokenSecretsReconciler
+from orchestra.control.controllers.unenforced_policies import UnenforcedPoliciesReconciler
 from orchestra.control.controllers.volume_sights import WhyUnplaced
 from orchestra.control.controllers.volumes import VolumesReconciler
 from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER
@@ -103,6 +104,7 @@ class ControllerGroup:
             Controller("disruption", BudgetsReconciler(context), 2),
             Controller("resourcequota", QuotasReconciler(context), 2),
             Controller("validatingadmissionpolicy-status", PolicyStatusReconciler(context), 1),
+            Controller("network-policy", UnenforcedPoliciesReconciler(context), 1),
             Controller("namespace", NamespacesReconciler(context, apis), 2),
             Controller(
                 "apiservice", availability.AvailabilityReconciler(context, apis), availability.WORKERS

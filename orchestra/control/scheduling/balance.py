@@ -14,9 +14,10 @@ from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER, ApiObje
 from orchestra.objects.nodes.reboots import UNDER_WAY, reboot_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies.budgets import selected
+from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads.replacements import Workload
-from orchestra.pb import core, policy
+from orchestra.pb import core, networking, policy
 
 OWNER_KINDS: Final = (REPLICA_SET, REPLICATION_CONTROLLER)
 # A pod on which this annotation is "false" stays where it is.
@@ -54,20 +55,21 @@ def moves(
     owners: Iterable[ApiObject],
     budgets: Iterable[policy.PodDisruptionBudget],
     is_steady: Callable[[str], bool] = lambda node: True,
+    policies: Iterable[networking.NetworkPolicy] = (),
 ) -> Iterator[Move | None]:
     """Yields the moves that would improve the placement. Each assumes that the earlier ones were made.
 
     It yields None between short pieces of work, so that the caller can pause. `is_steady` tells whether a
     node has been ready for long enough to get pods.
     """
-    view = ClusterView()
+    view, selections = ClusterView(), PolicySelections(policies)
     owned: dict[str, list[core.Pod]] = {}
     for node in nodes:
         view.set_node(node)
         yield None
     for pod in pods:
         if pod.status.phase not in FINISHED:
-            shape = shape_of(pod)
+            shape = shape_of(pod, selections.first_of(pod))
             view.place(pod.metadata.uid, pod.spec.nodeName, shape)
             owned.setdefault(shape.owner, []).append(pod)
         yield None
@@ -113,9 +115,14 @@ def _sweep(
                 yield None
                 continue
             yield move
-            view.place(move.pod.metadata.uid, move.targets[0], shape_of(move.pod))
+            view.place(move.pod.metadata.uid, move.targets[0], _shape(view, move.pod))
             pods.remove(move.pod)
             has_moved = True
+
+
+def _shape(view: ClusterView, pod: core.Pod) -> PodShape:
+    shape = view.placed_shape(pod.metadata.uid)
+    return shape_of(pod) if shape is None else shape
 
 
 def _load(node: NodeView) -> float:
@@ -132,7 +139,7 @@ def _changed(node: NodeView, shape: PodShape, sign: int) -> NodeView:
 def _best_move(view: ClusterView, owner: ApiObject, pods: Sequence[core.Pod]) -> Move | None:
     # A replacement is most like the youngest pod. A pod of another shape, as after a resize, stays.
     by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
-    cycle, shape, uid = Cycle(view), shape_of(by_age[-1]), owner.metadata.uid
+    cycle, shape, uid = Cycle(view), _shape(view, by_age[-1]), owner.metadata.uid
     scores = {
         node: cycle.score(shape, node) for node in view.nodes.values() if not cycle.refusal(shape, node)
     }

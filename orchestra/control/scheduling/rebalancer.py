@@ -9,7 +9,7 @@ from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
-from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
+from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads.replacements import Workload
 from orchestra.pb import core, meta
@@ -96,10 +96,15 @@ class Rebalancer:
         owners = [
             each for kind in OWNER_KINDS for each in of(kind).list() if each.metadata.uid not in resting
         ]
-        budgets = of(POD_DISRUPTION_BUDGET).list()
+        budgets, policies = of(POD_DISRUPTION_BUDGET).list(), of(NETWORK_POLICY).list()
         paused_ns = self._now_ns()
         for move in moves(
-            self._nodes.list(), self._pods.list(), owners, budgets, lambda node: node in self._steady
+            self._nodes.list(),
+            self._pods.list(),
+            owners,
+            budgets,
+            lambda node: node in self._steady,
+            policies,
         ):
             if move is not None:
                 return move

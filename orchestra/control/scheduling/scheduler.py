@@ -17,9 +17,10 @@ from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.queue import SchedulingQueue
 from orchestra.control.scheduling.view import SCHEDULER_NAME, ClusterView, shape_of
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import NODE, POD, ApiObject, Kind, name_of
+from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, ApiObject, Kind, name_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.times import ns_of, time_from_ns
+from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import SELECTED_NODE
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, reservation_key
 from orchestra.pb import core, storage
@@ -52,7 +53,10 @@ class Scheduler:
         self._wake = asyncio.Event()
         self._volumes = VolumeCaches(informers)
         self._preemptor = Preemptor(objects, informers, recorder)
+        self._policies = informers.of(NETWORK_POLICY)
+        self.selections = PolicySelections()
         self._reset()
+        self._policies.subscribe(self._policy_changed)
         self._volumes.claims.subscribe(partial(self._storage_changed, claim_key))
         self._volumes.volumes.subscribe(partial(self._storage_changed, reservation_key))
         self._volumes.classes.subscribe(lambda old, new: self._retry_users(UNBOUND))
@@ -86,6 +90,15 @@ class Scheduler:
             or old.spec != new.spec
         ):
             self._mark_dirty(POD, new if new is not None else old)
+            if old is not None and new is not None and old.metadata.labels != new.metadata.labels:
+                # Other policies may select it now.
+                self._queue.retry(name_of(new))
+
+    def _policy_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        self.selections.policy_changed(old, new)
+        if old is not None:
+            self._queue.retry_parked(self._clock.monotonic_ns())
+            self._wake.set()
 
     def _storage_changed(self, key_of: Callable[[ApiObject], str], old: ApiObject, new: ApiObject) -> None:
         self._retry_users(key_of(old if new is None else new))
@@ -104,7 +117,7 @@ class Scheduler:
 
     async def run(self) -> None:
         """Schedules pods until cancelled."""
-        for informer in (self._nodes, self._preemptor.budgets, *self._volumes.informers):
+        for informer in (self._nodes, self._policies, self._preemptor.budgets, *self._volumes.informers):
             await informer.synced.wait()
         self._reset()
         self._dirty.clear()
@@ -116,6 +129,8 @@ class Scheduler:
 
     async def _round(self) -> None:
         """The next round begins early if a write of this one waits for a webhook."""
+        # A policy that was stored before a pod counts for it.
+        await self._policies.catch_up(self._pods.revision)
         self._wake.clear()
         self._update()
         if await self._schedule():
@@ -241,11 +256,14 @@ class Scheduler:
         With a preemption the pod does not fit yet, but keeps others from taking the room of its victims.
         """
         uid, shape = pod.metadata.uid, shape_of(pod)
+        policy = self.selections.first_of(pod)
         before = self._view.node_of(uid)
         self._view.release(uid)
         needs, node, preemption = self._claims.needs(pod), None, None
         if not needs.obstacle:
-            limited = replace(shape, volume_nodes=tuple(needs.nodes)) if needs.nodes else shape
+            limited = shape
+            if needs.nodes or policy:
+                limited = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
             # The binder may be making volumes on the node of an earlier try.
             earlier = self._view.nodes.get(before or needs.selected)
             if earlier is not None and self._cycle.refusal(limited, earlier) is None:

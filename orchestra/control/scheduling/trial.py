@@ -5,10 +5,16 @@ from collections.abc import Sequence
 from orchestra.control.scheduling.plugins import FILTERS
 from orchestra.control.scheduling.view import NodeView, shape_of
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.pb import core
 
 
-def why_unplaced(pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
+def why_unplaced(
+    pods: Sequence[core.Pod],
+    node: core.Node,
+    present: Sequence[core.Pod],
+    policies: PolicySelections | None = None,
+) -> str:
     """Names a pod that would not fit beside the others and the node's `present` ones, and why; else "".
 
     Pods that are being deleted count only until they have replacements. Pods that would be preempted do not.
@@ -25,7 +31,7 @@ def why_unplaced(pods: Sequence[core.Pod], node: core.Node, present: Sequence[co
         ):
             view.count_pod(shape_of(pod), 1)
     for pod in staying:
-        shape = shape_of(pod)
+        shape = shape_of(pod, "" if policies is None else policies.first_of(pod))
         if why := next(filter(None, (plugin.refusal(shape, view) for plugin in FILTERS)), ""):
             return f'pod "{pod.metadata.name}" ({why})'
         view.count_pod(shape, 1)

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from orchestra.objects.pods.images import images_of
 from orchestra.objects.pods.isolation import needs, why_own_network
-from orchestra.objects.pods.network import gives_addresses
+from orchestra.objects.pods.network import gives_addresses, why_no_policies
 from orchestra.objects.pods.resources import amounts_of, pod_amounts
 from orchestra.pb import core
 
@@ -69,6 +69,7 @@ class PodShape:
     scored_*: the requests for scores, with a default for pods without requests.
     host_ports: (protocol, address, port). owner: the uid of the controller.
     isolation: what the pod needs of the node's runtime. needs_pod_network: for what, or "".
+    policy: the name of a NetworkPolicy that selects the pod, or "". Only a pod to be placed needs it.
     volume_nodes: for each need of its claims, the nodes that meet it, and why the others do not.
     """
 
@@ -81,6 +82,7 @@ class PodShape:
     owner: str = ""
     isolation: tuple[str, ...] = ()
     needs_pod_network: str = ""
+    policy: str = ""
     images: tuple[str, ...] = ()
     volume_nodes: tuple[tuple[frozenset[str], str], ...] = ()
     affinity_bytes: bytes = b""
@@ -115,8 +117,8 @@ def _requests(pod: core.Pod) -> dict[str, int]:
 _toleration = lru_cache(64)(Toleration)
 
 
-def shape_of(pod: core.Pod) -> PodShape:
-    """The shape of a pod."""
+def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
+    """The shape of a pod that `policy` selects."""
     requests = _requests(pod)
     owners = [reference.uid for reference in pod.metadata.ownerReferences if reference.controller]
     affinity = pod.spec.affinity.nodeAffinity if pod.spec.affinity.HasField("nodeAffinity") else None
@@ -138,6 +140,7 @@ def shape_of(pod: core.Pod) -> PodShape:
         owner=owners[0] if owners else "",
         isolation=needs(pod),
         needs_pod_network=why_own_network(pod),
+        policy=policy,
         images=tuple(images_of(pod.spec)),
         affinity_bytes=affinity.SerializeToString(deterministic=True) if affinity is not None else b"",
         affinity=affinity,
@@ -165,6 +168,7 @@ class NodeView:
         "taints",
         "unschedulable",
         "version",
+        "why_no_policies",
     )
 
     def __init__(self, name: str) -> None:
@@ -174,6 +178,7 @@ class NodeView:
         self.unschedulable = False
         self.ready = False
         self.has_pod_network = False
+        self.why_no_policies = ""
         # Sizes in bytes, by each name of an image.
         self.images: dict[str, int] = {}
         self.allocatable: dict[str, int] = {}
@@ -200,14 +205,14 @@ class NodeView:
             allocatable,
             pods_allowed,
         )
-        has_pod_network = gives_addresses(node)
+        network = gives_addresses(node), why_no_policies(node)
         images = {name: each.sizeBytes for each in node.status.images for name in each.names}
-        if (has_pod_network, images) == (self.has_pod_network, self.images) and values == (
+        if (*network, images) == (self.has_pod_network, self.why_no_policies, self.images) and values == (
             self.labels, self.taints, self.unschedulable, self.ready, self.allocatable, self.pods_allowed,
         ):  # fmt: skip
             return False
         self.labels, self.taints, self.unschedulable, self.ready, self.allocatable, self.pods_allowed = values
-        self.has_pod_network, self.images = has_pod_network, images
+        (self.has_pod_network, self.why_no_policies), self.images = network, images
         return True
 
     def copy(self) -> "NodeView":

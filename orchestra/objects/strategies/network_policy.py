@@ -1,15 +1,19 @@
 """NetworkPolicy: the connections that some pods may accept and open."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from ipaddress import ip_network
-from typing import Any
+from typing import Any, Final
 
+from orchestra.base.errors import Violation
 from orchestra.objects import intstr, names
 from orchestra.objects.docs.traffic import TRAFFIC_DOCS
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import selector_text
+from orchestra.objects.printers.network_policies import describe_spec
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.addresses import cidr_problem
+from orchestra.objects.validation.addresses import cidr_problem, cidr_warning
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_label_selector
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
@@ -18,7 +22,12 @@ from orchestra.objects.validation.rules import (
     each,
     present,
 )
-from orchestra.pb import networking
+from orchestra.pb import meta, networking
+
+# Each rule and each peer with a selector makes rules in a node's kernel.
+RULES_MAX: Final = 1000
+# Ports, blocks, exceptions and the labels and values of selectors, together.
+ENTRIES_MAX: Final = 20_000
 
 _DIRECTIONS = ("Ingress", "Egress")
 _SELECTORS = ("podSelector", "namespaceSelector")
@@ -27,9 +36,6 @@ _SELECTORS = ("podSelector", "namespaceSelector")
 class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
     """The rules of NetworkPolicies."""
 
-    unheeded = (
-        "this NetworkPolicy is NOT ENFORCED: Orchestra only stores it, and every connection is still allowed"
-    )
     columns = ("NAME", "POD-SELECTOR", "AGE")
     docs = TRAFFIC_DOCS
 
@@ -44,6 +50,9 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
 
     def validate(self, found: Findings, obj: networking.NetworkPolicy) -> None:
         spec = obj.spec
+        if why := _why_too_large(spec):
+            found.forbidden("spec", f"{why}: split it into several policies")
+            return
         validate_label_selector(found, spec.podSelector, "spec.podSelector")
         for path, rule, peers in _rules(spec):
             for at, port in each(f"{path}.ports", rule.ports):
@@ -58,6 +67,21 @@ class NetworkPolicyStrategy(Strategy[networking.NetworkPolicy]):
         for path, direction in each("spec.policyTypes", spec.policyTypes):
             choice(found, path, direction, _DIRECTIONS)
 
+    def warnings(self, obj: networking.NetworkPolicy) -> Iterator[Violation]:
+        for path, rule, peers in _rules(obj.spec):
+            for at, peer in each(f"{path}.{peers}", getattr(rule, peers)):
+                gaps = each(f"{at}.ipBlock.except", getattr(peer.ipBlock, "except"))
+                for where, text in ((f"{at}.ipBlock.cidr", peer.ipBlock.cidr), *gaps):
+                    if not cidr_problem(text) and (warning := cidr_warning(text)):
+                        yield Violation(where, warning)
+
+    def describe(self, out: Description, obj: ApiObject, related: Sequence[ApiObject]) -> None:
+        out.name(obj.metadata)
+        out.field("Created on", moment(obj.metadata.creationTimestamp))
+        out.labels("Labels", obj.metadata.labels)
+        out.annotations(obj.metadata.annotations)
+        describe_spec(out, obj.spec)
+
     def row(self, obj: networking.NetworkPolicy, now_ns: int) -> list[str]:
         return [obj.metadata.name, selector_text(obj.spec.podSelector), age(obj.metadata, now_ns)]
 
@@ -67,6 +91,31 @@ def _rules(spec: networking.NetworkPolicySpec) -> Iterator[tuple[str, Any, str]]
     for field, peers in (("ingress", "from"), ("egress", "to")):
         for path, rule in each(f"spec.{field}", getattr(spec, field)):
             yield path, rule, peers
+
+
+def _why_too_large(spec: networking.NetworkPolicySpec) -> str:
+    rules, entries = 0, _entries(spec.podSelector)
+    for _, rule, peers in _rules(spec):
+        rules, entries = rules + 1, entries + len(rule.ports)
+        for peer in getattr(rule, peers)[: ENTRIES_MAX + 1]:
+            if peer.HasField("ipBlock"):
+                entries += 1 + len(getattr(peer.ipBlock, "except"))
+            else:
+                rules += 1
+                entries += _entries(peer.podSelector) + _entries(peer.namespaceSelector)
+            if rules > RULES_MAX:
+                break
+        if rules > RULES_MAX:
+            return f"a policy may have at most {RULES_MAX} rules and peers with selectors"
+        if entries > ENTRIES_MAX:
+            break
+    if entries > ENTRIES_MAX:
+        return f"a policy may have at most {ENTRIES_MAX} ports, blocks, exceptions and values of selectors"
+    return ""
+
+
+def _entries(selector: meta.LabelSelector) -> int:
+    return len(selector.matchLabels) + sum(len(each.values) or 1 for each in selector.matchExpressions)
 
 
 def _port(found: Findings, port: networking.NetworkPolicyPort, path: str) -> None:

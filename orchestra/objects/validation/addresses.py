@@ -1,6 +1,7 @@
 """The syntax of IP addresses and blocks. Every check returns an error sentence, or None."""
 
-from ipaddress import ip_address, ip_network
+from contextlib import suppress
+from ipaddress import ip_address, ip_interface, ip_network
 
 FAMILIES = ("IPv4", "IPv6")
 
@@ -51,8 +52,22 @@ def _version(text: str) -> int:
 
 def cidr_problem(text: str) -> str | None:
     """Checks for a block of addresses."""
-    try:
-        ip_network(text, strict=False)
-    except ValueError:
-        return "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
-    return None if "/" in text else "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
+    # Unlike Go, Python takes a bare address, a netmask and a zone.
+    if "/" in text and text.rpartition("/")[2].isdigit() and "%" not in text:
+        with suppress(ValueError):
+            ip_network(text, strict=False)
+            return None
+    return "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
+
+
+def cidr_warning(text: str) -> str | None:
+    """Checks that a valid block is written as it is meant."""
+    written = ip_interface(text)
+    block, one = written.network, f"{written.ip}/{written.max_prefixlen}"
+    if written.ip != block.network_address:
+        return f'CIDR value "{text}" is ambiguous in this context (should be "{block}" or "{one}"?)'
+    if getattr(written.ip, "ipv4_mapped", None) is not None:
+        return f'CIDR value "{text}" has IPv4 addresses in the form of IPv6, and matches no connection'
+    if written.version == 6 and str(block) != text:
+        return f'IPv6 CIDR value "{text}" should be in RFC 5952 canonical format ("{block}")'
+    return None

@@ -189,6 +189,11 @@ class _OpeningWatch:
         self._opened = store.opened
         self.request_progress = watch.request_progress
         self.close = watch.close
+        self._is_opening = False
+
+    @property
+    def read_revision(self) -> int:
+        return 0 if self._is_opening else self._watch.read_revision
 
     def __aiter__(self) -> Self:
         return self
@@ -200,10 +205,12 @@ class _OpeningWatch:
             for each in batch.events
         ):
             return batch
+        self._is_opening = True
         events = [
             Event(each.type, await opened(each.kv), each.prev_kv and await opened(each.prev_kv))
             for each in batch.events
         ]
+        self._is_opening = False
         return WatchBatch(batch.revision, events)
 
     def __enter__(self) -> Self:

@@ -61,6 +61,11 @@ class Watch(Protocol):
 
     async def __anext__(self) -> WatchBatch: ...
 
+    @property
+    def read_revision(self) -> int:
+        """Every matching event up to this revision has been delivered. Asking costs nothing."""
+        ...
+
     def request_progress(self) -> None:
         """Requests a batch soon, a bookmark if there are no events."""
         ...

@@ -168,6 +168,11 @@ class HistoryWatch:
         return self._next
 
     @property
+    def read_revision(self) -> int:
+        """Every matching event up to this revision has been delivered."""
+        return self._delivered if self.pending else max(self._delivered, self._hub.revision)
+
+    @property
     def delivered_revision(self) -> int:
         """The revision of the last batch."""
         return self._delivered

@@ -64,6 +64,11 @@ class ObjectWatch:
             return self._cursor.revision
         return 0 if self._initial else self._revision
 
+    @property
+    def read_revision(self) -> int:
+        """Like `revision`, but it follows the store without bookmarks while there is nothing to read."""
+        return self.revision if self._watch is None or self._changes else self._watch.read_revision
+
     def __aiter__(self) -> Self:
         return self
 

@@ -33,7 +33,7 @@ _ON_PURPOSE = {
     r"(?m)^(n1  .*  )v\S+$": r"\1VERSION",
     r"  agent  ": "  kubelet  ",
     # It warns of kinds that it stores and does not act on.
-    r"Warning: (this NetworkPolicy is NOT ENFORCED|Orchestra (only )?stores ).*\n": "",
+    r"Warning: Orchestra (only )?stores .*\n": "",
     # It adds advice, and the exact field, to Kubernetes' words.
     r": lower the request, or remove it": "",
     r"(?m) \(at spec\.\S+\)$": "",

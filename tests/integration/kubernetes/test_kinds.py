@@ -53,7 +53,7 @@ async def test_both_doors_store_warn_and_print_alike(tmp_path):
         kubectl = await Kubectl.of_new_user(master.owner, master.address, tmp_path / "admin")
         unheeded = (strategy_of(BY_NAME[kind]).unheeded for kind in manifests())
         warnings = [f"Warning: {text}" for text in unheeded if text]
-        assert "NOT ENFORCED" in strategy_of(BY_NAME["NetworkPolicy"]).unheeded
+        assert warnings
         code, _, err = await master.run(f"apply -f {PATH} --dry-run=server")
         assert (code, sorted(err.splitlines())) == (0, sorted(warnings))
         said = await kubectl.run(f"apply --server-side -f {PATH}")

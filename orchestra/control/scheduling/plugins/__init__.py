@@ -8,7 +8,7 @@ from orchestra.control.scheduling.plugins.contract import Filter, Score
 from orchestra.control.scheduling.plugins.failures import RecentFailures
 from orchestra.control.scheduling.plugins.images import ImageLocality
 from orchestra.control.scheduling.plugins.isolation import NodeIsolation
-from orchestra.control.scheduling.plugins.network import NodePodNetwork
+from orchestra.control.scheduling.plugins.network import NodePodNetwork, NodePolicies
 from orchestra.control.scheduling.plugins.ports import NodePorts
 from orchestra.control.scheduling.plugins.readiness import NodeReady, NodeUnschedulable
 from orchestra.control.scheduling.plugins.resources import LeastAllocated, NodeResourcesFit
@@ -27,6 +27,7 @@ FILTERS: tuple[Filter, ...] = (
     VolumeNodes(),
     NodeIsolation(),
     NodePodNetwork(),
+    NodePolicies(),
     *FILTERS_OF_ROOM,
 )
 

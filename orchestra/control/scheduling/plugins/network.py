@@ -1,4 +1,4 @@
-"""The filter for pods that need a network namespace of their own."""
+"""The filters for pods that need a network namespace of their own, or the enforcement of policies."""
 
 from orchestra.control.scheduling.view import NodeView, PodShape
 
@@ -10,4 +10,14 @@ class NodePodNetwork:
         """Returns a reason if the pod needs a pod network and the node has none."""
         if shape.needs_pod_network and not node.has_pod_network:
             return f"node(s) had no pod network for {shape.needs_pod_network}"
+        return None
+
+
+class NodePolicies:
+    """Keeps a pod that a NetworkPolicy selects off nodes that cannot enforce policies."""
+
+    def refusal(self, shape: PodShape, node: NodeView) -> str | None:
+        """Returns a reason, with the node's own words, if a policy would not hold there."""
+        if shape.policy and node.why_no_policies:
+            return f'node(s) could not enforce NetworkPolicy "{shape.policy}" ({node.why_no_policies[:200]})'
         return None

@@ -228,6 +228,11 @@ class EtcdWatch:
             self._watches.request_progress(self)
         return None
 
+    @property
+    def read_revision(self) -> int:
+        """Every matching event up to this revision has been delivered."""
+        return self._hub_watch.read_revision if self._stream is None else self._delivered
+
     def request_progress(self) -> None:
         """Requests a batch soon, a bookmark if there are no events."""
         if not self._closed:

@@ -8,6 +8,7 @@ from orchestra.control.scheduling.balance import ANNOTATION, moves
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.view import ClusterView, shape_of
 from orchestra.pb import meta, policy
+from tests.unit.objects.traffic import making
 from tests.unit.objects.workloads import node, workload
 
 
@@ -17,11 +18,14 @@ class Cluster:
         self.nodes = list(map(node, "abc", cpus))
         self.owners = [owner for owner, _ in made]
         self.pods = [pod for _, pods in made for pod in pods]
-        self.budgets = []
+        self.budgets, self.policies = [], []
         self.steady = set("abc")
 
     def plan(self):
-        return filter(None, moves(self.nodes, self.pods, self.owners, self.budgets, self.steady.__contains__))
+        return filter(
+            None,
+            moves(self.nodes, self.pods, self.owners, self.budgets, self.steady.__contains__, self.policies),
+        )
 
 
 @pytest.mark.parametrize(
@@ -40,6 +44,7 @@ OBSTACLES = {
     "a new target": lambda c: c.steady.remove("c"),
     "data": lambda c: [p.spec.volumes.add().volumeSource.emptyDir.SetInParent() for p in c.pods],
     "the annotation": lambda c: [p.metadata.annotations.update({ANNOTATION: "false"}) for p in c.pods],
+    "a policy that no node enforces": lambda c: c.policies.append(making.policy("default/p", "{}")),
     "a named node": lambda c: setattr(c.owners[0].spec.template.spec, "nodeName", "a"),
 }
 

@@ -3,15 +3,18 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+import pytest
+
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.scheduling.scheduler import Scheduler
-from orchestra.objects.kinds import EVENT, NODE, POD, ApiObject
+from orchestra.objects.kinds import EVENT, NETWORK_POLICY, NODE, POD, ApiObject
 from orchestra.pb import core, meta
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.unit.objects.traffic import making
 from tests.waiting import until
 
 
@@ -113,3 +116,27 @@ async def test_a_restarted_scheduler_binds_waiting_pods() -> None:
         scheduler._queue.add("not-a-key")
         await add_pod(objects, "two", cpu="300m")
         assert (await bound(objects, "two")).spec.nodeName == "a"
+
+
+@pytest.mark.parametrize("remedy", ["node", "policy", "label"])
+async def test_a_selected_pod_waits_for_a_node_that_enforces_policies(remedy: str) -> None:
+    async with scheduling() as (objects, _):
+        await add_node(objects, "old")
+        await objects.create(making.policy("default/closed", "{podSelector: {matchLabels: {app: db}}}"))
+        await objects.create(making.pod("default/db", "app=db", node=""))
+        await add_pod(objects, "other")
+        await bound(objects, "other")
+        assert (await refused(objects, "db")).status.conditions[0].message == (
+            '0/1 nodes are available: 1 node(s) could not enforce NetworkPolicy "closed" '
+            "(the node's agent is too old to enforce network policies)."
+        )
+        if remedy == "node":
+            able = making.node(1).status.conditions[1:]
+            await objects.mutate(
+                NODE, "", "old", lambda node: node.status.conditions.extend(able), subresource="status"
+            )
+        elif remedy == "policy":
+            await objects.delete(NETWORK_POLICY, "default", "closed")
+        else:
+            await objects.mutate(POD, "default", "db", lambda pod: pod.metadata.labels.clear())
+        await bound(objects, "db")

@@ -1,0 +1,42 @@
+"""Finds the NetworkPolicies that select a pod, for those who only need to know whether there are any."""
+
+from collections.abc import Iterable, Iterator
+
+from orchestra.objects.selectors import Selector, selector_from
+from orchestra.objects.traffic.indexes import SelectorIndex
+from orchestra.pb import core, networking
+
+
+class PolicySelections:
+    """An index of policies by their pod selectors."""
+
+    def __init__(self, policies: Iterable[networking.NetworkPolicy] = ()) -> None:
+        self._selectors: dict[tuple[str, str], Selector] = {}
+        self._index = SelectorIndex[tuple[str, str]]()
+        for policy in policies:
+            self.policy_changed(None, policy)
+
+    def policy_changed(
+        self, old: networking.NetworkPolicy | None, new: networking.NetworkPolicy | None
+    ) -> None:
+        """Updates the index. It is a handler for the informer of policies."""
+        if old is not None:
+            key = old.metadata.namespace, old.metadata.name
+            del self._selectors[key]
+            self._index.remove(key, key[0])
+        if new is not None:
+            key = new.metadata.namespace, new.metadata.name
+            self._selectors[key] = selector_from(new.spec.podSelector)
+            self._index.add(key, key[0], self._selectors[key])
+
+    def of(self, pod: core.Pod) -> Iterator[str]:
+        """Yields the names of the policies that select a pod. None selects a pod with hostNetwork."""
+        if self._selectors and not pod.spec.hostNetwork:
+            labels = dict(pod.metadata.labels)
+            for key in self._index.candidates(pod.metadata.namespace, labels):
+                if self._selectors[key].matches(labels):
+                    yield key[1]
+
+    def first_of(self, pod: core.Pod) -> str:
+        """Returns the name of a policy that selects a pod, or ""."""
+        return next(self.of(pod), "")
