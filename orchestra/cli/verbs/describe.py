@@ -32,12 +32,12 @@ async def _events(session: Session, obj: ApiObject) -> list[core.Event] | None:
 
 async def _related(session: Session, obj: ApiObject) -> Sequence[ApiObject]:
     wanted = printer_of(kind_of(obj)).related(obj)
-    if wanted is None:
-        return ()
-    answer = await session.client.list(
-        wanted.kind, wanted.namespace, labels=wanted.labels, fields=wanted.fields
+    answers = await session.gather(
+        session.client.list(each.kind, each.namespace, labels=each.labels, fields=each.fields)
+        for each in (wanted if isinstance(wanted, list) else [wanted])
+        if each is not None
     )
-    return answer.items
+    return [item for answer in answers for item in answer.items]
 
 
 async def _text(session: Session, obj: ApiObject) -> str:

@@ -24,6 +24,7 @@ from orchestra.control.controllers.endpoints import EndpointsReconciler
 from orchestra.control.controllers.ephemeral_volumes import EphemeralVolumesReconciler
 from orchestra.control.controllers.flow_control import FlowControlReconciler
 from orchestra.control.controllers.garbage import GarbageCollector
+from orchestra.control.controllers.ingress_class import IngressClassReconciler
 from orchestra.control.controllers.job_cleanup import ExpiredJobsReconciler, StrayPodsReconciler
 from orchestra.control.controllers.jobs import JobsReconciler
 from orchestra.control.controllers.liveness import Liveness
@@ -113,6 +114,7 @@ class ControllerGroup:
         if settings.default_objects:
             self.controllers += (
                 Controller("storageclass", StorageClassesReconciler(context), 1),
+                Controller("ingressclass", IngressClassReconciler(context), 1),
                 Controller("system-objects", SystemObjectsReconciler(context), 1),
                 Controller("flow-control", FlowControlReconciler(context), 1),
                 Controller("clusterrole", RolesReconciler(context), 1),

@@ -18,6 +18,7 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "crd-naming": API_SERVER,
     "dns-service": API_SERVER,
     "flow-control": API_SERVER,
+    "ingressclass": API_SERVER,
     "local-apiservice": API_SERVER,
     "storageclass": API_SERVER,
     "system-objects": API_SERVER,

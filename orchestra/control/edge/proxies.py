@@ -10,6 +10,7 @@ from orchestra.base.versions import release_in
 from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.objects.network.ingress_classes import PROXY_LABEL
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import Informer
@@ -57,7 +58,11 @@ class _Node(NamedTuple):
 
 def _summary(node: core.Node) -> _Node:
     inner, outer = (
-        tuple(each.address for each in node.status.addresses if each.type == wanted)
+        tuple(
+            each.address
+            for each in node.status.addresses
+            if each.type == wanted and not ip_problem(each.address)
+        )
         for wanted in ("InternalIP", "ExternalIP")
     )
     # A Node without a version has no agent.

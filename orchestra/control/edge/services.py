@@ -4,7 +4,6 @@ import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from ipaddress import ip_address
-from typing import Final
 
 from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.contract import ControllerContext, Key, key_of
@@ -13,16 +12,17 @@ from orchestra.control.edge.proxies import Proxies, ProxyNode
 from orchestra.objects import intstr
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, SERVICE_CIDR, ApiObject
+from orchestra.objects.network.proxy_targets import SERVICE_NAME
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.pb import core, discovery, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import BY_CONTROLLER
 
 _MANAGED_BY, _MANAGER = "app.kubernetes.io/managed-by", "orchestra-edge"
-_SERVICE_NAME: Final = "kubernetes.io/service-name"
 
 
-def _is_ours(obj: ApiObject) -> bool:
+def is_ours(obj: ApiObject) -> bool:
+    """Whether a Service or an EndpointSlice is one of `FrontServices`."""
     return bool(obj.metadata.labels.get(_MANAGED_BY) == _MANAGER)
 
 
@@ -61,8 +61,8 @@ class FrontServices:
         """
 
         def handler(old: ApiObject | None, new: ApiObject | None) -> None:
-            if (obj := next((each for each in (new, old) if each and _is_ours(each)), None)) is not None:
-                changed((obj.metadata.namespace, obj.metadata.labels.get(_SERVICE_NAME, obj.metadata.name)))
+            if (obj := next((each for each in (new, old) if each and is_ours(each)), None)) is not None:
+                changed((obj.metadata.namespace, obj.metadata.labels.get(SERVICE_NAME, obj.metadata.name)))
 
         return [self._services.subscribe(handler), self._slices.subscribe(handler)]
 
@@ -78,7 +78,7 @@ class FrontServices:
         key = metadata.namespace, metadata.name
         await self._writes.seen(key, self._services, self._slices)
         service: core.Service | None = self._services.get(*key)
-        if service is not None and not _is_ours(service):
+        if service is not None and not is_ours(service):
             raise AlreadyExists(f'another Service has the name "{metadata.name}"')
         wanted = core.Service(metadata=metadata) if service is None else copy_of(service)
         self._correct(wanted, metadata, fronts, address)
@@ -93,7 +93,7 @@ class FrontServices:
     async def remove(self, namespace: str, name: str) -> None:
         """Deletes a Service that keep() has made, if there is one. Its slices go with their owner."""
         await self._writes.seen((namespace, name), self._services)
-        if (service := self._services.get(namespace, name)) is not None and _is_ours(service):
+        if (service := self._services.get(namespace, name)) is not None and is_ours(service):
             await unless_gone(self._writes.delete((namespace, name), service))
             await self._writes.seen((namespace, name), self._services)
 
@@ -128,7 +128,7 @@ class FrontServices:
         key = key_of(service)
         serving = {_port_name(front): self._proxies.serving(front.name) for front in fronts}
         found = self._slices.by_index(BY_CONTROLLER, service.metadata.uid)
-        stale = {each.metadata.name: each for each in found if _is_ours(each)}
+        stale = {each.metadata.name: each for each in found if is_ours(each)}
         if stale and not all(each.is_known for each in serving.values()):
             return
         for wanted in _slices(service, {name: each.nodes for name, each in serving.items()}):
@@ -174,7 +174,7 @@ def _empty_slice(
 ) -> discovery.EndpointSlice:
     its = service.metadata
     labels = {
-        _SERVICE_NAME: its.name,
+        SERVICE_NAME: its.name,
         _MANAGED_BY: _MANAGER,
         "endpointslice.kubernetes.io/managed-by": _MANAGER,
     }

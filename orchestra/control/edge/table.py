@@ -36,6 +36,7 @@ class Tier(IntEnum):
     CHALLENGE = 0
     ROUTE = 1
     DEFAULT = 2
+    LAST = 3
 
 
 class Ranked(NamedTuple):

@@ -6,26 +6,28 @@ from typing import Any
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.docs.traffic import TRAFFIC_DOCS
+from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, ApiObject, kind_of
+from orchestra.objects.network.ingress_classes import CLASS_ANNOTATION, OWN_CLASS, class_of
+from orchestra.objects.network.proxy_targets import SERVICE_NAME
 from orchestra.objects.printers.ages import age
-from orchestra.objects.strategies.strategy import Strategy
+from orchestra.objects.printers.description import Description
+from orchestra.objects.strategies.service import endpoints_text
+from orchestra.objects.strategies.strategy import Related, Strategy
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.ports import validate_port_number
 from orchestra.objects.validation.rules import choice, each, present
 from orchestra.pb import networking
 
-# Named the class before spec.ingressClassName did.
-CLASS_ANNOTATION = "kubernetes.io/ingress.class"
 _PATH_TYPES = ("Exact", "ImplementationSpecific", "Prefix")
 _HOSTS_SHOWN = 3
+# With more Services than this, a description lists those of the whole namespace.
+_SERVICES_ASKED = 8
 
 
 class IngressStrategy(Strategy[networking.Ingress]):
     """The rules of Ingresses."""
 
-    unheeded = (
-        "Orchestra stores Ingresses and has no controller for them: unless you run one, no request is routed"
-    )
     columns = ("NAME", "CLASS", "HOSTS", "ADDRESS", "PORTS", "AGE")
     docs = TRAFFIC_DOCS
 
@@ -78,17 +80,86 @@ class IngressStrategy(Strategy[networking.Ingress]):
                 f'annotation "{CLASS_ANNOTATION}" is deprecated, '
                 "please use 'spec.ingressClassName' instead",
             )
+        if class_of(obj) == OWN_CLASS:
+            from orchestra.objects.network.ingress_annotations import settings_of
+
+            settings = settings_of(obj.metadata.annotations)
+            yield from (Violation("", f"This Ingress is not served. {why}") for why in settings.refusals)
+            yield from (Violation("", why) for why in settings.warnings)
 
     def row(self, obj: networking.Ingress, now_ns: int) -> list[str]:
-        addresses = {entry.ip or entry.hostname for entry in obj.status.loadBalancer.ingress} - {""}
         return [
             obj.metadata.name,
             obj.spec.ingressClassName or "<none>",
             _hosts_text(obj.spec.rules),
-            ",".join(sorted(addresses)),
+            _addresses_text(obj),
             "80, 443" if obj.spec.tls else "80",
             age(obj.metadata, now_ns),
         ]
+
+    def related(self, obj: networking.Ingress) -> list[Related]:
+        namespace = obj.metadata.namespace
+        paths = (path for rule in obj.spec.rules for path in rule.ingressRuleValue.http.paths)
+        backends = (obj.spec.defaultBackend, *(path.backend for path in paths))
+        services = sorted({backend.service.name for backend in backends} - {""})
+        if len(services) > _SERVICES_ASKED:
+            return [Related(SERVICE, namespace), Related(ENDPOINT_SLICE, namespace)]
+        return [
+            *(Related(SERVICE, namespace, fields=f"metadata.name={name}") for name in services),
+            *(Related(ENDPOINT_SLICE, namespace, labels=f"{SERVICE_NAME}={name}") for name in services),
+        ]
+
+    def describe(self, out: Description, obj: networking.Ingress, related: Sequence[ApiObject]) -> None:
+        spec, backends = obj.spec, _Backends(related)
+        default = backends.text(spec.defaultBackend) if spec.HasField("defaultBackend") else "<default>"
+        out.field("Name", obj.metadata.name)
+        out.labels("Labels", obj.metadata.labels)
+        out.field("Namespace", obj.metadata.namespace)
+        out.field("Address", _addresses_text(obj))
+        out.field("Ingress Class", spec.ingressClassName or "<none>")
+        out.field("Default backend", default)
+        if spec.tls:
+            out.line("TLS:")
+        for tls in spec.tls:
+            what = f"{tls.secretName} terminates" if tls.secretName else "SNI routes"
+            out.line(f"{what} {','.join(tls.hosts)}", 1)
+        out.line("Rules:")
+        rules = [rule for rule in spec.rules if rule.ingressRuleValue.HasField("http")]
+        out.table(("Host", "Path", "Backends"), [] if rules else [("*", "*", default)])
+        for rule in rules:
+            out.line(f"{rule.host or '*'}\t", 1)
+            for path in rule.ingressRuleValue.http.paths:
+                out.line(f"\t{path.path} \t{backends.text(path.backend)}", 2)
+        out.annotations(obj.metadata.annotations)
+
+
+class _Backends:
+    """Describes backends with their endpoints."""
+
+    def __init__(self, related: Sequence[ApiObject]) -> None:
+        self._services = {each.metadata.name: each for each in related if kind_of(each) is SERVICE}
+        self._slices: dict[str, list[ApiObject]] = {}
+        for found in related:
+            if kind_of(found) is ENDPOINT_SLICE:
+                self._slices.setdefault(found.metadata.labels.get(SERVICE_NAME, ""), []).append(found)
+
+    def text(self, backend: networking.IngressBackend) -> str:
+        if not backend.HasField("service"):
+            its = backend.resource
+            return f"APIGroup: {its.apiGroup or '<none>'}, Kind: {its.kind}, Name: {its.name}"
+        name, wanted = backend.service.name, backend.service.port
+        if name not in self._services:
+            found = f'<error: services "{name}" not found>'
+        elif name not in self._slices:
+            found = "<none>"
+        else:
+            numbered = (port.name for port in self._services[name].spec.ports if port.port == wanted.number)
+            found = endpoints_text(self._slices[name], wanted.name or next(numbered, ""))
+        return f"{name}:{wanted.number or wanted.name} ({found})"
+
+
+def _addresses_text(ingress: networking.Ingress) -> str:
+    return ",".join(sorted({each.ip or each.hostname for each in ingress.status.loadBalancer.ingress} - {""}))
 
 
 def validate_object_reference(found: Findings, reference: Any, path: str) -> None:

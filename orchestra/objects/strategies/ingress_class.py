@@ -1,8 +1,12 @@
 """IngressClass: names the controller that serves some Ingresses."""
 
+from collections.abc import Sequence
+
 from orchestra.objects import names
 from orchestra.objects.docs.traffic import TRAFFIC_DOCS
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
+from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.ingress import validate_object_reference
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
@@ -15,9 +19,6 @@ _CONTROLLER_LENGTH_MAX = 250
 class IngressClassStrategy(Strategy[networking.IngressClass]):
     """A class keeps its controller."""
 
-    unheeded = (
-        "Orchestra stores IngressClasses and has no controller for them: run the one that this class names"
-    )
     columns = ("NAME", "CONTROLLER", "PARAMETERS", "AGE")
     docs = TRAFFIC_DOCS
 
@@ -51,6 +52,17 @@ class IngressClassStrategy(Strategy[networking.IngressClass]):
         kind = f"{given.kind}.{given.apiGroup}" if given.apiGroup else given.kind
         parameters = f"{kind}/{given.name}" if obj.spec.HasField("parameters") else "<none>"
         return [obj.metadata.name, obj.spec.controller, parameters, age(obj.metadata, now_ns)]
+
+    def describe(self, out: Description, obj: networking.IngressClass, related: Sequence[ApiObject]) -> None:
+        out.metadata(obj.metadata)
+        out.field("Controller", obj.spec.controller)
+        if obj.spec.HasField("parameters"):
+            given = obj.spec.parameters
+            out.line("Parameters:")
+            if given.HasField("apiGroup"):
+                out.field("APIGroup", given.apiGroup, 1)
+            out.field("Kind", given.kind, 1)
+            out.field("Name", given.name, 1)
 
 
 STRATEGY = IngressClassStrategy()

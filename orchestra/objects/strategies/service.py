@@ -194,7 +194,7 @@ class ServiceStrategy(Strategy[core.Service]):
                 out.field("AppProtocol", port.appProtocol)
             if port.nodePort:
                 out.line(f"NodePort:\t{name}\t{port.nodePort}/{protocol}")
-            out.field("Endpoints", _endpoints_text(related, port.name) if related else "<none>")
+            out.field("Endpoints", endpoints_text(related, port.name) if related else "<none>")
         out.field("Session Affinity", spec.sessionAffinity)
         if spec.externalTrafficPolicy:
             out.field("External Traffic Policy", spec.externalTrafficPolicy)
@@ -262,7 +262,7 @@ def _ports_text(ports: Sequence[core.ServicePort]) -> str:
     return ",".join(texts) or "<none>"
 
 
-def _endpoints_text(slices: Sequence[discovery.EndpointSlice], port_name: str) -> str:
+def endpoints_text(slices: Sequence[discovery.EndpointSlice], port_name: str) -> str:
     """The first few ready addresses behind a port."""
     addresses = [
         host_port(address, port.port)

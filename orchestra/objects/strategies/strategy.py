@@ -153,7 +153,7 @@ class Strategy(Generic[T]):
         """The cells of an object, under `columns` and then `wide_columns`."""
         return [obj.metadata.name, age(obj.metadata, now_ns)]
 
-    def related(self, obj: T) -> Related | None:
+    def related(self, obj: T) -> Related | list[Related] | None:
         """The objects that `describe` needs beside this one."""
         return None
 

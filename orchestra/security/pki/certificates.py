@@ -76,6 +76,18 @@ def issue(name: str, public_key: bytes, signer: bytes, hosts: Iterable[str] = ()
     return _signed(builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False), signer)
 
 
+def self_signed(name: str, key: bytes, host: str) -> bytes:
+    """A server's certificate that nobody vouches for. key: its private key."""
+    private = load_private(key)
+    return (
+        _builder(_name(name), private.public_key(), is_authority=False)
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
+        .issuer_name(_name(name))
+        .sign(private, hashes.SHA256())
+        .public_bytes(serialization.Encoding.PEM)
+    )
+
+
 def issue_requested(
     name: str, groups: Iterable[str], key: CertificatePublicKeyTypes, signer: bytes, ends_seconds: int
 ) -> bytes:

@@ -1,39 +1,34 @@
 """Runs the controllers of Ingresses."""
 
-import asyncio
 from collections.abc import Callable
+from contextlib import ExitStack
 
+from orchestra.aio.supervisor import Supervisor
+from orchestra.control.controllers.runner import Controller
 from orchestra.control.edge.edge import Edge
-from orchestra.control.edge.table import HostKey, HostPart, Ranked, Routes, nodes_front, ranked
-from orchestra.objects.kinds import INGRESS
-from orchestra.pb import networking
-from orchestra.pb import routes_v1_pb2 as routes
+from orchestra.control.edge.ingress.fronts import FrontsReconciler
+from orchestra.control.edge.ingress.routing import RoutingReconciler
+from orchestra.control.edge.ingress.status import StatusReconciler
 
 
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
-    """Serves the paths of each Ingress on port 80, until it is cancelled."""
-    front = routes.Front(name=nodes_front(80), port=80)
-
-    def changed(old: networking.Ingress | None, new: networking.Ingress | None) -> None:
-        ingress = new if new is not None else old
-        assert ingress is not None
-        its = ingress.metadata
-        source = f"Ingress/{its.namespace}/{its.name}"
-        if new is None or new.spec.ingressClassName not in ("", "orchestra"):
-            edge.table.remove(source)
-            return
-        rules: dict[HostKey, list[Ranked]] = {}
-        for given in new.spec.rules:
-            for path in given.ingressRuleValue.http.paths:
-                rule, service = routes.Rule(source=source), path.backend.service
-                rule.path.value = path.path.rstrip("/")
-                rule.backends.add(
-                    namespace=its.namespace, service=service.name, port=service.port.number, weight=1
-                )
-                rules.setdefault(HostKey(front.name, given.host, "*" in given.host), []).append(ranked(rule))
-        hosts = {key: HostPart(each) for key, each in rules.items()}
-        edge.table.put(Routes(source, its.creationTimestamp.seconds, hosts, [front]))
-
-    edge.context.informers.of(INGRESS).subscribe(changed)
-    caught_up()
-    await asyncio.Event().wait()
+    """Serves the Ingresses until it is cancelled."""
+    context = edge.context
+    fronts, status = FrontsReconciler(edge), StatusReconciler(edge)
+    routing = RoutingReconciler(edge, fronts, status)
+    for informer in routing.informers:
+        await informer.wait_revision(context.objects.store.revision)
+    with ExitStack() as subscriptions:
+        for unsubscribe in (*fronts.subscribe(), *status.subscribe(), *routing.subscribe()):
+            subscriptions.callback(unsubscribe)
+        async with Supervisor("ingress", rng=context.objects.rng) as tasks:
+            # With a second worker, small Ingresses pass a large one.
+            tasks.start("routing", Controller("ingress", routing, 2).run)
+            await routing.caught_up.wait()
+            fronts.put()
+            caught_up()
+            tasks.start("fronts", Controller("ingress", fronts, 2).run)
+            tasks.start("status", Controller("ingress", status, context.settings.workers).run)
+            tasks.start("new", status.await_nodes)
+            tasks.start("sweep", status.sweep)
+            await tasks.failed()

@@ -2,8 +2,9 @@
 
 from dataclasses import replace
 
-from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE, SERVICE_CIDR, ApiObject
+from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.cluster_ips import addresses_of
+from orchestra.objects.network.ingress_classes import CLASS_ANNOTATION, OWN_CLASS, is_default
 from orchestra.objects.network.ranges import KUBERNETES, conflict, ranges_of, service_networks
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
 from orchestra.store.objects.admission.facts import InformedPlugin
@@ -39,20 +40,13 @@ class DefaultIngressClass(InformedPlugin):
 
     async def mutate(self, request: Request) -> None:
         ingress = request.obj
-        if (
-            ingress.spec.HasField("ingressClassName")
-            or "kubernetes.io/ingress.class" in ingress.metadata.annotations
-        ):
+        if ingress.spec.HasField("ingressClassName") or CLASS_ANNOTATION in ingress.metadata.annotations:
             return
-        if defaults := await self._facts.all(request, INGRESS_CLASS, only=_is_default_class):
-            newest = max(defaults, key=lambda each: each.metadata.creationTimestamp.seconds)
+        if defaults := await self._facts.all(request, INGRESS_CLASS, only=is_default):
+            # Orchestra's own class is about to give up its annotation if another has one.
+            others = [each for each in defaults if each.metadata.name != OWN_CLASS] or defaults
+            newest = max(others, key=lambda each: each.metadata.creationTimestamp.seconds)
             ingress.spec.ingressClassName = newest.metadata.name
-
-
-def _is_default_class(ingress_class: ApiObject) -> bool:
-    return bool(
-        ingress_class.metadata.annotations.get("ingressclass.kubernetes.io/is-default-class") == "true"
-    )
 
 
 class ServiceAddresses(Plugin):
