@@ -12,6 +12,7 @@ from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, KINDS, ApiObject, Kind, kind_of
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
 from orchestra.objects.manifests import ManifestObject
+from orchestra.objects.network import gateways
 from orchestra.pb import api_v1_custom_pb2 as api
 from orchestra.pb import meta
 
@@ -113,4 +114,6 @@ def _unknown_type(found: ManifestObject, kinds: Sequence[Kind], remedy: str) -> 
         return str(found.problem(("kind",), f'unknown kind "{name}", did you mean "{by_word[near]}"?'))
     if any(kind.is_built_in for kind in neighbours):
         return str(found.problem(("kind",), f'unknown kind "{name}" (see orchestra api-resources)'))
+    if group == gateways.GROUP and not neighbours:
+        remedy = f"install the Gateway API first: {gateways.INSTALL_COMMAND}"
     return str(found.problem(("kind",), f'unknown kind "{name}" in {api_version}: {remedy}'))

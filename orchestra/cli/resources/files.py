@@ -1,4 +1,4 @@
-"""Reads manifests from files, folders and standard input, for -f."""
+"""Reads manifests from files, folders, URLs and standard input, for -f."""
 
 import sys
 from collections.abc import Iterator, Sequence
@@ -12,6 +12,7 @@ from orchestra.objects.manifests import BYTES_MAX, ManifestObject, load_document
 _STRICT = ("strict", "true")
 _LENIENT = ("warn", "ignore", "false")
 _EXTENSIONS = (".json", ".yaml", ".yml")
+_URL_STARTS = ("http://", "https://")
 # One byte over the limit, so that load_documents() reports a manifest that is too large.
 _READ_BYTES_MAX = BYTES_MAX + 1
 
@@ -37,10 +38,8 @@ def expand(names: Sequence[str], recursive: bool = False) -> Iterator[str]:
     Raises: UsageError for a path that does not exist, a folder without manifests, or a broken link.
     """
     for name in names:
-        if name.startswith(("http://", "https://")):
-            raise UsageError(f"{name}: manifests are read from files, folders and -, not from the network")
         path = Path(name)
-        if name == "-":
+        if name == "-" or name.startswith(_URL_STARTS):
             yield name
         elif path.is_dir():
             found = sorted(path.rglob("*") if recursive else path.iterdir())
@@ -74,6 +73,14 @@ def read_bytes(name: str) -> bytes:
         raise UsageError(f'cannot read "{name}": {error.strerror}') from error
 
 
+def _read_manifest(name: str) -> bytes:
+    if not name.startswith(_URL_STARTS):
+        return read_bytes(name)
+    from orchestra.cli.resources.downloading import download
+
+    return download(name, _READ_BYTES_MAX)
+
+
 def load(
     names: Sequence[str],
     *,
@@ -98,7 +105,7 @@ def load(
     for name in expand(names, recursive):
         source = "standard input" if name == "-" else name
         result = load_documents(
-            read_bytes(name), source, by_name=by_name, strict=loaded.is_strict, partial=partial, custom=custom
+            _read_manifest(name), source, by_name=by_name, strict=loaded.is_strict, partial=partial, custom=custom
         )
         loaded.found.update((id(found.obj), found) for found in result.objects)
         loaded.objects.extend(found.obj for found in result.objects)

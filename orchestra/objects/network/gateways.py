@@ -1,0 +1,12 @@
+"""The names of the Gateway API, and of Orchestra as its controller."""
+
+from typing import Final
+
+GROUP: Final = "gateway.networking.k8s.io"
+CLASS: Final = "orchestra"
+CONTROLLER: Final = "orchestra.dev/gateway"
+# Installs the definitions of the release whose conformance suite `./scripts/conformance --gateway` runs.
+INSTALL_COMMAND: Final = (
+    "orchestra apply --server-side -f "
+    "https://github.com/kubernetes-sigs/gateway-api/releases/download/v1.6.1/standard-install.yaml"
+)
