@@ -40,6 +40,7 @@ _CHANNEL = os.environ.get("ORCHESTRA_CONDA_CHANNEL") or "https://conda.anaconda.
 # A machine that has just started may be looking for its updates.
 _APT = ("apt-get", "-qq", "-o", "DPkg::Lock::Timeout=300", "-o", "Acquire::Retries=5")
 _UNOPTIMIZED = "-N -l -dwarf=false"
+_GATEWAY_SUITE = ROOT / "scripts/official/gateway_suite"
 # Services are called as their programs are, except these.
 _SERVICES = {"pg_ctlcluster": "postgresql", "sshd": "ssh"}
 
@@ -231,6 +232,33 @@ def _conformance_suite() -> None:
     _make(folder.name, module.iterdir(), build)
 
 
+def _gateway_api() -> None:
+    """Copies the definitions of the Gateway API's standard channel, in the version of its suite."""
+    folder = TOOLS / "gateway-api"
+
+    def copy() -> None:
+        _provide("go")
+        _run("go", "mod", "download", "sigs.k8s.io/gateway-api", cwd=_GATEWAY_SUITE)
+        where = _run("go", "list", "-m", "-f", "{{.Dir}}", "sigs.k8s.io/gateway-api", cwd=_GATEWAY_SUITE)
+        shutil.rmtree(folder, ignore_errors=True)
+        _run("cp", "-R", "--no-preserve=mode", Path(where.splitlines()[-1], "config/crd/standard"), folder)
+
+    _make(folder.name, [_GATEWAY_SUITE / "go.mod"], copy)
+
+
+def _gateway_suite() -> None:
+    """Builds the Gateway API's own suite, and the echo server of its images."""
+    folder, flags = TOOLS / "gateway-suite", (f"-gcflags=all={_UNOPTIMIZED}", "-ldflags=-s -w")
+
+    def build() -> None:
+        _provide("go")
+        _say("building the Gateway API's suite (once; it takes about three minutes of a core)")
+        _go(_GATEWAY_SUITE, "test", "-c", "-vet=off", *flags, "-o", folder / "gateway.test", ".")
+        _go(_GATEWAY_SUITE, "build", *flags, "-o", f"{folder}/", "tool")
+
+    _make(folder.name, _GATEWAY_SUITE.iterdir(), build)
+
+
 def _cert_manager() -> None:
     """Builds cert-manager's programs, and puts its chart together as its own Makefile does."""
     module, folder = JUDGES / "cert_manager", TOOLS / "cert-manager"
@@ -327,6 +355,8 @@ def main() -> int:
     steps += [partial(_go_program, name) for name in names if name in GO_PROGRAMS]
     steps += [partial(_pinned, name) for name in names if name in PINNED]
     steps += [_conformance_suite] * ("conformance-suite" in names)
+    steps += [_gateway_api] * ("gateway-api" in names)
+    steps += [_gateway_suite] * ("gateway-suite" in names)
     steps += [_cert_manager] * ("cert-manager" in names)
     steps += [_kopf] * ("kopf" in names)
     steps += [_grpc_js] * ("grpc-js" in names)

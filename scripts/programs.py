@@ -94,6 +94,8 @@ NAMES = [
     "kopf",
     "cert-manager",
     "conformance-suite",
+    "gateway-api",
+    "gateway-suite",
 ]
 _FOR_BENCHMARKS = ("http", "etcd-benchmark", "etcd-3.6", "rest-load")
 _NOT_FOR_TESTS = (
@@ -103,6 +105,7 @@ _NOT_FOR_TESTS = (
     "cert-manager",
     "conformance-images",
     "conformance-suite",
+    "gateway-suite",
 )
 # The name `tests` stands for these.
 FOR_TESTS = [name for name in NAMES if name not in _NOT_FOR_TESTS]

@@ -12,8 +12,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from scripts.official import results
-from scripts.official.cluster import NotStarted, cluster
+from scripts.official import gateway, results
+from scripts.official.cluster import POOL, NotStarted, cluster
 from scripts.official.images import SUITE
 from scripts.programs import search_path
 
@@ -22,6 +22,7 @@ _INSIDE = "ORCHESTRA_CONFORMANCE_INSIDE"
 
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser("./scripts/conformance", description=__doc__)
+    parser.add_argument("--gateway", action="store_true", help="run the Gateway API's suite in their place")
     parser.add_argument("--focus", default="", metavar="REGEX", help="run only the specs whose names match")
     parser.add_argument("--skip", default="", metavar="REGEX", help="leave out the specs whose names match")
     parser.add_argument(
@@ -76,12 +77,18 @@ def _run_part(
 
 
 def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
-    with cluster(work, logs, options.masters) as kubeconfig:
+    further = (gateway.provide, f"--load-balancer-pool={POOL}") if options.gateway else ()
+    with cluster(work, logs, options.masters, *further) as kubeconfig:
         os.environ.update(KUBECONFIG=str(kubeconfig), KUBECACHEDIR=str(work / "kubectl"))
+        if options.gateway:
+            gateway.install_definitions()
         if options.command:
             return subprocess.run(options.command, check=False).returncode
         print(f"conformance: the cluster is up, and the suite runs; its output is in {logs}", flush=True)
         places = [logs / f"run-{number}" for number in range(2, options.times + 1)]
+        if options.gateway:
+            chosen = options.focus, options.skip, options.minutes
+            return max(gateway.run(place, *chosen) for place in (logs, *places))
         return max(_run_suite(options, place) for place in (logs, *places))
 
 

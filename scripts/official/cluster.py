@@ -8,7 +8,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -16,6 +16,8 @@ from scripts.official import images
 
 _LAN = "192.168.77"
 _REGISTRY = f"{_LAN}.1:5000"
+# Addresses for load balancers. Only a suite that needs them gets them.
+POOL = f"{_LAN}.128/26"
 _NODES = 2
 _START_SECONDS = 120
 _STOP_SECONDS = 60
@@ -66,8 +68,13 @@ def _running(log: Path, *words: object) -> Iterator[None]:
 
 
 @contextmanager
-def cluster(work: Path, logs: Path, masters: int) -> Iterator[Path]:
-    """Runs the cluster, and yields an administrator's kubeconfig. Raises: NotStarted."""
+def cluster(
+    work: Path, logs: Path, masters: int, provide: Callable[[str], None] = images.provide, *flags: str
+) -> Iterator[Path]:
+    """Runs the cluster, and yields an administrator's kubeconfig. Raises: NotStarted.
+
+    `provide` pushes the suite's images to the registry at an address. The masters get `flags`.
+    """
     with ExitStack() as stack:
 
         def start(name: str, *words: object) -> None:
@@ -75,7 +82,8 @@ def cluster(work: Path, logs: Path, masters: int) -> Iterator[Path]:
 
         _make_network(work, masters)
         _start_registry(work, start)
-        _start_masters(work, masters, start)
+        provide(_REGISTRY)
+        _start_masters(work, masters, start, flags)
         join = _until("no master answers", lambda: _said(_ORCHESTRA, "token", "create"))
         for number in range(1, _NODES + 1):
             _start_node(work, number, str(join), start)
@@ -100,7 +108,6 @@ def _start_registry(work: Path, start: Callable[..., None]) -> None:
     (work / "registry.yaml").write_text(json.dumps(settings))
     start("registry", "docker-registry", "serve", work / "registry.yaml")
     _until("the registry does not answer", lambda: _said("curl", "-sf", f"http://{_REGISTRY}/v2/"))
-    images.provide(_REGISTRY)
     mirrors = {
         "mirrors": {"*": {"endpoint": [f"http://{_REGISTRY}"]}},
         "disable-default-registry-endpoint": True,
@@ -108,13 +115,13 @@ def _start_registry(work: Path, start: Callable[..., None]) -> None:
     (work / "registries.yaml").write_text(json.dumps(mirrors))
 
 
-def _start_masters(work: Path, count: int, start: Callable[..., None]) -> None:
+def _start_masters(work: Path, count: int, start: Callable[..., None], further: Sequence[str]) -> None:
     hosts = {f"m{number}": f"{_LAN}.{number}" for number in range(1, count + 1)}
     peers = ",".join(f"{name}={host}:7071" for name, host in hosts.items())
     together = ("--initial-cluster", peers, "--token", os.urandom(16).hex()) if count > 1 else ()
     for name, host in hosts.items():
         flags = ("--name", name, "--listen", f"{host}:7070", "--data-dir", work / name)
-        start(name, _ORCHESTRA, "master", *flags, *together, *_MASTER_FLAGS)
+        start(name, _ORCHESTRA, "master", *flags, *together, *_MASTER_FLAGS, *further)
     os.environ["ORCHESTRA_SERVER"] = ",".join(f"{host}:7070" for host in hosts.values())
 
 

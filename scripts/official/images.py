@@ -38,7 +38,7 @@ def _run(*words: object, **options: object) -> str:
     ).stdout
 
 
-class _Maker:
+class Maker:
     """Stacks layers in an OCI layout, and pushes the images to a registry."""
 
     def __init__(self, folder: Path, registry: str) -> None:
@@ -111,19 +111,19 @@ def provide(registry: str) -> None:
     if stamp.exists() and stamp.read_text() == digest:
         return
     with tempfile.TemporaryDirectory() as folder:
-        maker = _Maker(Path(folder), registry)
+        maker = Maker(Path(folder), registry)
         for make in (_pause, _busybox, _web_servers, _agnhost, _others):
             make(maker)
     stamp.write_text(digest)
 
 
-def _pause(maker: _Maker) -> None:
+def _pause(maker: Maker) -> None:
     _run("gcc", "-Os", "-s", "-static", "-o", maker.root / "pause", "-xc", "-", input=_PAUSE)
     maker.layer("empty", "pause", entry="/pause", user="65535:65535")
     maker.push("pause", "pause:3.10.1")
 
 
-def _busybox(maker: _Maker) -> None:
+def _busybox(maker: Maker) -> None:
     maker.copy(shutil.which("busybox"), "bin/busybox")
     _run(maker.root / "bin/busybox", "--install", maker.root / "bin")
     for folder in ("root", "tmp", "var/run"):
@@ -138,7 +138,7 @@ def _busybox(maker: _Maker) -> None:
     maker.push("busybox", f"{_TEST}/busybox:1.37.0-1")
 
 
-def _web_servers(maker: _Maker) -> None:
+def _web_servers(maker: Maker) -> None:
     """The specs need a page on port 80 that they can move away, and two tags of each server to roll between."""
     pages = "/usr/local/apache2/htdocs"
     maker.write({f"{pages}/index.html": "<html><body><h1>It works!</h1></body></html>\n"})
@@ -147,7 +147,7 @@ def _web_servers(maker: _Maker) -> None:
     maker.push("web", *(f"{_TEST}/{name}" for name in names))
 
 
-def _agnhost(maker: _Maker) -> None:
+def _agnhost(maker: Maker) -> None:
     maker.borrow("curl", "dig", "getent", "nc.openbsd", "ip", "ss")
     # busybox's shell would prefer its own nc.
     maker.link({"bin/sh": "/usr/local/bin/bash"})
@@ -174,7 +174,7 @@ def _agnhost(maker: _Maker) -> None:
         maker.push(pet, f"{_TEST}/{pet}:1.7")
 
 
-def _others(maker: _Maker) -> None:
+def _others(maker: Maker) -> None:
     maker.copy(SUITE / "nonewprivs", "usr/local/bin/nnp", 0o4755)
     maker.layer("busybox", "nonewprivs", cmd=["nnp"])
     maker.push("nonewprivs", f"{_TEST}/nonewprivs:1.3")

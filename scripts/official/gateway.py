@@ -1,0 +1,70 @@
+"""Runs the Gateway API's own conformance suite, with the profiles for HTTP and gRPC.
+
+The suite also tests each extended feature that the GatewayClass claims in its status.
+"""
+
+import json
+import re
+import subprocess
+import tempfile
+from ipaddress import ip_network
+from pathlib import Path
+
+from scripts.official import images
+from scripts.official.cluster import POOL, NotStarted
+from scripts.programs import TOOLS
+
+SUITE, DEFINITIONS = TOOLS / "gateway-suite", TOOLS / "gateway-api"
+_ECHO_TAGS = ("v1.5.1", "v1.6.0-dev.2", "v1.6.0-dev.3")
+# The suite waits until its pod of CoreDNS runs, and only its tests of UDPRoutes would call it.
+_IMAGES = (*(f"gateway-api/echo-basic:{tag}" for tag in _ECHO_TAGS), "coredns/coredns:v1.12.2")
+_RESULT = re.compile(r"^    --- (PASS|FAIL): TestConformance/(\w+) ", re.MULTILINE)
+
+
+def provide(registry: str) -> None:
+    """Pushes the suite's echo server under the names of its public images."""
+    with tempfile.TemporaryDirectory() as folder:
+        maker = images.Maker(Path(folder), registry)
+        maker.copy(SUITE / "echo-basic", "echo-basic")
+        maker.layer("empty", "echo", entry="/echo-basic", user="65532:65532")
+        maker.push("echo", *_IMAGES)
+
+
+def install_definitions() -> None:
+    """Installs the standard channel as the manual says, and waits for the GatewayClass."""
+    subprocess.run(["orchestra", "apply", "--server-side", "-f", DEFINITIONS], check=True)
+    for condition in ("create", "condition=Accepted"):
+        subprocess.run(["kubectl", "wait", f"--for={condition}", "gatewayclass/orchestra"], check=True)
+
+
+def run(logs: Path, focus: str, skip: str, minutes: float) -> int:
+    """Runs the tests whose names match, and prints the result. Returns 1 if one has failed."""
+    logs.mkdir(exist_ok=True)
+    usable, unusable = str(ip_network(POOL)[-2]), "192.0.2.1"
+    about = {"organization": "orchestra", "project": "orchestra", "version": "unreleased"}
+    options = {
+        "gatewayClassName": "orchestra",
+        "conformanceProfiles": ["GATEWAY-HTTP", "GATEWAY-GRPC"],
+        "reportOutputPath": str(logs / "report.yaml"),
+        "implementation": {**about, "url": "https://orchestra.dev", "contact": ["maintainers"]},
+        "usableNetworkAddresses": [{"type": "IPAddress", "value": usable}],
+        "unusableNetworkAddresses": [{"type": "IPAddress", "value": unusable}],
+    }
+    (logs / "options.json").write_text(json.dumps(options))
+    command = [
+        SUITE / "gateway.test",
+        f"-conformance-options-file={logs / 'options.json'}",
+        "-test.v",
+        f"-test.timeout={minutes}m",
+        f"-test.run=TestConformance/({focus or '.'})",
+        *([f"-test.skip=TestConformance/({skip})"] if skip else []),
+    ]
+    with (logs / "gateway.log").open("wb") as log:
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, check=False)
+    results = _RESULT.findall((logs / "gateway.log").read_text(errors="replace"))
+    if not results:
+        raise NotStarted(f"the suite has ended no test: see {log.name}")
+    failed = [name for result, name in results if result == "FAIL"]
+    print(*(f"FAILED {name}" for name in failed), sep="\n")
+    print(f"{len(results) - len(failed)} of {len(results)} have passed", flush=True)
+    return int(done.returncode != 0)
