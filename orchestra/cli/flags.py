@@ -267,7 +267,9 @@ GLOBALS: tuple[Flag, ...] = (
     Flag("help", "Show this help.", "h", shape="bool"),
 )
 
-FILENAME = Flag("filename", "A file, a folder, a URL, or - for standard input; may be repeated.", "f", shape="list")
+FILENAME = Flag(
+    "filename", "A file, a folder, a URL, or - for standard input; may be repeated.", "f", shape="list"
+)
 RECURSIVE = Flag("recursive", "Also read the folders inside a folder given with -f.", "R", shape="bool")
 SELECTOR = Flag("selector", "Only objects whose labels match (a=b,c!=d,e in (f,g),!h).", "l")
 FIELD_SELECTOR = Flag(

@@ -19,7 +19,7 @@ def _metadata_only(obj: ApiObject) -> ApiObject:
     outline.apiVersion = obj.apiVersion
     outline.metadata.CopyFrom(obj.metadata)
     outline.metadata.ClearField("annotations")
-    return _compact(outline)
+    return compact(outline)
 
 
 def _without_schemas(definition: ApiObject) -> ApiObject:
@@ -27,10 +27,10 @@ def _without_schemas(definition: ApiObject) -> ApiObject:
     outline.metadata.annotations.pop(LAST_APPLIED, None)
     for version in outline.spec.versions:
         version.ClearField("schema")
-    return _compact(outline)
+    return compact(outline)
 
 
-def _compact(outline: ApiObject) -> ApiObject:
+def compact(outline: ApiObject) -> ApiObject:
     """A new message without managed fields. A message keeps the memory of the fields that were cleared."""
     outline.metadata.ClearField("managedFields")
     return type(outline).FromString(outline.SerializeToString())

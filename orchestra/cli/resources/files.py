@@ -105,7 +105,12 @@ def load(
     for name in expand(names, recursive):
         source = "standard input" if name == "-" else name
         result = load_documents(
-            _read_manifest(name), source, by_name=by_name, strict=loaded.is_strict, partial=partial, custom=custom
+            _read_manifest(name),
+            source,
+            by_name=by_name,
+            strict=loaded.is_strict,
+            partial=partial,
+            custom=custom,
         )
         loaded.found.update((id(found.obj), found) for found in result.objects)
         loaded.objects.extend(found.obj for found in result.objects)

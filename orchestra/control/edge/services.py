@@ -18,6 +18,7 @@ from orchestra.pb import core, discovery, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import BY_CONTROLLER
 
+_GIVEN = "orchestra.dev/given"
 _MANAGED_BY, _MANAGER = "app.kubernetes.io/managed-by", "orchestra-edge"
 
 
@@ -100,6 +101,7 @@ class FrontServices:
     def _correct(
         self, service: core.Service, metadata: meta.ObjectMeta, fronts: Sequence[routes.Front], address: str
     ) -> None:
+        _take_back(service, metadata, address)
         service.metadata.labels.update({**metadata.labels, _MANAGED_BY: _MANAGER})
         service.metadata.annotations.update(metadata.annotations)
         del service.metadata.ownerReferences[:]
@@ -140,6 +142,23 @@ class FrontServices:
             await unless_gone(self._writes.delete(key, live))
 
 
+def _take_back(service: core.Service, metadata: meta.ObjectMeta, address: str) -> None:
+    """Removes what keep() was given last time, and notes what it is given now. What users have set stays."""
+    its = service.metadata
+    for word in its.annotations.pop(_GIVEN, "").split():
+        field, _, key = word.partition(":")
+        if field == "address":
+            service.spec.ClearField("loadBalancerIP")
+        else:
+            (its.labels if field == "label" else its.annotations).pop(key, None)
+    given = [
+        *(f"label:{key}" for key in metadata.labels),
+        *(f"annotation:{key}" for key in metadata.annotations),
+    ]
+    if words := sorted(given) + ["address"] * bool(address):
+        its.annotations[_GIVEN] = " ".join(words)
+
+
 def _replace_endpoints(wanted: discovery.EndpointSlice, live: discovery.EndpointSlice) -> None:
     del live.endpoints[:], live.ports[:]
     live.endpoints.extend(wanted.endpoints)
@@ -156,9 +175,8 @@ def _slices(
             ports.setdefault((node.name, node.addresses), []).append((port_name, node.port))
     slices: dict[str, discovery.EndpointSlice] = {}
     for (node_name, addresses), its_ports in sorted(ports.items()):
-        usable = {
-            f"IPv{ip.version}": str(ip) for ip in map(ip_address, reversed(addresses)) if not ip.is_loopback
-        }
+        # Only the nodes of `orchestra up`, which share a machine, use an endpoint on loopback.
+        usable = {f"IPv{ip.version}": str(ip) for ip in map(ip_address, reversed(addresses))}
         for family in filter(usable.__contains__, service.spec.ipFamilies):
             digest = hashlib.sha256(repr((service.metadata.uid, family, its_ports)).encode()).hexdigest()
             name = f"{service.metadata.name}-{digest[:8]}"

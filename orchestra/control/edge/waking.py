@@ -10,15 +10,19 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.control.controllers.contract import ControllerContext
 from orchestra.objects.kinds import INGRESS, Kind
+from orchestra.objects.network import gateways
 
 if TYPE_CHECKING:
     from orchestra.control.edge.edge import Edge
 
+# Its definition alone wakes its part, which then creates the first object.
+_GATEWAY_CLASSES: Final = f"gatewayclasses.{gateways.GROUP}"
 # The module of each part, and the resources whose first object wakes it. The module has a coroutine function
 # `run(edge, caught_up)`, which works until it is cancelled and is called again after a crash. It calls
 # `caught_up()` once the table has the routes of all objects that existed at its start.
 PARTS: Final[Mapping[str, tuple[str, ...]]] = {
     "orchestra.control.edge.ingress.part": (INGRESS.resource,),
+    "orchestra.control.edge.gateways.part": (_GATEWAY_CLASSES,),
 }
 
 
@@ -30,6 +34,7 @@ class EdgeWaker:
         self._wanted = frozenset(resource for resources in PARTS.values() for resource in resources)
         self._changed = asyncio.Event()
         self._caches = context.informers.of_all(self._is_wanted, self._object_changed)
+        context.informers.follow_kinds(lambda kind: self._changed.set())
         # None while the cluster has had no routes.
         self.edge: Edge | None = None
         feed.completed.clear()
@@ -63,7 +68,8 @@ class EdgeWaker:
     async def _wake(self, asleep: dict[str, tuple[str, ...]], tasks: Supervisor) -> list[asyncio.Event]:
         """Starts the parts that have objects. Returns an event for each, set when it has caught up."""
         self._changed.clear()
-        present = {kind.resource for kind, cache in self._caches.items() if len(cache)}
+        defined = {kind.resource: len(cache) for kind, cache in self._caches.items()}
+        present = {resource for resource, count in defined.items() if count or resource == _GATEWAY_CLASSES}
         woken = [name for name, resources in asleep.items() if present.intersection(resources)]
         if woken and self.edge is None:
             self.edge = (await load("orchestra.control.edge.edge")).Edge(self._context, self._feed)

@@ -41,6 +41,12 @@ def test_manifest_behind_a_redirect(server: str) -> None:
     assert [obj.metadata.name for obj in load([f"{server}/release"]).objects] == ["far"]
 
 
+def test_endless_answer_is_cut_off(server: str) -> None:
+    loaded = load([f"{server}/endless"])
+    assert not loaded.objects
+    assert "16 MiB" in loaded.problems[0]
+
+
 @pytest.mark.parametrize(
     ("path", "said"),
     [
@@ -48,7 +54,6 @@ def test_manifest_behind_a_redirect(server: str) -> None:
         ("/circle", "server reported status 302"),
         ("/ftp", "redirects from http to ftp"),
         ("/cut", "ended its answer early"),
-        ("/endless", "was not read to its end"),
         ("/a b", "unable to read URL"),
     ],
 )

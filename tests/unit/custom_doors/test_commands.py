@@ -4,8 +4,8 @@ import json
 
 import pytest
 import yaml
-from orchestra.objects.network.gateways import INSTALL_COMMAND
 
+from orchestra.objects.network.gateways import INSTALL_COMMAND
 from tests.unit.custom_doors.widgets import DEFINITION, define, text, widget
 from tests.webhook_servers import configuration, hook, rule
 

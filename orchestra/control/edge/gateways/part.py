@@ -1,0 +1,221 @@
+"""Follows the Gateway API's objects, and runs their planner and the writer of their statuses."""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from functools import partial
+from typing import Final
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.log import get_logger
+from orchestra.control.controllers.contract import key_of
+from orchestra.control.controllers.runner import Controller
+from orchestra.control.edge.edge import Edge
+from orchestra.control.edge.gateways.plans.facts import (
+    GATEWAY,
+    GRANT,
+    POOL,
+    ROUTE_KINDS,
+    TLS_POLICY,
+    Cluster,
+    Fact,
+    Given,
+    Ref,
+)
+from orchestra.control.edge.gateways.plans.listeners import secrets_of
+from orchestra.control.edge.gateways.plans.planner import KINDS, Planner
+from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
+from orchestra.control.edge.gateways.writing import StatusReconciler, service_name
+from orchestra.control.edge.tls_secrets import Checked
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject, Kind
+from orchestra.objects.network.gateways import GROUP
+from orchestra.objects.outlines import compact
+from orchestra.objects.ownership.last_applied import LAST_APPLIED
+from orchestra.store.informer import Informer
+
+log = get_logger("gateways")
+
+_WORKERS: Final = 4
+# The definitions come and change together.
+_SETTLE_SECONDS: Final = 0.1
+# What a plan raises for an object that the Gateway API's own definitions would have refused.
+_MALFORMED: Final = (AttributeError, LookupError, TypeError, ValueError)
+
+
+async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
+    """Works until it is cancelled, and reads all objects again whenever one of their definitions changes.
+
+    The table keeps its routes meanwhile.
+    """
+    objects, redefined = edge.context.objects, asyncio.Event()
+
+    def kind_changed(kind: Kind) -> None:
+        if kind.group == GROUP and kind.kind in KINDS:
+            redefined.set()
+
+    unfollow = objects.kinds.follow(kind_changed)
+    try:
+        while True:
+            redefined.clear()
+            kinds = filter(None, (objects.kinds.in_group(GROUP, name) for name in KINDS))
+            caches = {kind.kind: Informer(objects, kind, outline=_outline) for kind in kinds}
+            async with Supervisor("gateways", rng=objects.rng) as tasks:
+                for name, cache in caches.items():
+                    tasks.start(f"informer/{name}", cache.run)
+                tasks.start("planner", partial(_serve, edge, caches, caught_up))
+                await redefined.wait()
+                await asyncio.sleep(_SETTLE_SECONDS)
+    finally:
+        unfollow()
+
+
+def _outline(obj: ApiObject) -> ApiObject:
+    outline = copy_of(obj)
+    outline.metadata.annotations.pop(LAST_APPLIED, None)
+    return compact(outline)
+
+
+async def _serve(edge: Edge, caches: Mapping[str, Informer], caught_up: Callable[[], None]) -> None:
+    await _Planning(edge, caches).run(caught_up)
+
+
+class _Planning:
+    """Tells a planner of each change, and lets it take one step at a time."""
+
+    def __init__(self, edge: Edge, caches: Mapping[str, Informer]) -> None:
+        self._edge, self._caches = edge, caches
+        self._services, self._namespaces, self._cidrs = map(
+            edge.context.informers.of, (SERVICE, NAMESPACE, SERVICE_CIDR)
+        )
+        self._queue: WorkQueue[Ref] = WorkQueue(rng=edge.context.objects.rng)
+        self._has_work = asyncio.Event()
+        self._ports = TargetPorts()
+        cluster = Cluster(self._services.get, self._labels, self._certificate, lambda: edge.services.has_pool)
+        self._planner = Planner(edge.table, cluster, self._ports, self._queue.add)
+
+    async def run(self, caught_up: Callable[[], None]) -> None:
+        edge = self._edge
+        shared = (self._namespaces, edge.secrets.informer, *edge.services.informers)
+        for cache in (*self._caches.values(), *shared):
+            await cache.synced.wait()
+        with ExitStack() as stack:
+            stack.callback(self._queue.close)
+            self._adopt_ports()
+            for unsubscribe in self._subscribe():
+                stack.callback(unsubscribe)
+            # An object may have gone while no planner ran.
+            for kind in (GATEWAY, *ROUTE_KINDS):
+                for source in edge.table.sources(kind):
+                    self._planner.outdate(Ref(*source.split("/")[:3]))
+            await self._plan_all()
+            caught_up()
+            async with Supervisor("statuses", rng=edge.context.objects.rng) as tasks:
+                reconciler = StatusReconciler(edge, self._planner, self._caches, self._queue)
+                tasks.start("controller/gateway", Controller("gateway", reconciler, _WORKERS).run)
+                while True:
+                    await self._has_work.wait()
+                    await self._plan_all()
+
+    def _adopt_ports(self) -> None:
+        """Each Gateway's Service has the target ports that the last leader has chosen."""
+        gateways = self._caches[GATEWAY].list() if GATEWAY in self._caches else []
+        for its in sorted(
+            (each.metadata for each in gateways), key=lambda each: each.creationTimestamp.seconds
+        ):
+            ref = Ref(GATEWAY, its.namespace, its.name)
+            # Planning the oldest first keeps a younger one from having the nodes' ports for a moment.
+            self._planner.outdate(ref)
+            service = self._services.get(its.namespace, service_name(its.name))
+            for port in () if service is None else service.spec.ports:
+                self._ports.adopt(ref, port.port, port.targetPort.intVal)
+
+    def _subscribe(self) -> list[Callable[[], None]]:
+        edge = self._edge
+        return [
+            *(cache.subscribe(partial(self._object_changed, kind)) for kind, cache in self._caches.items()),
+            self._services.subscribe(self._service_changed),
+            self._namespaces.subscribe(partial(self._built_in_changed, "Namespace")),
+            edge.secrets.informer.subscribe(partial(self._built_in_changed, "Secret")),
+            self._cidrs.subscribe(lambda old, new: self._changed(POOL)),
+            *edge.services.subscribe(self._front_service_changed),
+            edge.serving_changed.subscribe(self._queue_gateways),
+            edge.verdict_changed.subscribe(self._verdict_changed),
+        ]
+
+    async def _plan_all(self) -> None:
+        while (ref := self._planner.next_due()) is not None:
+            try:
+                if ref.kind == GATEWAY:
+                    await self._check_secrets(ref)
+                self._planner.plan(ref, self._given(ref))
+            except _MALFORMED as error:
+                log.error("an object cannot be planned, and is not served", error, object=str(ref))
+                self._planner.plan(ref, None)
+            await asyncio.sleep(0)
+        self._has_work.clear()
+
+    async def _check_secrets(self, ref: Ref) -> None:
+        """Checks a Gateway's certificates in steps, because together they may take long."""
+        if (gateway := self._given(ref)) is not None:
+            for listener in gateway.spec["listeners"]:
+                for secret in secrets_of(gateway, listener):
+                    self._certificate(secret.namespace, secret.name)
+                    await asyncio.sleep(0)
+
+    def _given(self, ref: Ref) -> Given | None:
+        obj = self._caches[ref.kind].get(ref.namespace, ref.name) if ref.kind in self._caches else None
+        return None if obj is None else Given.of(ref, obj)
+
+    def _labels(self, name: str) -> Mapping[str, str]:
+        namespace = self._namespaces.get("", name)
+        return {} if namespace is None else namespace.metadata.labels
+
+    def _certificate(self, namespace: str, name: str) -> Checked | str | None:
+        secrets = self._edge.secrets
+        return None if secrets.informer.get(namespace, name) is None else secrets.load(namespace, name)
+
+    def _object_changed(self, kind: str, old: ApiObject | None, new: ApiObject | None) -> None:
+        ref = _ref(kind, old, new)
+        if old is None or new is None or _planned_part(old) != _planned_part(new):
+            self._planner.outdate(ref)
+            self._has_work.set()
+        elif kind not in (GRANT, TLS_POLICY):
+            self._queue.add(ref)
+
+    def _built_in_changed(self, kind: str, old: ApiObject | None, new: ApiObject | None) -> None:
+        self._changed(_ref(kind, old, new))
+
+    def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if old is None or new is None or old.spec != new.spec:
+            self._built_in_changed("Service", old, new)
+
+    def _changed(self, fact: Fact) -> None:
+        if self._planner.changed(fact):
+            self._has_work.set()
+
+    def _front_service_changed(self, key: tuple[str, str]) -> None:
+        for ref in self._planner.gateways:
+            if ref.namespace == key[0] and service_name(ref.name) == key[1]:
+                self._queue.add(ref)
+
+    def _queue_gateways(self) -> None:
+        for ref in self._planner.gateways:
+            self._queue.add(ref)
+
+    def _verdict_changed(self, name: str) -> None:
+        words = name.split("/")
+        if len(words) == 2:
+            # It is a certificate.
+            self._queue_gateways()
+        elif len(words) == 3 and words[0] in ROUTE_KINDS:
+            self._queue.add(Ref(*words))
+
+
+def _ref(kind: str, old: ApiObject | None, new: ApiObject | None) -> Ref:
+    return Ref(kind, *key_of(old if new is None else new))
+
+
+def _planned_part(obj: ApiObject) -> tuple[int, dict[str, str]]:
+    return obj.metadata.generation, dict(obj.metadata.annotations)

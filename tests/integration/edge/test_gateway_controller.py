@@ -1,0 +1,123 @@
+"""The Gateway API's controller with the real definitions, on a master in memory. A report stands for a node."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+import yaml
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.control.agents.route_feed import RouteFeed
+from orchestra.control.agents.sessions import Sessions
+from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.edge.waking import EdgeWaker
+from orchestra.objects.codec.content import content_of
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NODE, SERVICE, SERVICE_CIDR
+from orchestra.objects.network.gateways import GROUP
+from orchestra.pb import meta, networking
+from orchestra.pb import routes_v1_pb2 as routes
+from scripts.programs import TOOLS, how_to_get
+from tests.contract.doors.grpc_door import grpc_door
+from tests.unit.control.controllers.cluster import World
+from tests.unit.control.edge.gateways.planning import HTTP, TO_WEB, said
+from tests.waiting import until
+
+DEFINITIONS = TOOLS / "gateway-api"
+pytestmark = pytest.mark.skipif(not DEFINITIONS.exists(), reason=how_to_get("gateway-api"))
+
+
+def manifest(kind, name, spec):
+    made = {"apiVersion": f"{GROUP}/v1", "kind": kind, "metadata": {"name": name}}
+    return {**made, "spec": yaml.safe_load(spec)}
+
+
+def definition(plural):
+    return yaml.load((DEFINITIONS / f"{GROUP}_{plural}.yaml").read_bytes(), yaml.CSafeLoader)
+
+
+@pytest.fixture
+async def world():
+    made = World(ControllerSettings())
+    await made.start()
+    spec = networking.ServiceCIDRSpec(cidrs=["10.96.0.0/24"])
+    noted = {"orchestra.dev/pod-cidrs": "10.244.0.0/16", "orchestra.dev/cluster-domain": "cluster.local"}
+    metadata = meta.ObjectMeta(name="kubernetes", annotations=noted)
+    await made.objects.create(networking.ServiceCIDR(metadata=metadata, spec=spec))
+    await made.until(SERVICE_CIDR, "", "kubernetes", bool)
+    await made.add_node("n1")
+
+    def report(node):
+        node.status.nodeInfo.kubeletVersion = "v1.34.0+orchestra.0.5.0"
+        node.status.addresses.add(type="InternalIP", address="192.0.2.1")
+
+    await made.objects.mutate(NODE, "", "n1", report, subresource="status")
+    yield made
+    await made.stop()
+
+
+@asynccontextmanager
+async def leading(world):
+    """One term of a leader. Yields its waker and its feed, once the model is complete."""
+    feed = RouteFeed(Sessions(world.liveness, world.clock))
+    waker = EdgeWaker(world.group.context, feed)
+    async with Supervisor("term") as tasks:
+        tasks.start("edge", waker.run)
+        await asyncio.wait_for(feed.completed.wait(), 60)
+        yield waker, feed
+
+
+async def status(world, kind, name, holds):
+    async def look():
+        found = world.objects.kinds.in_group(GROUP, kind)
+        listed = (await world.objects.list(found)).items if found else ()
+        return next((content_of(each).get("status") for each in listed if each.metadata.name == name), None)
+
+    return await until(look, lambda found: found and holds(found))
+
+
+async def test_life_of_a_gateway(world):
+    services = world.informers.of(SERVICE)
+    async with grpc_door(world.objects) as client:
+        async with leading(world) as (waker, feed):
+            assert waker.edge is None
+            for plural in ("gatewayclasses", "gateways"):
+                await client.create(definition(plural))
+            await status(world, "GatewayClass", "orchestra", lambda found: "supportedFeatures" in found)
+            await until(lambda: world.objects.kinds.in_group(GROUP, "Gateway"))
+            gateway = (
+                f"{{gatewayClassName: orchestra, listeners: [{HTTP}], infrastructure: {{labels: LABELS}}}}"
+            )
+            await client.apply(manifest("Gateway", "g", gateway.replace("LABELS", "{old: x}")))
+            waiting = await status(world, "Gateway", "g", lambda found: "listeners" in found)
+            assert said(waiting["conditions"]) == {"Accepted": "True/Accepted", "Programmed": "False/Pending"}
+
+            service = await world.until(SERVICE, "default", "g-orchestra", bool)
+            ports = {"nodes/80": 80, "default/g/80": service.spec.ports[0].targetPort.intVal}
+            report = routes.ProxyReport(ports=ports).SerializeToString()
+            feed.take_report("n1", report)
+            served = await status(world, "Gateway", "g", lambda found: "addresses" in found)
+            assert [each["value"] for each in served["addresses"]] == ["192.0.2.1", service.spec.clusterIP]
+            await client.apply(manifest("Gateway", "g", gateway.replace("LABELS", "{new: x}")))
+            await world.until(SERVICE, "default", "g-orchestra", lambda it: "new" in it.metadata.labels)
+            assert "old" not in services.get("default", "g-orchestra").metadata.labels
+
+            await client.create(definition("httproutes"))
+            await until(lambda: world.objects.kinds.in_group(GROUP, "HTTPRoute"))
+            await client.apply(
+                manifest("HTTPRoute", "r", f"{{parentRefs: [{{name: g}}], rules: [{{{TO_WEB}}}]}}")
+            )
+            [parent] = (await status(world, "HTTPRoute", "r", bool))["parents"]
+            assert said(parent["conditions"])["ResolvedRefs"] == "False/BackendNotFound"
+            await status(world, "Gateway", "g", lambda found: found["listeners"][0]["attachedRoutes"] == 1)
+            revision, pieces = await world.settle(), feed.snapshot("n1")
+
+        async with leading(world) as (waker, feed):
+            assert feed.snapshot("n1") == pieces
+            assert await world.settle() == revision
+            feed.take_report("n1", report)
+            assert await world.settle() == revision
+
+            await world.objects.delete(CUSTOM_RESOURCE_DEFINITION, "", f"gateways.{GROUP}")
+            await world.gone(SERVICE, "default", "g-orchestra")
+            await status(world, "HTTPRoute", "r", lambda found: not found["parents"])
+            await until(lambda: not feed.snapshot("n1"))

@@ -1,0 +1,121 @@
+"""A planner with its table, over objects that are written as YAML."""
+
+import yaml
+
+from orchestra.control.edge.gateways.plans import statuses
+from orchestra.control.edge.gateways.plans.facts import Cluster, Given, Ref
+from orchestra.control.edge.gateways.plans.planner import Planner
+from orchestra.control.edge.gateways.plans.reach import Observed, reach_of
+from orchestra.control.edge.gateways.plans.target_ports import TARGET_PORTS, TargetPorts
+from orchestra.control.edge.proxies import ProxyNode, Serving
+from orchestra.control.edge.table import HostKey, Table
+from orchestra.control.edge.tls_secrets import Checked
+from orchestra.pb import core, meta
+from orchestra.pb import routes_v1_pb2 as routes
+
+HTTP = "{name: http, port: 80, protocol: HTTP}"
+TO_WEB = "backendRefs: [{name: web, port: 80}]"
+
+
+def https(name="https", more="", secrets="{name: tls}"):
+    return f"{{name: {name}, port: 443, protocol: HTTPS, tls: {{certificateRefs: [{secrets}]}}, {more}}}"
+
+
+def said(conditions):
+    """Each condition as STATUS/REASON, by its type."""
+    return {each["type"]: f"{each['status']}/{each['reason']}" for each in conditions}
+
+
+class Plans:
+    """Objects are in the namespace `a` unless their names say otherwise. Each is younger than the last."""
+
+    def __init__(self, *, has_pool=True, ports=TARGET_PORTS):
+        self.has_pool, self.services, self.secrets, self.labels = has_pool, {}, {}, {}
+        self.table, self.objects, self.pieces = Table(), {}, {}
+        # The objects that the last change has planned.
+        self.planned = []
+        cluster = Cluster(
+            lambda *key: self.services.get(key),
+            lambda name: self.labels.get(name, {}),
+            lambda *key: self.secrets.get(key),
+            lambda: self.has_pool,
+        )
+        self.planner = Planner(self.table, cluster, TargetPorts(ports), lambda ref: None)
+        self.service("web", core.ServicePort(name="main", port=80, protocol="TCP"))
+        self.secret("tls", "a.test")
+        self.put("GatewayClass", "/orchestra", "{controllerName: orchestra.dev/gateway}")
+
+    def put(self, kind, name, spec, **annotations):
+        ref = Ref(kind, *_key(name))
+        created = self.objects[ref].created if ref in self.objects else len(self.objects)
+        metadata = meta.ObjectMeta(
+            generation=1, creationTimestamp=meta.Time(seconds=created), annotations=annotations
+        )
+        self.objects[ref] = spec and Given(ref, metadata, yaml.safe_load(spec))
+        self.planner.outdate(ref)
+        self.settle()
+
+    def gateway(self, *listeners, name="g", more="", **annotations):
+        spec = f"{{gatewayClassName: orchestra, listeners: [{', '.join(listeners)}], {more}}}"
+        self.put("Gateway", name, spec, **annotations)
+
+    def route(self, *rules, name="r", parent="{name: g, namespace: a}", hostnames="", kind="HTTPRoute"):
+        listed = ", ".join(f"{{{rule}}}" for rule in rules or [TO_WEB])
+        self.put(kind, name, f"{{parentRefs: [{parent}], hostnames: [{hostnames}], rules: [{listed}]}}")
+
+    def service(self, name, *ports, **spec):
+        self.services[_key(name)] = core.Service(spec=core.ServiceSpec(ports=ports, **spec))
+        self.changed("Service", *_key(name))
+
+    def secret(self, name, *names):
+        certificate = routes.Certificate(name="/".join(_key(name)), pem=repr(names).encode())
+        self.secrets[_key(name)] = Checked(certificate, frozenset(names), 0)
+        self.changed("Secret", *_key(name))
+
+    def changed(self, *fact):
+        self.planner.changed(fact)
+        self.settle()
+
+    def settle(self):
+        self.planned = []
+        while (ref := self.planner.next_due()) is not None:
+            self.planned.append(ref.name)
+            self.planner.plan(ref, self.objects.get(ref))
+        while self.table.has_changes:
+            for change in self.table.take(1000):
+                self.pieces[change.key] = routes.Piece.FromString(change.piece)
+                if change.removed:
+                    del self.pieces[change.key]
+
+    def hosts(self, front="a/g/80"):
+        found = (piece.host for key, piece in self.pieces.items() if isinstance(key, HostKey))
+        return {host.name: host for host in found if host.front == front}
+
+    def fronts(self):
+        return {piece.front.name: piece.front for piece in self.pieces.values() if piece.HasField("front")}
+
+    def rules(self):
+        return list(self.hosts()[""].rules)
+
+    def route_status(self, name="r", kind="HTTPRoute", before=None, now="then"):
+        plan = self.planner.routes.get(Ref(kind, *_key(name)))
+        return statuses.route_status(before or {}, plan, "", (), now)
+
+    def verdicts(self, name="r", kind="HTTPRoute"):
+        return said(self.route_status(name, kind)["parents"][0]["conditions"])
+
+    def gateway_status(self, name="g", service=None, moved=None, why_none=""):
+        """The status if one node serves every front, at the ports of `moved`, or if none does."""
+        ref = Ref("Gateway", *_key(name))
+        plan, serving = self.planner.gateways[ref], {}
+        for front in (*plan.fronts.values(), *plan.shared.values()):
+            port = front.target_port or (moved or {}).get(front.port, front.port)
+            node = ProxyNode("n1", ("192.0.2.1",), ("192.0.2.1",), port)
+            serving[front.name] = Serving(() if why_none else (node,), why_none, True)
+        service = service or core.Service(spec=core.ServiceSpec(clusterIPs=["10.0.0.9"]))
+        reach = reach_of(plan, Observed(serving, service, lambda name: ""))
+        return statuses.gateway_status({}, plan, reach, lambda name: self.planner.attached(ref, name), "then")
+
+
+def _key(name):
+    return tuple(name.split("/")) if "/" in name else ("a", name)
