@@ -1,0 +1,186 @@
+"""One host of the model as entries of the map, backends and rules of its frontend. Pure.
+
+A request's key is HOST:FRONT/PATH? and the longest entry that begins it wins. An entry's value is one of:
+
+    bKEY[:TEXT]     a backend
+    /wKEY           weights: the entry that begins /wKEY:RANDOM has the backend
+    /cKEY:HOST      a chain of conditions in the frontend: the entry /cKEY:HOST:NUMBER. has the next value
+
+Only paths whose first rule has conditions lead to a chain. Hosts with the same conditions share one.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.edge.haproxy import backends
+from orchestra_agent.edge.haproxy.backends import Backend, section
+from orchestra_agent.edge.haproxy.conditions import other_tests, path_tests
+from orchestra_agent.edge.haproxy.paths import compared_form
+from orchestra_agent.edge.haproxy.texts import Unservable, digest, shown
+
+# Levels, in the order in which they are searched. A wildcard's is ALL_NAMES less the labels of its suffix.
+EXACT: Final = 0
+ONE_LABEL: Final = 1
+ALL_NAMES: Final = 1000
+# The level of ACLs, which come before all that uses them.
+DEFINITIONS: Final = -1
+# The random numbers for weights have four digits, after a leading 1.
+SHARES: Final = 10_000
+NAME: Final = re.compile(r"(\*\.)?[-a-z0-9_]{1,253}(\.[-a-z0-9_]{1,253}){0,126}|")
+
+# (front's id, level, lines of the frontend). A step without lines only asks for the level's look-up.
+Step = tuple[str, int, str]
+
+
+@dataclass
+class HostPlan:
+    """What one host adds to the configuration."""
+
+    entries: dict[str, str] = field(default_factory=dict)
+    backends: dict[str, Backend] = field(default_factory=dict)
+    steps: set[Step] = field(default_factory=set)
+    # Lines with users' texts, which HAProxy may reject.
+    snippets: set[str] = field(default_factory=set)
+    refused: dict[str, str] = field(default_factory=dict)
+
+
+class _Rule(NamedTuple):
+    # The path's part of a key: PREFIX/ or EXACT? and / for a pattern.
+    key: str
+    is_conditional: bool
+    # The lines that define its ACLs, by their names.
+    acls: dict[str, str]
+    target: str
+
+
+def front_id(name: str) -> str:
+    """What stands for a front in the configuration."""
+    return "f" + digest(name)[:12]
+
+
+def level_mark(front: str, level: int) -> str:
+    """What stands between the name and the path in a key. No name of a request has a colon."""
+    return f":{front}.{level}"
+
+
+def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str]) -> HostPlan:
+    """Compiles a host. `rejected` has the snippets that HAProxy does not take, with its reasons."""
+    plan, rules = HostPlan(), []
+    if not NAME.fullmatch(host.name):
+        plan.refused = {rule.source: f"{shown(host.name)} is no host name" for rule in host.rules}
+        return plan
+    for rule in host.rules:
+        try:
+            rules.append(_compile(rule, front, rejected, plan))
+        except Unservable as why:
+            plan.refused.setdefault(rule.source, str(why))
+    if host.ends_search:
+        rules.append(_Rule("/", False, {}, backends.NOT_FOUND.key))
+
+    place, level = front_id(front.name), _level(host)
+    start = host.name.removeprefix("*.") + level_mark(place, level)
+    direct, chained = _decide(rules)
+    chain = f"/c{level}.{digest([list(rule.acls) for rule in chained])}"
+    own_chain, lines = f"{chain}:{digest(start)}", []
+    for number, (_, _, acls, target) in enumerate(chained):
+        plan.entries[f"{own_chain}:{number}."] = target
+        plan.steps.update((place, DEFINITIONS, acl) for acl in acls.values())
+        lines.append(
+            f"http-request set-var(txn.to) var(txn.to),concat(:{number}.),map_beg(routes.map)"
+            f" if {' '.join(['{ var(txn.to) -m beg', chain, '}', *acls])}"
+        )
+    plan.steps.add((place, level, section(lines)))
+    for key, target in direct.items():
+        entry = start + key
+        plan.entries[entry] = target or own_chain
+        if key.endswith("/") and key != "/":
+            plan.entries.setdefault(entry[:-1] + "?", plan.entries[entry])
+    return plan
+
+
+def _level(host: routes.Host) -> int:
+    if not host.name.startswith("*."):
+        return EXACT if host.name else ALL_NAMES
+    return ONE_LABEL if host.one_label else ALL_NAMES - host.name.count(".")
+
+
+def _decide(rules: list[_Rule]) -> tuple[dict[str, str], list[_Rule]]:
+    """Returns the target of each key, or "" where conditions decide, and the rules that the chain needs."""
+    first: dict[str, int] = {}
+    first_certain: dict[str, int] = {}
+    for number, rule in enumerate(rules):
+        first.setdefault(rule.key, number)
+        if not rule.is_conditional:
+            first_certain.setdefault(rule.key, number)
+    direct: dict[str, str] = {}
+    # For each key, the last of its rules that a request may reach in the chain.
+    reached: dict[str, int] = {}
+    for key in first:
+        covering = [each for each in _covering(key) if each in first]
+        best = rules[min(first[each] for each in covering)]
+        direct[key] = "" if best.is_conditional else best.target
+        if best.is_conditional:
+            last = min(first_certain.get(each, len(rules)) for each in covering)
+            for each in covering:
+                reached[each] = max(reached.get(each, 0), last)
+    return direct, [rule for number, rule in enumerate(rules) if number <= reached.get(rule.key, -1)]
+
+
+def _covering(key: str) -> Iterator[str]:
+    """The keys of all rules that match the paths of this key."""
+    yield key
+    path = key[:-1] + "/"
+    yield from (path[: slash.end()] for slash in re.finditer("/", path))
+
+
+def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str], plan: HostPlan) -> _Rule:
+    """Adds a rule's backends to the plan. Raises: Unservable, before it adds anything."""
+    others, is_pattern = other_tests(rule), rule.path.type == routes.Match.PATTERN
+    acls = {}
+    for test in path_tests(rule.path) + others:
+        name = f"a{digest(test)}"
+        acls[name] = section([f"acl {name} {test}"])
+    key = "/"
+    if not is_pattern:
+        key = compared_form(rule.path) + ("?" if rule.path.type == routes.Match.EXACT else "/")
+
+    text, weights = "", dict[Backend, int]()
+    if rule.HasField("redirect"):
+        weights[backends.redirecting(rule, front)] = 1
+    elif rule.HasField("answer"):
+        backend, text = backends.answering(rule)
+        weights[backend] = 1
+    elif not rule.backends:
+        weights[backends.invalid(rule)] = 1
+    else:
+        for reference in rule.backends:
+            backend = backends.forwarding(rule, reference)
+            weights[backend] = weights.get(backend, 0) + max(reference.weight, 1)
+
+    is_conditional = is_pattern or bool(others)
+    snippets = {backend.rules for backend in weights} | set(acls.values() if is_conditional else ())
+    for snippet in sorted(snippets & rejected.keys()):
+        raise Unservable(f"HAProxy rejects a rule: {rejected[snippet]}")
+    plan.snippets |= snippets
+    plan.backends |= {backend.key: backend for backend in weights}
+    return _Rule(key, is_conditional, acls, _target(weights, plan.entries) + text)
+
+
+def _target(weights: Mapping[Backend, int], entries: dict[str, str]) -> str:
+    """The key of the one backend, or that of entries which share the random numbers among several."""
+    shares = [(backend.key, weight) for backend, weight in weights.items()]
+    if len(shares) == 1:
+        return shares[0][0]
+    target, total, passed, low = f"/w{digest(shares)}", sum(weights.values()), 0, SHARES
+    for count, (key, weight) in enumerate(shares, 1):
+        passed += weight
+        # Each backend gets one number at least.
+        high = SHARES + count + max(SHARES - len(shares), 0) * passed // total
+        while low < high:
+            block = next(size for size in (1000, 100, 10, 1) if low % size == 0 and low + size <= high)
+            entries[f"{target}:{low // block}"] = key
+            low += block
+    return target
