@@ -35,13 +35,13 @@ async def selected_pods(client: "Client", obj: ApiObject) -> list[core.Pod]:
     return await pods_of(client, obj)
 
 
-async def object_named(session: Session, word: str) -> tuple[Kind, ApiObject]:
-    """Gets the object that `POD` or `TYPE/NAME` names.
+async def object_named(session: Session, word: str, namespace: str = "") -> tuple[Kind, ApiObject]:
+    """Gets the object that `POD` or `TYPE/NAME` names, in the session's namespace unless another is given.
 
     Raises: UsageError, ApiError; Reported if there is no such pod but a workload of that name.
     """
     kind, name = (await select_built_in(session, [word if "/" in word else f"pod/{word}"])).targets[0]
-    namespace = session.namespace if kind.namespaced else ""
+    namespace = (namespace or session.namespace) if kind.namespaced else ""
     try:
         return kind, await session.client.get(kind, namespace, name)
     except NotFound as error:

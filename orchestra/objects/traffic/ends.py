@@ -1,7 +1,7 @@
 """The ends of connections as policies see them: pods, the nodes' proxies and DNS servers, and addresses."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from ipaddress import ip_address, ip_network
 from typing import Final
@@ -48,6 +48,13 @@ class End:
     ports: Mapping[PortName, int] = field(default_factory=dict)
     # Among pods that claim one address, the highest rank has it: see holder().
     rank: tuple[int, bool, int] = (0, False, 0)
+
+
+# The proxy and the DNS server of no particular node.
+PROXY_END: Final = End(Role.PROXY, namespace=SYSTEM, labels=PROXY_LABELS)
+DNS_END: Final = End(
+    Role.DNS, namespace=SYSTEM, labels=DNS_LABELS, ports=dict.fromkeys(DNS_NAMES.items(), DNS_PORT)
+)
 
 
 def is_selectable(pod: core.Pod) -> bool:
@@ -98,15 +105,20 @@ def pod_end(pod: core.Pod) -> End:
     )
 
 
+def machine_end(node: core.Node) -> End:
+    """Returns the end of the programs in a node's own network."""
+    own = tuple(shortest(each.address) for each in node.status.addresses if each.type == "InternalIP")
+    return End(Role.NODE, node.metadata.name, node.metadata.name, own)
+
+
 def node_ends(node: core.Node) -> Iterator[End]:
     """Yields the proxy and the DNS server of a node that has a pod range, whether they run or not."""
     name, ranges = node.metadata.name, [ip_network(each, strict=False) for each in node.spec.podCIDRs]
     if ranges := [each for each in ranges if each.num_addresses > 2]:
-        yield End(
-            Role.PROXY, name, name, tuple(str(proxy_address(own)) for own in ranges), SYSTEM, PROXY_LABELS
+        yield replace(
+            PROXY_END, name=name, node=name, addresses=tuple(str(proxy_address(own)) for own in ranges)
         )
-        ports = dict.fromkeys(DNS_NAMES.items(), DNS_PORT)
-        yield End(Role.DNS, name, name, tuple(str(own[1]) for own in ranges), SYSTEM, DNS_LABELS, ports)
+        yield replace(DNS_END, name=name, node=name, addresses=tuple(str(own[1]) for own in ranges))
 
 
 def holder(claimants: Iterable[End]) -> End | None:

@@ -51,6 +51,8 @@ class Fit(StrEnum):
     OTHER_NAMESPACE = "OtherNamespace"
     # The namespace fits, but the pod lacks the labels.
     OTHER_LABELS = "OtherLabels"
+    # The address is outside the block.
+    OTHER_ADDRESS = "OtherAddress"
     NONE = "None"
 
 
@@ -160,7 +162,7 @@ class World:
         if destination.role is Role.PROXY or (destination.role is Role.DNS and not is_dns):
             destination = replace(destination, role=Role.NODE, ports={})
         connection = replace(connection, source=source, destination=destination)
-        if source.role is Role.POD and source == destination:
+        if source.role is Role.POD and source.addresses and source == destination:
             return Verdict(Side(Reason.SAME_POD), Side(Reason.SAME_POD))
         egress = self._side(EGRESS, source, destination, connection)
         if source.role is Role.NODE and destination.role is Role.POD and source.node == destination.node:
@@ -202,7 +204,7 @@ class World:
     def _fit(self, peer: networking.NetworkPolicyPeer, home: str, end: End, address: str) -> Fit:
         if peer.HasField("ipBlock"):
             if not is_within(address, peer.ipBlock.cidr):
-                return Fit.NONE
+                return Fit.OTHER_ADDRESS
             is_excepted = any(is_within(address, gap) for gap in getattr(peer.ipBlock, "except"))
             return Fit.EXCEPTED if is_excepted else Fit.MATCH
         if end.role in (Role.NODE, Role.OUTSIDE):

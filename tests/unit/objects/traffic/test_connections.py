@@ -33,7 +33,7 @@ def world(spec, *more):
         ("{from: [{podSelector: {}}]}", "10.1.2.255", "TCP 1", Fit.OTHER_NAMESPACE, True),
         ("{from: [{ipBlock: {cidr: 10.0.0.0/8}}]}", WEB, "TCP 1", Fit.MATCH, True),
         ("{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [10.1.1.0/24]}}]}", WEB, "TCP 1", Fit.EXCEPTED, True),
-        ("{from: [{ipBlock: {cidr: 0.0.0.0/0}}]}", "fd00:1::5", "TCP 1", Fit.NONE, True),
+        ("{from: [{ipBlock: {cidr: 0.0.0.0/0}}]}", "fd00:1::5", "TCP 1", Fit.OTHER_ADDRESS, True),
         ("{ports: [{port: sql}]}", WEB, "TCP 5432", Fit.MATCH, True),
         ("{ports: [{port: http}]}", WEB, "TCP 8080", Fit.MATCH, False),
         ("{ports: [{port: sql, protocol: UDP}]}", WEB, "UDP 5432", Fit.MATCH, False),

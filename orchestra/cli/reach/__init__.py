@@ -1,0 +1,1 @@
+"""The parts of `orchestra can-reach`: what its words name, which connections they mean, and the answer."""

@@ -1,0 +1,67 @@
+"""Reads the objects that an answer depends on, and remembers what the user may not read."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from orchestra.base.errors import Forbidden, NotFound
+from orchestra.cli.session import Session
+from orchestra.objects.kinds import NAMESPACE, NETWORK_POLICY, NODE, ApiObject, Kind
+from orchestra.objects.strategies.namespace import NAME_LABEL
+from orchestra.pb import core, meta, networking
+
+
+class Reading:
+    """What one command has read of the cluster."""
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.nodes: dict[str, core.Node] = {}
+        self.policies: list[networking.NetworkPolicy] = []
+        self.namespaces: list[core.Namespace] = []
+        # The namespaces whose policies, and those whose labels, the user may not read.
+        self.hidden_policies: set[str] = set()
+        self.hidden_labels: set[str] = set()
+        # Sentences that qualify the answer, each once.
+        self.notes: dict[str, None] = {}
+        self._lists: dict[Kind, list[ApiObject]] = {}
+
+    def note(self, sentence: str) -> None:
+        """Adds a sentence to the answer."""
+        self.notes[sentence] = None
+
+    async def read_nodes(self) -> None:
+        """Reads the nodes, if the user may."""
+        with suppress(Forbidden):
+            self.nodes = {each.metadata.name: each for each in (await self.session.client.list(NODE)).items}
+
+    async def everywhere(self, kind: Kind) -> list[ApiObject]:
+        """Returns the objects of all namespaces, or else those of the user's own."""
+        if kind not in self._lists:
+            try:
+                self._lists[kind] = list((await self.session.client.list(kind, "")).items)
+            except Forbidden:
+                self._lists[kind] = []
+                with suppress(Forbidden):
+                    self._lists[kind] += (await self.session.client.list(kind, self.session.namespace)).items
+                self.note(
+                    "You may not list other namespaces' pods and services, which an address may belong to."
+                )
+        return self._lists[kind]
+
+    async def read_policies(self, namespaces: Iterable[str]) -> None:
+        """Reads the policies of some namespaces."""
+        for name in sorted(namespaces):
+            try:
+                self.policies += (await self.session.client.list(NETWORK_POLICY, name)).items
+            except Forbidden:
+                self.hidden_policies.add(name)
+
+    async def read_namespaces(self, names: Iterable[str]) -> None:
+        """Reads the labels of some namespaces. The label with the name is known without any right."""
+        for name in sorted(names):
+            try:
+                self.namespaces.append(await self.session.client.get(NAMESPACE, "", name))
+            except (Forbidden, NotFound):
+                self.hidden_labels.add(name)
+                known = meta.ObjectMeta(name=name, labels={NAME_LABEL: name})
+                self.namespaces.append(core.Namespace(metadata=known))
