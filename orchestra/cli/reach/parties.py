@@ -230,9 +230,7 @@ async def _endpoints(
                 else:
                     targets.append(Target(end, port.protocol, number, family or 0, service))
     if not targets:
-        reading.note(
-            f"Service {name_of(service)} has no ready endpoint. Ask about its workload instead."
-        )
+        reading.note(f"Service {name_of(service)} has no ready endpoint. Ask about its workload instead.")
     return targets
 
 

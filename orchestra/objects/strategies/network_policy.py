@@ -27,7 +27,7 @@ from orchestra.pb import meta, networking
 # Each rule and each peer with a selector makes rules in a node's kernel.
 RULES_MAX: Final = 1000
 # Ports, blocks, exceptions and the labels and values of selectors, together.
-ENTRIES_MAX: Final = 20_000
+ENTRIES_MAX: Final = 10_000
 
 _DIRECTIONS = ("Ingress", "Egress")
 _SELECTORS = ("podSelector", "namespaceSelector")

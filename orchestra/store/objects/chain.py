@@ -14,7 +14,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound, invalid, too_many_values
 from orchestra.objects.codec.wire import count_values
 from orchestra.objects.haste import NeedsTime, quickly
-from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind
+from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NETWORK_POLICY, ApiObject, Kind
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
@@ -147,7 +147,8 @@ class Chain:
         return await request.commit(self._committer, kv)
 
     async def _long_step(self, request: Write, step: Callable[[Write], None]) -> None:
-        if has_many_values(request.kind):
+        # A NetworkPolicy may have thousands of blocks, which are slow to parse.
+        if has_many_values(request.kind) or request.kind is NETWORK_POLICY:
             await request.aside(partial(step, request))
         else:
             await self.turns.wait()
