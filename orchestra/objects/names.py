@@ -5,6 +5,8 @@ Source: Kubernetes, apimachinery/pkg/util/validation and api/validate/content.
 
 import re
 
+# If any node has this label with "true", only such nodes run the proxy. One with "false" never does.
+PROXY_LABEL = "orchestra.dev/proxy"
 LABEL_LENGTH_MAX = 63
 SUBDOMAIN_LENGTH_MAX = 253
 PORT_NAME_LENGTH_MAX = 15
@@ -184,8 +186,8 @@ def label_value(text: str) -> str | None:
 
 
 def own_node_label(key: str) -> str | None:
-    """A label that a node gives itself. Pods rely on one domain's labels to keep them off a stolen node."""
-    if f".{key.rpartition('/')[0]}".endswith(".node-restriction.kubernetes.io"):
+    """A label that a node gives itself. Some labels keep pods or TLS keys off a stolen node."""
+    if key == PROXY_LABEL or f".{key.rpartition('/')[0]}".endswith(".node-restriction.kubernetes.io"):
         return f'a node cannot give itself the label "{key[:128]}": set it with `orchestra label node`'
     return None
 

@@ -8,7 +8,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.base.versions import release_in
 from orchestra.control.agents.route_feed import RouteFeed
-from orchestra.objects.network.ingress_classes import PROXY_LABEL
+from orchestra.objects.names import PROXY_LABEL
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import core

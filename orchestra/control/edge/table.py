@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from operator import itemgetter
 from typing import Final, NamedTuple
+from urllib.parse import unquote
 
 from orchestra.base.varint import varint
 from orchestra.pb import routes_v1_pb2 as routes
@@ -21,6 +22,7 @@ HOST_BYTES_MAX: Final = 2 * 1024 * 1024
 
 _RULES_FIELD: Final = b"\x22"  # Host.rules
 _HOST_FIELD: Final = b"\x12"  # Piece.host
+_IS_UNUSUAL: Final = re.compile(r"[%\\]|//")
 # The text with which every match of a pattern begins.
 _LITERAL_START: Final = re.compile(r"(?:\(\?i\)|\(\?:|\^)*([^\\.\[\](){}*+?|^$]*)")
 
@@ -56,9 +58,12 @@ def ranked(rule: routes.Rule, tier: Tier = Tier.ROUTE) -> Ranked:
     A pattern counts as the prefix with which it begins, and comes before that prefix.
     """
     path = rule.path
-    length, pattern_length = len(path.value), 0
     if path.type == routes.Match.PATTERN and (start := _LITERAL_START.match(path.value)):
         length, pattern_length = len(start[1].rstrip("/")), len(path.value)
+    else:
+        if _IS_UNUSUAL.search(path.value):
+            path = _plainest(path)
+        length, pattern_length = len(path.value), 0
     rank = (
         tier,
         path.type != routes.Match.EXACT,
@@ -73,6 +78,14 @@ def ranked(rule: routes.Rule, tier: Tier = Tier.ROUTE) -> Ranked:
     )
     body = rule.SerializeToString()
     return Ranked(rank, match.SerializeToString(), b"".join((_RULES_FIELD, varint(len(body)), body)))
+
+
+def _plainest(path: routes.Match) -> routes.Match:
+    """Decodes a path as the proxy does, so that another spelling does not outrank an older rule."""
+    value = re.sub(r"[/\\]+", "/", unquote(path.value))
+    return routes.Match(
+        type=path.type, value=value.rstrip("/") if path.type == routes.Match.PREFIX else value
+    )
 
 
 class HostKey(NamedTuple):

@@ -1,4 +1,4 @@
-"""The names by which users choose Orchestra's own ingress controller, and the nodes of its proxy."""
+"""The names by which users choose Orchestra's own ingress controller."""
 
 from typing import Final
 
@@ -11,8 +11,6 @@ DEFAULT_ANNOTATION: Final = "ingressclass.kubernetes.io/is-default-class"
 DISABLED_ANNOTATION: Final = "orchestra.dev/disabled"
 # Named an Ingress's class before spec.ingressClassName did.
 CLASS_ANNOTATION: Final = "kubernetes.io/ingress.class"
-# If any node has this label with "true", only such nodes run the proxy. One with "false" never does.
-PROXY_LABEL: Final = "orchestra.dev/proxy"
 
 
 def is_default(ingress_class: networking.IngressClass) -> bool:

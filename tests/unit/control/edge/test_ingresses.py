@@ -2,15 +2,21 @@
 
 import asyncio
 from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
 
-from orchestra.base.errors import NotFound
+from orchestra.base.errors import ApiError, NotFound
+from orchestra.control.agents.registration import refusal
 from orchestra.control.edge import proxies
 from orchestra.objects.kinds import ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NODE, SECRET, SERVICE
-from orchestra.objects.network.ingress_classes import DEFAULT_ANNOTATION, DISABLED_ANNOTATION, PROXY_LABEL
+from orchestra.objects.manifests import load_documents
+from orchestra.objects.names import PROXY_LABEL
+from orchestra.objects.network.ingress_classes import DEFAULT_ANNOTATION, DISABLED_ANNOTATION
+from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra.store.objects.authors import Author, writing_as
 from tests.unit.control.edge.leader import ingress, leading, service
 from tests.unit.control.edge.tls import pair, secret
 from tests.waiting import until
@@ -204,6 +210,27 @@ async def test_which_nodes_get_routes_and_keys(leader, monkeypatch):
     await are_chosen("n2")
     await has_addresses(leader, "web", ["192.0.2.2"])
     assert (leader.agents[0].hosts, leader.agents[2].orders) == ({}, [])
+
+
+def test_a_node_cannot_ask_for_the_keys():
+    register = wire.Register(name="n1", instance="1", labels={PROXY_LABEL: "true"})
+    assert "cannot give itself" in refusal(register, is_restricted=True)
+
+
+async def test_the_policy_of_the_manual_keeps_a_tenant_to_its_hosts(leader):
+    manual = (Path(__file__).parents[4] / "docs" / "ingress.md").read_text()
+    loaded = load_documents(manual.split("```")[3].removeprefix("yaml").encode(), "manual")
+    await leader.create(*(each.obj for each in loaded.objects))
+    own = "a.default.example.org"
+    await leader.create(ingress("good", f"{own}/ web", tls={"tls": [own]}))
+    for bad in (
+        ingress("bad", "a.other.example.org/ web"),
+        ingress("bad", "/ web"),
+        ingress("bad", default="web"),
+        ingress("bad", f"{own}/ web", tls={"tls": ["a.org"]}),
+    ):
+        with writing_as(Author("tenant")), pytest.raises(ApiError, match="every host has to end"):
+            await leader.objects.create(bad)
 
 
 async def test_what_the_proxies_report_reaches_status_and_events(leader):

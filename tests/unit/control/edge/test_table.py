@@ -50,6 +50,14 @@ def test_precedence():
     )
 
 
+def test_another_spelling_does_not_take_a_path():
+    table = Table()
+    for index, path in enumerate(["/api", "/%61pi", "//api", "/api%2F"]):
+        table.put(Routes(f"Ingress/a/{index}", index, {HOST: HostPart([rule(str(index), path)])}))
+    assert [each.source for each in drain(table, {})[HOST].host.rules] == ["0"]
+    assert [loss.winner for loss in table.losses("Ingress/a/3")] == ["Ingress/a/0"]
+
+
 def test_a_host_over_its_limit_leaves_out_the_younger_source():
     table, many = Table(), [rule("old", f"/{index}") for index in range(HOST_RULES_MAX - 1)]
     table.put(Routes("Ingress/a/old", 1, {HOST: HostPart(many)}))
