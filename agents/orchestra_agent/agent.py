@@ -42,6 +42,7 @@ from orchestra_agent.pods.evictions import Evictions
 from orchestra_agent.pods.launch import base_environment, exit_event
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.pods.static import StaticPods
+from orchestra_agent.proxy_switch import ProxySwitch
 from orchestra_agent.recovery import recover_pods
 from orchestra_agent.rootless import ids
 from orchestra_agent.runtime.contract import RuntimeLost
@@ -146,6 +147,7 @@ class Agent:
                 for message in (*mended, *stored.damaged):
                     self.record(None, instructions.RecordEvent("Warning", "DamagedFile", message, ""))
                 self._persistence.start(stored, self._supervisor)
+                self._edge.start(stored.proxy, self._supervisor, self._orders.start_static, self.record)
                 self._supervisor.start("address", partial(self._follow_address, stored.address))
                 self._supervisor.start("address-change", self._address_change.run)
                 self._supervisor.start("exits", self._handle_exits, restart=False)
@@ -309,6 +311,9 @@ class Agent:
             settings.name, settings.data_dir, self._context.volumes, self._session.outbox.report_volume
         )
         self._orders = OrderHandler(self._context, self._registry, self._network, self._session.outbox.report)
+        self._edge = ProxySwitch(
+            self._context, self._registry, self._network, self._store, self._session.outbox
+        )
         self._static = StaticPods(
             settings.manifest_dir or settings.data_dir / "manifests",
             settings.name,
@@ -357,6 +362,7 @@ class Agent:
     def register(self) -> wire.Register:
         """Builds the first message of a session."""
         self._orders.start_session()
+        self._edge.start_session()
         return self._status.register(self._instance, self._registry.reports())
 
     def heartbeat(self) -> wire.Heartbeat:
@@ -370,7 +376,7 @@ class Agent:
         settling = await self._orders.handle(orders)
         if orders.synced:
             self._store.delete_other_pods(self._registry.uids())
-        return settling
+        return self._edge.handle(orders, settling)
 
     def drained(self, uid: str) -> None:
         """Lets a pod stop that no agent routes to."""

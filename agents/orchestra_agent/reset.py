@@ -27,6 +27,7 @@ _FOLDERS: Final = (
     "held",
     "kept",
     "manifests",
+    "proxy",
     "spawner",
     "mount-points",
     "identity",

@@ -42,6 +42,7 @@ class AgentSettings:
     eviction: pressure thresholds, as in `{Signal.MEMORY: "100Mi"}`; the defaults are in node/pressure.py
     pressure_interval_seconds: between two checks. pressure_transition_seconds: how long a pressure condition
     outlasts its cause.
+    proxy_ports: the ports of the node at which the proxy serves those of routes, as in `{80: 8000}`.
     """
 
     name: str
@@ -78,6 +79,7 @@ class AgentSettings:
     reboot_command: Sequence[str] = ()
     ignores_images: bool = False
     registries: Path = Path("/etc/orchestra/registries.yaml")
+    proxy_ports: Mapping[int, int] = field(default_factory=dict)
 
     @property
     def backoff(self) -> BackoffPlan:

@@ -1,11 +1,12 @@
 """Plans: the parts of a Pod's spec that its state machine works with. Durations are nanoseconds."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.signals import SIGNALS
+from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 
 NS = NS_PER_SECOND
@@ -98,6 +99,11 @@ class BackoffPlan:
     reset_ns: int = 600 * NS
 
 
+# A node's proxy is back within moments. Its agent probes it once a second, and kills one that hangs.
+_PROXY_BACKOFF = BackoffPlan(NS // 10, 5 * NS, 10 * NS)
+_PROXY_PROBES = {Probe.READINESS: ProbePlan(1, 2), Probe.LIVENESS: ProbePlan(1, 5, grace_ns=0)}
+
+
 def _probe(probe: core.Probe) -> ProbePlan:
     has_grace = probe.HasField("terminationGracePeriodSeconds")
     return ProbePlan(
@@ -156,9 +162,12 @@ def plan_of(pod: core.Pod, backoff: BackoffPlan) -> PodPlan:
     spec = pod.spec
     policy = spec.restartPolicy or "Always"
     has_grace = spec.HasField("terminationGracePeriodSeconds")
+    mains = tuple(_container(c, policy, init=False) for c in spec.containers)
+    if is_proxy(pod):
+        backoff, mains = _PROXY_BACKOFF, tuple(replace(each, probes=_PROXY_PROBES) for each in mains)
     return PodPlan(
         f"{pod.metadata.name}_{pod.metadata.namespace}({pod.metadata.uid})",
-        tuple(_container(c, policy, init=False) for c in spec.containers),
+        mains,
         tuple(_container(c, policy, init=True) for c in spec.initContainers),
         tuple(ephemeral_plan(c) for c in spec.ephemeralContainers),
         grace_ns=spec.terminationGracePeriodSeconds * NS if has_grace else 30 * NS,

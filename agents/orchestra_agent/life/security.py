@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.pods.capabilities import CAPABILITIES, capability
 from orchestra.objects.pods.isolation import DEVICES, is_confined
+from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import Security
 
@@ -101,6 +102,7 @@ def security_of(
         confined=is_confined(pod),
         of_image=of_image,
         hides_accounts=of_image and any(map(_hides_accounts, container.volumeMounts)),
+        is_ambient=is_proxy(pod),
     )
 
 

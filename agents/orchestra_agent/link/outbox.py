@@ -29,6 +29,9 @@ class Outbox:
         # When the machine is down (loop time), and how many of the seconds until then critical pods get.
         self._shutdown: tuple[float, float] | None = None
         self._shutdown_sent = False
+        # The newest ProxyReport, which every stream gets.
+        self._proxy: bytes | None = None
+        self._proxy_sent = False
 
     def report(self, report: wire.PodReport) -> None:
         """Queues a pod's status, in place of an older unsent one."""
@@ -50,6 +53,11 @@ class Outbox:
         self._node = report
         self._changed.set()
 
+    def report_proxy(self, report: bytes) -> None:
+        """Queues an encoded ProxyReport, in place of an older one."""
+        self._proxy, self._proxy_sent = report, False
+        self._changed.set()
+
     def announce_shutdown(self, seconds: float, critical_seconds: float) -> None:
         """Tells the master that the machine shuts down, and how long its pods have.
 
@@ -63,7 +71,7 @@ class Outbox:
         """Prepares for a new stream, whose Register has the newest status of the node and its pods."""
         self._pods.clear()
         self._node = None
-        self._shutdown_sent = False
+        self._shutdown_sent = self._proxy_sent = False
 
     async def gather(self, *, closing: bool) -> None:
         """Waits a moment for more reports, to send them together. closing: a single one does not wait."""
@@ -81,6 +89,9 @@ class Outbox:
         node, self._node = self._node, None
         if node is not None:
             await write(wire.AgentMessage(node_report=node))
+        if self._proxy is not None and not self._proxy_sent:
+            self._proxy_sent = True
+            await write(wire.AgentMessage(proxy_report=self._proxy))
         while self._volumes:
             await write(wire.AgentMessage(volume_report=self._volumes.pop(next(iter(self._volumes)))))
         while self._pods:

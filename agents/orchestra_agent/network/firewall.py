@@ -34,9 +34,17 @@ class Firewall:
         self._changed = changed
         # A sentence that says which packets are dropped, or "".
         self.problem = ""
+        # The ports of the node's proxy. With None, those that an earlier agent has opened stay open.
+        self._ports: frozenset[int] | None = None
         self._is_due = asyncio.Event()
         self._is_due.set()
         pods.rules.on_foreign_change = self._is_due.set
+
+    def open_ports(self, ports: frozenset[int]) -> None:
+        """Lets clients reach these TCP ports of the machine and no others, as they reach node ports."""
+        if ports != self._ports:
+            self._ports = ports
+            self._is_due.set()
 
     async def check(self, layout: Layout) -> str:
         """Opens iptables, and returns which packets are still dropped, or "". Raises: OSError.
@@ -46,7 +54,7 @@ class Firewall:
         if not await asyncio.to_thread(_has_foreign_rules, layout):
             return ""
         try:
-            for program in await in_thread(iptables.open_for_pods, layout):
+            for program in await in_thread(iptables.open_for_pods, layout, self._ports):
                 log.info(
                     "the firewall drops by default: added rules that accept pods' packets", program=program
                 )

@@ -88,16 +88,9 @@ def frontends_of(
         listed = endpoints_of(
             service, port, usable, layout.node, zone=layout.zone, local_only=local_only, offline=offline
         )
-        endpoints = _reachable(listed, ip.version, on_loopback=is_masters or layout.address.is_loopback)
+        endpoints = reachable(listed, ip.version, on_loopback=is_masters or layout.address.is_loopback)
         if avoided and PROTOCOLS[port.protocol] != PROTOCOLS["UDP"] and not affinity_seconds(service):
-            far = {
-                parsed(host)
-                for part in usable
-                for each in part.endpoints
-                if each.nodeName in avoided
-                for host in each.addresses
-            }
-            endpoints = tuple(each for each in endpoints if parsed(each.host) not in far) or endpoints
+            endpoints = without_nodes(endpoints, usable, avoided)
         sources = _sources(spec, ip.version) if rank is Rank.LOAD_BALANCER else None
         return Target(rank, endpoints, affinity_seconds(service), sources)
 
@@ -183,7 +176,21 @@ def _is_special(ip: Ip) -> bool:
     return ip.is_unspecified or ip.is_link_local or ip.is_multicast
 
 
-def _reachable(listed: Iterable[Address], version: int, *, on_loopback: bool) -> tuple[Address, ...]:
+def without_nodes(
+    endpoints: tuple[Address, ...], slices: Iterable[discovery.EndpointSlice], nodes: Collection[str]
+) -> tuple[Address, ...]:
+    """Leaves out the endpoints on some nodes, unless there are no others."""
+    far = {
+        parsed(host)
+        for part in (slices if nodes else ())
+        for each in part.endpoints
+        if each.nodeName in nodes
+        for host in each.addresses
+    }
+    return tuple(each for each in endpoints if parsed(each.host) not in far) or endpoints
+
+
+def reachable(listed: Iterable[Address], version: int, *, on_loopback: bool) -> tuple[Address, ...]:
     """Returns the endpoints that the kernel may send connections to, sorted.
 
     Loopback addresses count only with `on_loopback`: a hand-made EndpointSlice must not open the node's

@@ -12,7 +12,7 @@ import re
 import socket
 import struct
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
@@ -32,13 +32,13 @@ _ENTRIES: Final = struct.Struct("32sI0Q")
 _VERDICT_AT: Final = {4: 144, 6: 200}
 
 
-def open_for_pods(layout: Layout) -> list[str]:
+def open_for_pods(layout: Layout, ports: Collection[int] | None = None) -> list[str]:
     """Adds the rules that are missing, and returns the programs whose rules it has changed."""
     return [
         program
         for family in layout.families
         for program in _programs(family.version)
-        if _change(program, partial(opening, layout.names, family))
+        if _change(program, partial(opening, layout.names, family, ports=ports))
     ]
 
 
@@ -49,8 +49,13 @@ def close(names: Names) -> None:
             _change(program, partial(closing, names))
 
 
-def opening(names: Names, family: Family, listed: Sequence[str]) -> list[str]:
-    """Returns the commands that let pods through the table that `iptables -S` has listed. Pure."""
+def opening(
+    names: Names, family: Family, listed: Sequence[str], ports: Collection[int] | None = None
+) -> list[str]:
+    """Returns the commands that let pods through the table that `iptables -S` has listed. Pure.
+
+    `ports` are the TCP ports of the node's proxy, which are open to all. None keeps the ones that are listed.
+    """
     commands = []
     for hook in _HOOKS:
         own, rules = names.chain(hook), _rules_of(hook, listed)
@@ -60,8 +65,11 @@ def opening(names: Names, family: Family, listed: Sequence[str]) -> list[str]:
             commands += closing(names, listed, (hook,))
             continue
         wanted, found = _accepts(hook, family), _rules_of(own, listed)
+        is_open = [int(port) for rule in found for port in re.findall(r"--dport (\d+)", rule)]
+        to_open = is_open if ports is None or hook != "INPUT" else sorted(ports)
+        wanted += [f"-p tcp -m tcp --dport {port}" for port in to_open]
         # The texts are not compared as a whole, because versions of iptables print them differently.
-        if len(found) != len(wanted) or str(family.pods) not in found[0]:
+        if len(found) != len(wanted) or str(family.pods) not in found[0] or is_open != to_open:
             commands += [f":{own} - [0:0]", *(f"-A {own} {rule} -j ACCEPT" for rule in wanted)]
         # The nodes of one machine share the last place.
         last = takewhile(lambda rule: rule.startswith(f"-j {CHAINS}"), reversed(rules[: default + 1]))

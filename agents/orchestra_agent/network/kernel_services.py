@@ -43,7 +43,8 @@ class KernelServices:
         self._ports: dict[Owner, Ports] = {}
         self._changed: set[Owner] = set()
         self._nodes: Collection[Ip] = ()
-        self._avoided: Collection[str] = frozenset()
+        # The nodes that are out of reach.
+        self.avoided: Collection[str] = frozenset()
         self._working = asyncio.Lock()
         self._is_committing = False
         # Whether another program has changed the node's tables.
@@ -61,8 +62,8 @@ class KernelServices:
 
     def avoid(self, nodes: set[str]) -> None:
         """Sets the nodes that are out of reach, whose endpoints get no new connections if others can."""
-        if changed := nodes.symmetric_difference(self._avoided):
-            self._avoided = nodes
+        if changed := nodes.symmetric_difference(self.avoided):
+            self.avoided = nodes
             for key in self._catalog.service_keys():
                 if any(
                     each.nodeName in changed for part in self._catalog.slices(key) for each in part.endpoints
@@ -182,7 +183,7 @@ class KernelServices:
         if service is None:
             return {}
         slices, offline = self._catalog.slices(owner), self._catalog.offline
-        return frontends_of(service, slices, layout, offline=offline, avoided=self._avoided)
+        return frontends_of(service, slices, layout, offline=offline, avoided=self.avoided)
 
     async def run(self) -> None:
         """Writes the tables again after a failure, and when another program has flushed or changed them.

@@ -81,7 +81,7 @@ class NodeNetwork:
         self.pods = PodLinks(self.catalog, proxy)
         self._rules = self.pods.rules
         self._rules.on_error = self._report
-        self._firewall = Firewall(self.pods, self._report)
+        self.firewall = Firewall(self.pods, self._report)
         self._unable = obstacles.missing_privilege(settings.network, runtime.isolation)
         # The value of the Node's network label.
         needs_tunnel = settings.network == VXLAN or netns.node.tunnel_source is not None
@@ -118,7 +118,7 @@ class NodeNetwork:
         if netns.node.is_apart and not (self._rules.error or routes.faults or routes.paths.error):
             return condition.user_network(layout)
         return condition.pod_network(
-            layout, routes.paths, self._rules.error, self._firewall.problem, routes.faults, routes.deaf_nodes
+            layout, routes.paths, self._rules.error, self.firewall.problem, routes.faults, routes.deaf_nodes
         )
 
     def policies_condition(self) -> core.NodeCondition:
@@ -151,7 +151,7 @@ class NodeNetwork:
         else:
             tasks |= {
                 "host": self._routes.serve_host,
-                "firewall": partial(self._firewall.run, self._changing),
+                "firewall": partial(self.firewall.run, self._changing),
                 "covered-ports": self._covered.run,
                 "loopback": self.pods.loopback.run,
             }
@@ -281,7 +281,7 @@ class NodeNetwork:
         if self._rules.error or netns.node.is_apart:
             return self._rules.error
         # A firewall for the second IP family is no reason to do without the first.
-        why = await self._firewall.check(replace(layout, families=layout.families[:1]))
+        why = await self.firewall.check(replace(layout, families=layout.families[:1]))
         return f"{why}, and restart the agent" if why else ""
 
     async def _use(self, layout: Layout, *, sync: bool) -> None:
@@ -315,7 +315,7 @@ class NodeNetwork:
             self._listener.record(None, RecordEvent("Warning", now.reason, now.message, ""))
         elif has_network and before.status != "True" and before.reason != "HostNetwork":
             self._listener.record(None, RecordEvent("Normal", "PodNetworkWorks", now.message, ""))
-        self._servers.set_can_serve(not self._firewall.problem)
+        self._servers.set_can_serve(not self.firewall.problem)
         self._listener.changed()
 
 

@@ -31,6 +31,8 @@ _ROUTES = "routes"
 _NETWORK = "network"
 _LOOPBACK = "loopback"
 _VOLUMES = "volumes"
+_PROXY = "proxy"
+_SEALED = (_CONFIGS, _PROXY)
 _POD = "pod-"
 _UNFINISHED = ".tmp"
 # Changes within this time are written together.
@@ -43,7 +45,7 @@ class StoredState(NamedTuple):
 
     pods: by uid, each with its last status.
     configs, routes, network, loopback: the dumps of Configs, ServiceCatalog, Topology and LoopbackAddresses.
-    volumes: that of VolumeCatalog.
+    volumes, proxy: those of VolumeCatalog and of the Pieces of routes.
     rebooted: the machine was restarted since. damaged: a message for each file that could not be read.
     """
 
@@ -56,6 +58,7 @@ class StoredState(NamedTuple):
     network: bytes = b""
     loopback: bytes = b""
     volumes: bytes = b""
+    proxy: bytes = b""
 
 
 def boot_id() -> str:
@@ -87,7 +90,7 @@ def _pod_of(name: str, content: bytes) -> core.Pod:
 
 def _check(name: str, content: bytes) -> None:
     """Validates a file that holds no pod. Raises: DecodeError, ValueError."""
-    if name in (_CONFIGS, _ROUTES, _NETWORK, _VOLUMES):
+    if name in (_CONFIGS, _ROUTES, _NETWORK, _VOLUMES, _PROXY):
         wire.Orders.FromString(content)
     elif name == _BOOT and not (content and content.decode().isprintable()):
         raise ValueError("it holds no boot id")
@@ -129,6 +132,8 @@ class LocalStore:
                 content = self._disk.read(self._folder / name)
                 if name == _CONFIGS:
                     content = self._open_configs(content)
+                elif name == _PROXY:
+                    content = sealed_configs.opened(content, self._folder.parent)
                 if name.startswith(_POD):
                     pods[name.removeprefix(_POD)] = _pod_of(name, content)
                 else:
@@ -154,6 +159,7 @@ class LocalStore:
             self._written.get(_NETWORK, b""),
             self._written.get(_LOOPBACK, b""),
             self._written.get(_VOLUMES, b""),
+            self._written.get(_PROXY, b""),
         )
 
     def _open_configs(self, stored: bytes) -> bytes:
@@ -210,6 +216,10 @@ class LocalStore:
         """Stores persistent volumes and claims. `dump` is called when they are written."""
         self._queue(_VOLUMES, dump)
 
+    def save_proxy(self, dump: Callable[[], bytes] | None) -> None:
+        """Stores the pieces of routes, or with None deletes them. `dump` is called when they are written."""
+        self._queue(_PROXY, dump)
+
     def _queue(self, name: str, content: "bytes | Callable[[], bytes] | None") -> None:
         # During a write `_written` may be older than the file.
         if not self._writing.locked() and content == self._written.get(name):
@@ -254,7 +264,7 @@ class LocalStore:
                 self._disk.remove(self._folder / name)
                 del self._written[name]
             else:
-                stored = sealed_configs.sealed(content, self._folder.parent) if name == _CONFIGS else content
+                stored = sealed_configs.sealed(content, self._folder.parent) if name in _SEALED else content
                 replace_file(self._disk, self._folder / name, stored)
                 self._written[name] = content
         # So that deleted files stay deleted after a power cut.

@@ -17,9 +17,10 @@ _KEY: Final = "secrets.key"
 
 
 def sealed(dump: bytes, data_dir: Path) -> bytes:
-    """What to store of a dump of Configs. Raises: OSError."""
+    """What to store of a dump of Configs, or of routes, which have TLS keys. Raises: OSError."""
     files = IdentityFiles(data_dir)
-    if not any(each.object.HasField("secret") for each in wire.Orders.FromString(dump).orders):
+    kinds = (each.object.WhichOneof("object") for each in wire.Orders.FromString(dump).orders)
+    if {"secret", "route"}.isdisjoint(kinds):
         return dump
     from orchestra.security.pki.sealing import KEY_BYTES, seal
 

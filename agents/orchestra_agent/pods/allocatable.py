@@ -5,6 +5,7 @@ from collections.abc import Mapping
 
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.resources import amount_of
+from orchestra.objects.pods.static_pods import PROXY_UID, is_proxy
 from orchestra_agent.life.resize import NodeResources
 from orchestra_agent.node import facts
 from orchestra_agent.pods.registry import PodRegistry
@@ -30,9 +31,13 @@ class Allocatable:
     def resources_for(self, uid: str) -> NodeResources:
         """What is allocatable, and what other pods than this one have of it."""
         used: Counter[str] = Counter()
+        if uid.startswith(PROXY_UID):
+            # The proxy comes without the scheduler, so it neither needs room nor takes a pod's.
+            return NodeResources()
         for worker in self._registry.open():
             # A deleted pod no longer counts, so that its replacement can start.
-            if worker.uid != uid and not worker.state.complete and not worker.state.deleted:
+            is_there = not worker.state.complete and not worker.state.deleted
+            if worker.uid != uid and is_there and not is_proxy(worker.pod):
                 used.update(worker.resizing.requests)
                 used["pods"] += 1
         return NodeResources(self.amounts, used)

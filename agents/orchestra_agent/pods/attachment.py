@@ -6,6 +6,7 @@ from typing import TypeVar
 
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.isolation import why_own_network
+from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.netlink import SOCK_DIAG, Netlink
@@ -77,7 +78,7 @@ class Attachment:
         Programs on the node's files stay in the machine's network, where they reach its localhost.
         """
         spec, images = self._pod.spec, self._context.images
-        if not netns.node.is_apart or spec.hostNetwork or why_own_network(self._pod):
+        if not netns.node.is_apart or spec.hostNetwork or why_own_network(self._pod) or is_proxy(self._pod):
             return
         if images is not None and not self._context.settings.ignores_images:
             for reference in {each.image for each in (*spec.initContainers, *spec.containers) if each.image}:

@@ -74,6 +74,7 @@ class WorkerContext:
     leased: waits until the node holds a lease, which pods need that must never run twice.
     address_assigned: set while the machine has the node's address.
     loopback_places, write_names: see Fallback. mount_namespace: see LocalRuntime.
+    prepare_proxy: writes the configuration before each start of a proxy's container. Raises: OSError.
     """
 
     settings: AgentSettings
@@ -92,6 +93,7 @@ class WorkerContext:
     network: PodLinks = field(default_factory=PodLinks)
     loopback_places: Places = no_places
     write_names: Callable[[core.Pod], Awaitable[None]] = _always
+    prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _always
     images: Images | None = None
     mount_namespace: str = ""
     volumes: VolumeCatalog = field(default_factory=VolumeCatalog)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from orchestra.base import pod_account
 from orchestra.objects.pods.isolation import DEVICES, NODE_FILES, is_confined
+from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.images.contract import ONLY_FOLDERS, ImageConfig
 from orchestra_agent.life import events, image_settings
@@ -73,7 +74,7 @@ def _with_base_variables(pod: core.Pod, context: StartContext, security: Securit
 def _root(pod: core.Pod, images: ContainerImages) -> Root:
     if images.image is not None and not image_settings.stands_on_node(images.image):
         return Root("image", images.layers, images.image.config.volumes)
-    if is_confined(pod):
+    if is_confined(pod) or is_proxy(pod):
         return Root("programs", images.layers, shown=shown_paths())
     return Root("live" if pod.metadata.annotations.get(NODE_FILES) == "live" else "node", images.layers)
 

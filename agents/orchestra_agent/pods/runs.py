@@ -7,6 +7,7 @@ from functools import partial
 
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.restrictions import has_own_users
+from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.identity.tokens import PodTokens
 from orchestra_agent.images.contract import ImageFailure
@@ -109,6 +110,8 @@ class Runs:
         Raises: ImageFailure, and whatever `container_spec` raises.
         """
         context, network = self._context, self._network
+        if is_proxy(self.pod):
+            await context.prepare_proxy(self.pod)
         images = await self._images.fetch(self.pod, self.spec(order.container), order.run)
         container = self.spec(order.container)
         start_context = StartContext(

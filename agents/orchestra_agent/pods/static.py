@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.objects.pods.static_pods import is_static
+from orchestra.objects.pods.static_pods import is_proxy, is_static
 from orchestra.pb import core
 from orchestra_agent.life import events, instructions
 from orchestra_agent.node.folder_watch import FolderWatch
@@ -186,7 +186,7 @@ class StaticPods:
         wanted = {
             pod.metadata.uid: pod for path, pod in self._wanted.items() if path not in self._passed_over
         }
-        here = [worker for worker in self._registry if is_static(worker.pod)]
+        here = [worker for worker in self._registry if is_static(worker.pod) and not is_proxy(worker.pod)]
         if self._maybe_bad is None:
             # At start: a running pod may belong to a file that is invalid by now.
             self._bad_at_start = set(self._bad)

@@ -79,6 +79,8 @@ class Security:
     apparmor: str = ""
     # Whether a volume hides the image's /etc/passwd or /etc/group, which still decide the user and groups.
     hides_accounts: bool = False
+    # Whether a user other than root has the capabilities too, in every program that it runs.
+    is_ambient: bool = False
 
 
 @dataclass(frozen=True, slots=True)

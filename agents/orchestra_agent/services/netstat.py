@@ -65,7 +65,8 @@ def program_on_port(address: str, port: int, protocol: str = "TCP") -> str:
     inodes = {
         f"socket:[{one.inode}]"
         for one in listening_sockets()
-        if one.protocol == protocol and one.port == port and one.answers_at(address)
+        if one.protocol == protocol and one.port == port
+        if one.answers_at(address) or address in ("0.0.0.0", "::")
     }
     for pid in filter(str.isdecimal, os.listdir("/proc")):
         # The process has ended, or belongs to another user.

@@ -130,6 +130,7 @@ def settings_of(options: Any, given: set[str]) -> "AgentSettings":
         joins_locally=True,
         reboot_command=_reboot_command(options),
         port_range=_port_range(options.port_range),
+        proxy_ports=_proxy_ports(options.proxy_ports),
         stop_pods_on_exit=options.stop_pods,
         log_bytes_max=_log_size(options.container_log_max_size),
         log_files_max=options.container_log_max_files,
@@ -255,6 +256,17 @@ def _port_range(text: str) -> tuple[int, int]:
     return first, last
 
 
+def _proxy_ports(words: list[str]) -> dict[int, int]:
+    found: dict[int, int] = {}
+    for pair in _pairs("--proxy-ports", words).items():
+        if not all(text.isdecimal() and len(text) < 6 and 0 < int(text) < 1 << 16 for text in pair):
+            raise UsageError(f'--proxy-ports takes two ports from 1 to 65535, got "{"=".join(pair)}"')
+        if int(pair[1]) in found.values():
+            raise UsageError(f"--proxy-ports gives port {pair[1]} twice")
+        found[int(pair[0])] = int(pair[1])
+    return found
+
+
 FLAGS = (
     CONFIG,
     Flag("name", "The node's name (default: the machine's host name).", check=_valid_name),
@@ -326,6 +338,13 @@ FLAGS = (
         "The host ports for the declared ports of pods on the node's network (FIRST-LAST).",
         default="10000-19999",
         check=_port_range,
+    ),
+    Flag(
+        "proxy-ports",
+        "Other ports of this node for those of Ingresses and Gateways (80=8000,443=8001).",
+        shape="list",
+        pair="=",
+        check=_proxy_ports,
     ),
     Flag(
         "max-container-restart-period",

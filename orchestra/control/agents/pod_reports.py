@@ -22,7 +22,7 @@ from orchestra.base.log import get_logger
 from orchestra.control.agents.pod_status import merge_status
 from orchestra.objects.kinds import POD, ApiObject
 from orchestra.objects.pods.references import config_references
-from orchestra.objects.pods.static_pods import mirror_of, mirrored
+from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, mirror_of, mirrored, proxy_name
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import meta
@@ -180,7 +180,8 @@ class PodReportWriter:
 
     async def _write(self, report: agent.PodReport) -> None:
         if report.HasField("manifest"):
-            await self._write_mirror(report)
+            with authors.writing_as(authors.EXEMPT) if self._is_proxy(report) else contextlib.nullcontext():
+                await self._write_mirror(report)
             return
         known = self._pods.get(report.namespace, report.name)
         if report.finished:
@@ -191,6 +192,11 @@ class PodReportWriter:
             await self._remove(report.namespace, report.name, report.uid)
         else:
             await self._write_status(report)
+
+    def _is_proxy(self, report: agent.PodReport) -> bool:
+        """Whether a report is of the node's proxy. That runs anyway, so a review would only hide it."""
+        names = (proxy_name(kind, self._node) for kind in (PROXY, RELAY))
+        return is_proxy(report.manifest) and report.namespace == "kube-system" and report.name in names
 
     def _may_remove(self, pod: ApiObject, uid: str) -> bool:
         """Whether the pod is this node's, and is being deleted or mirrors a static pod."""

@@ -26,7 +26,7 @@ from tests.integration.network import as_nobody
 from tests.needs import needs, needs_root
 from tests.waiting import until_blocking
 
-pytestmark = [needs_root, needs("ip", "nft", "newuidmap", "slirp4netns")]
+pytestmark = [needs_root, needs("ip", "nft", "newuidmap", "slirp4netns", "haproxy")]
 # An address of this file's own network namespace that stands for the internet.
 OUTSIDE = "192.0.2.80"
 WELCOME = "Welcome to nginx!"
@@ -37,7 +37,7 @@ def until(look: Any, holds: Any = bool) -> Any:
     return until_blocking(look, holds, retry_on=(subprocess.CalledProcessError, OSError, LookupError))
 
 
-def fetch(url: str) -> str:
+def fetch(url: str | urllib.request.Request) -> str:
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=5) as answer:
         return answer.read().decode()
 
@@ -235,6 +235,31 @@ def test_own_programs_stay_in_the_laptops_network_and_reach_images(laptop: Lapto
     ping = 'import socket; link = socket.create_connection(("db-0.db", 6379), 5); link.send(b"ping\\n"); print(link.recv(1))'
     # Redis refuses strangers with "-DENIED".
     until(lambda: laptop.sh("own", f"python3 -c '{ping}'"), lambda said: said in ("b'+'", "b'-'"))
+
+
+def test_an_ingress_leads_from_localhost_to_both_networks(laptop: Laptop) -> None:
+    def rule(name: str, port: int) -> dict[str, Any]:
+        path = {
+            "path": "/",
+            "pathType": "Prefix",
+            "backend": {"service": {"name": name, "port": {"number": port}}},
+        }
+        return {"host": f"{name}.localhost", "http": {"paths": [path]}}
+
+    def ask(name: str) -> str:
+        return fetch(
+            urllib.request.Request("http://127.0.0.1:8080", headers={"Host": f"{name}.localhost:8080"})
+        )
+
+    ingress = manifest("Ingress", "all", rules=[rule("web", 80), rule("own", 8000)])
+    (laptop.folder / "ingress.json").write_text(json.dumps(ingress | {"apiVersion": "networking.k8s.io/v1"}))
+    laptop.orchestra("apply", "-f", str(laptop.folder / "ingress.json"))
+    try:
+        assert until(lambda: ask("web")) == WELCOME
+        assert until(lambda: ask("own")) == "own\n"
+    finally:
+        laptop.orchestra("delete", "ingress", "all")
+    until(lambda: processes("haproxy.cfg"), lambda left: not left)
 
 
 def test_port_forward(laptop: Laptop) -> None:

@@ -82,10 +82,22 @@ def redirecting(rule: routes.Rule, front: routes.Front) -> Backend:
         raise Unservable(f"a redirect cannot have the scheme {shown(scheme)} and the status {status}")
     port = redirect.port or (_USUAL_PORTS[scheme] if redirect.scheme else front.port)
     host = _host(redirect.host) if redirect.host else word("%[req.fhdr(host),regsub(:[0-9]*$,)]")
-    origin = f"{scheme}://{host}" + ("" if port == _USUAL_PORTS[scheme] else f":{port}")
+    ports = [(port, "")]
+    if port in front.moved_ports and not (redirect.host and (redirect.scheme or redirect.port)):
+        ports.insert(
+            0, (front.moved_ports[port], if_called_at(front.moved_ports.get(front.port, front.port)))
+        )
     lines = _header_changes("http-after-response", rule.filters.response_headers)
     lines += paths.changing(redirect.path, rule.path)
-    return Backend(section([*lines, f"http-request redirect code {status} location {origin}%[pathq]"]))
+    for port, condition in ports:
+        origin = f"{scheme}://{host}" + ("" if port == _USUAL_PORTS[scheme] else f":{port}")
+        lines.append(f"http-request redirect code {status} location {origin}%[pathq]{condition}")
+    return Backend(section(lines))
+
+
+def if_called_at(port: int) -> str:
+    """The condition that a client has named a port of the node, and has not come by a load balancer's."""
+    return "" if port in _USUAL_PORTS.values() else f" if {{ req.fhdr(host) -m end :{port} }}"
 
 
 def answering(rule: routes.Rule) -> tuple[Backend, str]:

@@ -24,6 +24,9 @@ class Checker:
 
     def __init__(self, folder: Path, program: Sequence[str], version: Version) -> None:
         self._scratch = folder / "check"
+        # Has a link to each file. HAProxy has to find its working directory by getcwd(3), which it cannot if
+        # the folder is a pod's volume in another mount namespace.
+        self._links = folder.with_name(f"{folder.name}-check")
         self._program = program
         self._head = head(version) + "frontend any\n  bind unix@any\n"
 
@@ -43,7 +46,8 @@ class Checker:
             await asyncio.to_thread(self._prepare, pems)
             return await self._find(sections)
         finally:
-            await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
+            for folder in (self._links, self._scratch):
+                await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
 
     def _prepare(self, pems: Collection[Pem]) -> None:
         self._scratch.mkdir(mode=0o700, exist_ok=True)
@@ -51,6 +55,10 @@ class Checker:
             write_private(self._scratch / name, text.encode())
         for pem in pems:
             write_private(self._scratch / f"{pem.digest}.pem", pem.content)
+        shutil.rmtree(self._links, ignore_errors=True)
+        self._links.mkdir(mode=0o700)
+        for file in {*self._scratch.iterdir(), self._scratch / "check.cfg"}:
+            (self._links / file.name).symlink_to(file)
 
     async def _find(self, sections: Mapping[str, str]) -> dict[str, str]:
         """Goes by the lines that HAProxy names, and halves the sections if it names none."""
@@ -85,7 +93,7 @@ class Checker:
         await asyncio.to_thread(write_private, self._scratch / "check.cfg", text.encode())
         process = await asyncio.create_subprocess_exec(
             *self._program,
-            *("-c", "-C", self._scratch, "-f", "check.cfg"),
+            *("-c", "-C", self._links, "-f", "check.cfg"),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,

@@ -14,6 +14,7 @@ from orchestra_agent.edge.haproxy.backends import (
     GRPC_ERRORS,
     LONGEST_TIMEOUT_MS,
     NOT_FOUND,
+    if_called_at,
     section,
 )
 from orchestra_agent.edge.haproxy.hosts import ALL_NAMES, DEFINITIONS, EXACT, ONE_LABEL, SHARES, level_mark
@@ -127,12 +128,12 @@ def _configuration(state: State, version: Version) -> Iterator[str]:
 def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> Iterator[str]:
     tls = f" ssl crt-list {front}.list alpn h2,http/1.1" if frontend.tls else ""
     tls += " strict-sni" if frontend.tls and not frontend.default else ""
-    definitions = steps.pop(DEFINITIONS, [])
+    definitions, moved = steps.pop(DEFINITIONS, []), frontend.moved
     lookups = {level: _lookup(front, level) for level in steps}
     yield f"frontend {front}\n"
     yield section(
         [
-            *(f"bind {each}{' v6only' if '[' in each else ''}{tls}" for each in frontend.addresses.split()),
+            *(f"bind {each}{_bind_options(each)}{tls}" for each in frontend.addresses.split()),
             f"bind unix@../sockets/{front} mode 600 accept-proxy",
             "log global",
             "option dontlog-normal",
@@ -150,6 +151,7 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
             "http-request set-header x-real-ip %[var(sess.client)]",
             "http-request set-header x-forwarded-host %[var(txn.host)]",
             f"http-request set-header x-forwarded-port {frontend.port}",
+            *[f"http-request set-header x-forwarded-port {moved}{if_called_at(moved)}"] * bool(moved),
             f"http-request set-header x-forwarded-proto {'https' if frontend.tls else 'http'}",
             "http-request del-header forwarded",
             "http-request disable-l7-retry unless METH_GET",
@@ -178,6 +180,11 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
         if any(chains):
             yield section([f"http-request unset-var(txn.to) if {{ var(txn.to) -m beg /c{level}. }}"])
     yield section([*weights, "use_backend %[var(txn.to),field(1,:)]", f"default_backend {NOT_FOUND.key}"])
+
+
+def _bind_options(address: str) -> str:
+    """At a Unix socket the relay sends the client's address first."""
+    return " accept-proxy" if address.startswith("unix@") else " v6only" if "[" in address else ""
 
 
 def _lookup(front: str, level: int) -> str:

@@ -23,8 +23,8 @@ _PREFIX: Final = "state-"
 
 
 def write_private(path: Path, content: bytes, *, durably: bool = False) -> None:
-    """Writes a file that only its owner can read. Raises: OSError."""
-    with open(path, "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+    """Writes a file that only its owner and its group, which may be HAProxy's, can read. Raises: OSError."""
+    with open(path, "wb", opener=lambda name, flags: os.open(name, flags, 0o640)) as file:
         file.write(content)
         if durably:
             file.flush()
@@ -49,7 +49,7 @@ class Folder:
         """
         self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name in ("certificates", "sockets"):
-            (self._path / name).mkdir(mode=0o700, exist_ok=True)
+            (self._path / name).mkdir(mode=0o750, exist_ok=True)
         if not self.current.is_symlink():
             return None
         try:
@@ -74,7 +74,7 @@ class Folder:
         # After a failure nothing is known.
         self._files, self._pems = {}, {}
         shutil.rmtree(new, ignore_errors=True)
-        new.mkdir(mode=0o700)
+        new.mkdir(mode=0o750)
         try:
             changed = [file for file, pem in pems.items() if earlier_pems.get(file) != pem.digest]
             for file in changed:

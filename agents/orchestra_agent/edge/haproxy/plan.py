@@ -40,6 +40,8 @@ class Frontend(NamedTuple):
     addresses: str
     # The file of the default certificate, or "".
     default: str
+    # The port of the node that stands for `port`, or 0 if that is the same.
+    moved: int = 0
 
 
 class Pool(NamedTuple):
@@ -153,7 +155,9 @@ class Planner:
                 }
                 default = certificates.certificate_file(chosen[""]) if "" in chosen else ""
             addresses = " ".join(sorted(host_port(*address) for address in listener.addresses))
-            plan.frontends[place] = Frontend(front.port, front.tls, addresses, default)
+            plan.frontends[place] = Frontend(
+                front.port, front.tls, addresses, default, front.moved_ports.get(front.port, 0)
+            )
             plan.steps.update((place, level, "") for level in (EXACT, ONE_LABEL, ALL_NAMES))
 
 

@@ -13,7 +13,7 @@ from orchestra_agent.edge.haproxy.folder import Folder
 from orchestra_agent.edge.haproxy.plan import Pem, Plan, Planner
 from orchestra_agent.edge.haproxy.sockets import ProxyError, Sockets
 from orchestra_agent.edge.haproxy.state import State, advance, fresh
-from orchestra_agent.edge.haproxy.wanted import Wanted
+from orchestra_agent.edge.haproxy.wanted import Address, Wanted
 
 __all__ = ["HAProxy", "ProxyError"]
 
@@ -46,18 +46,7 @@ class HAProxy:
 
     def command(self) -> list[str]:
         """The command line. HAProxy stays in the foreground and logs to stdout. SIGUSR1 stops it gently."""
-        master = f"{MASTER_SOCKET},mode,600"
-        return [
-            *self._program,
-            "-W",
-            "-db",
-            "-C",
-            str(self._folder.current),
-            "-S",
-            master,
-            "-f",
-            CONFIGURATION,
-        ]
+        return command_line(self._program, self._folder.current)
 
     async def apply(self, wanted: Wanted) -> dict[str, str]:
         """Writes the folder, and changes the HAProxy that runs from it, if one does.
@@ -89,6 +78,10 @@ class HAProxy:
             except ProxyError as error:
                 log.warning("the proxy does not serve its configuration", why=error)
                 return False
+
+    async def is_using(self, endpoints: frozenset[Address]) -> bool:
+        """Whether the newest worker has a request at one of these endpoints. Raises: ProxyError, OSError."""
+        return not endpoints.isdisjoint(await self._sockets.busy_endpoints())
 
     async def _load(self) -> None:
         if not self._is_loaded:
@@ -157,6 +150,22 @@ class HAProxy:
 
 
 _OWN_SNIPPETS = {backend.rules for backend in ALWAYS} | SPARES.keys()
+
+
+def command_line(program: Sequence[str], current: Path) -> list[str]:
+    """The command line of a HAProxy whose files are in the folder `current`."""
+    master = f"{MASTER_SOCKET},mode,600"
+    return [
+        *program,
+        "-W",
+        "-db",
+        "-C",
+        str(current),
+        "-S",
+        master,
+        "-f",
+        CONFIGURATION,
+    ]
 
 
 def _new_stamp() -> str:

@@ -59,6 +59,13 @@ class Sockets:
         found = re.search(r'value="(\w+)"', reply)
         return found[1] if found else ""
 
+    async def busy_endpoints(self) -> set[tuple[str, int]]:
+        """The servers to which the newest worker has a connection in use. Raises: ProxyError, OSError."""
+        listed = await self._ask(ADMIN_SOCKET, "show servers conn", _REPLY_SECONDS)
+        # The columns are the name, the ids, the address, the port, a dash, the purge delay and `used_cur`.
+        found = re.findall(r"^\S+ \S+ (\S+) (\d+) - \d+ [1-9]", listed, re.MULTILINE)
+        return {(address, int(port)) for address, port in found}
+
     async def change(self, change: Change, stamp: str) -> None:
         """Runs the commands of a change. Meanwhile the worker has a stamp that no files have.
 

@@ -46,8 +46,11 @@ def restrict(security: Mapping[str, Any], profile: bytes) -> None:
     if keeps:
         sys.keep_capabilities()
         _leave_keyring()
-    if (_become(security) == 0 and privileged) or keeps:
-        sys.set_capabilities(mask)
+    is_ambient = privileged and bool(mask and security.get("is_ambient"))
+    if is_ambient:
+        sys.keep_capabilities()
+    if (_become(security) == 0 and privileged) or keeps or is_ambient:
+        sys.set_capabilities(mask, is_ambient=is_ambient)
     if not security["new_privileges"]:
         sys.forbid_new_privileges()
         if profile:

@@ -40,6 +40,7 @@ _PR_SET_SECCOMP = 22
 _PR_CAPBSET_DROP = 24
 _PR_SET_CHILD_SUBREAPER = 36
 _PR_SET_NO_NEW_PRIVS = 38
+_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE = 47, 2
 _SECCOMP_MODE_FILTER = 2
 _CAPABILITY_VERSION_3 = 0x20080522
 # These have the same number on every architecture.
@@ -286,15 +287,19 @@ def keep_capabilities() -> None:
     _check(_libc.prctl(_PR_SET_KEEPCAPS, 1, 0, 0, 0), "prctl")
 
 
-def set_capabilities(mask: int) -> None:
-    """Keeps at most these capabilities, permitted and effective. None is inheritable."""
+def set_capabilities(mask: int, *, is_ambient: bool = False) -> None:
+    """Keeps at most these capabilities, permitted and effective. Only ambient ones are inheritable."""
     header = struct.pack("<Ii", _CAPABILITY_VERSION_3, 0)
     _check(_libc.capget(header, _capabilities), "capget")
     # Even root may lack some.
     _, low, _, _, high, _ = struct.unpack("<6I", _capabilities.raw)
     mask &= low | high << 32
     low, high = mask & 0xFFFFFFFF, mask >> 32
-    _check(_libc.capset(header, struct.pack("<6I", low, low, 0, high, high, 0)), "capset")
+    sets = struct.pack("<6I", low, low, low * is_ambient, high, high, high * is_ambient)
+    _check(_libc.capset(header, sets), "capset")
+    for capability in range(mask.bit_length() * is_ambient):
+        if mask >> capability & 1:
+            _check(_libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE, capability, 0, 0), "prctl")
 
 
 def forbid_new_privileges() -> None:

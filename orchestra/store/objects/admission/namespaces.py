@@ -4,9 +4,11 @@ from orchestra.base.errors import Violation, not_found
 from orchestra.objects.kinds import NAMESPACE, POD, Kind
 from orchestra.objects.pods.isolation import CONFINED, DEVICES, NODE_FILES
 from orchestra.objects.pods.security_levels import PRIVILEGED, level_of, violations
+from orchestra.objects.pods.static_pods import mirrored
 from orchestra.pb import core
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Request
 from orchestra.store.objects.admission.facts import InformedPlugin
+from orchestra.store.objects.authors import AUTHOR
 
 # Created with the cluster; cannot be deleted.
 PERMANENT = ("default", "kube-system")
@@ -51,6 +53,9 @@ class PodSecurity(InformedPlugin):
     async def admit(self, request: Request) -> None:
         pod = request.obj
         if request.old is not None and _additions(pod) == _additions(request.old):
+            return
+        if mirrored(pod) and AUTHOR.get().is_exempt:
+            # It shows a node's proxy, and no agent runs a mirror.
             return
         namespace = await self._facts.one(request, NAMESPACE, request.namespace)
         level = PRIVILEGED if namespace is None else level_of(namespace.metadata.labels, "enforce")

@@ -248,3 +248,15 @@ def test_where_containers_listen():
         8001: 20000,
         9000: 9000,
     }
+
+
+def test_the_proxys_ports_are_open_until_an_agent_knows_better():
+    own, family = LAYOUT.names.chain("INPUT"), LAYOUT.families[0]
+    commands = iptables.opening(LAYOUT.names, family, ["-P INPUT DROP"], {443, 80})
+    rules = [each for each in commands if each.startswith("-A")]
+    assert rules[-2:] == [f"-A {own} -p tcp -m tcp --dport {port} -j ACCEPT" for port in (80, 443)]
+    listed = ["-P INPUT DROP", f"-A INPUT -j {own}", *rules]
+    assert iptables.opening(LAYOUT.names, family, listed, {80, 443}) == []
+    assert iptables.opening(LAYOUT.names, family, listed, None) == []
+    assert "--dport 444 " in iptables.opening(LAYOUT.names, family, listed, {80, 444})[-1]
+    assert "--dport" not in "".join(iptables.opening(LAYOUT.names, family, listed, ()))

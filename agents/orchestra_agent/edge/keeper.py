@@ -1,0 +1,290 @@
+"""Keeps a node's proxy equal to its routes, its Services and the ports that it can have.
+
+A proxy that an earlier agent has started is newer than what that agent has stored. So it stays as it is until
+a master has sent the node's orders.
+"""
+
+import asyncio
+import contextlib
+import stat
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from orchestra.base.haproxy import HAProxy as Program
+from orchestra.base.haproxy import NoHAProxy, find_haproxy
+from orchestra.base.log import get_logger
+from orchestra.objects.pods.isolation import NAMESPACES
+from orchestra.objects.pods.static_pods import PROXY, RELAY
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core
+from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.edge import manifest, relay, reports
+from orchestra_agent.edge.endpoints import Endpoints, Standpoint
+from orchestra_agent.edge.haproxy.proxy import HAProxy, ProxyError
+from orchestra_agent.edge.haproxy.wanted import Wanted
+from orchestra_agent.edge.listening import Listening, listeners
+from orchestra_agent.edge.pieces import Pieces
+from orchestra_agent.edge.pod import ProxyPod
+from orchestra_agent.edge.ports import Choice
+from orchestra_agent.edge.progress import Progress
+from orchestra_agent.kernel import netns
+from orchestra_agent.life.instructions import RecordEvent
+from orchestra_agent.link.outbox import Outbox
+from orchestra_agent.network.node_network import NodeNetwork
+from orchestra_agent.node.local_store import LocalStore
+from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.rootless import ids
+from orchestra_agent.services.catalog import Key
+
+log = get_logger("agent.proxy")
+
+# The longest pause between two steps, and the shortest while a pod starts.
+_TICK_S, _HASTE_S = 1.0, 0.004
+# A failure is reported when it has lasted this long. A proxy that has died is back much sooner.
+_PATIENCE_S: Final = 5.0
+
+
+class ProxyKeeper:
+    """The proxy of one node. Give `run` to a supervisor."""
+
+    def __init__(
+        self,
+        context: WorkerContext,
+        registry: PodRegistry,
+        network: NodeNetwork,
+        store: LocalStore,
+        outbox: Outbox,
+        start_pod: Callable[[core.Pod], None],
+        record: Callable[[None, RecordEvent], None],
+    ) -> None:
+        self.pieces = Pieces()
+        self._context = context
+        self._registry = registry
+        self._network = network
+        self._store = store
+        self._outbox = outbox
+        self._record = record
+        self._node = context.settings.name
+        self._now = asyncio.get_running_loop().time
+        self._folder = context.settings.data_dir.absolute() / "proxy"
+        self._proxy = ProxyPod(PROXY, self._folder / "state", HAProxy, context, registry, start_pod)
+        self._relay = ProxyPod(RELAY, self._folder / "relay", relay.Relay, context, registry, start_pod)
+        self._listening = Listening(context.settings, self._folder / "ports", network.firewall, self._say)
+        self._program: Program | None = None
+        self._endpoints = Endpoints(network.catalog)
+        self._progress = Progress()
+        self._here = Standpoint("", "")
+        self._wanted, self._wanted_from = Wanted(), (-1, Choice(), self._here)
+        self._report: routes.ProxyReport | None = None
+        # Whether the pieces and the Services are at least as new as what a running proxy has.
+        self._is_current = False
+        self._failing_since: float | None = None
+        # The uid of a pod whose last start has failed here. Its next one waits a moment.
+        self._unprepared = ""
+        self._found_at = self._hastened_at = self._now()
+        self._working = asyncio.Lock()
+        self._wake = asyncio.Event()
+        network.catalog.subscribe(self._service_changed)
+
+    def handle(self, orders: wire.Orders, settling: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
+        """Carries out the orders about routes. The result waits for `settling` and for the proxy."""
+        if not self.pieces:
+            self._hastened_at = self._now()
+        if self.pieces.handle(orders):
+            self._store.save_proxy(self.pieces.dump if self.pieces else None)
+            self._changed()
+        if self.pieces.is_listing:
+            return settling
+        if not self._is_current:
+            self._is_current = True
+            self._changed()
+        return self._progress.after(settling)
+
+    def _service_changed(self, key: Key) -> None:
+        if self._endpoints.forget(key):
+            self._changed()
+
+    def _changed(self) -> None:
+        self._progress.asked += 1
+        self._wake.set()
+
+    # -- steps -------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Takes a step after each change, and once a second while there are routes, until it is cancelled."""
+        with contextlib.closing(self._listening):
+            while True:
+                async with self._working:
+                    self._wake.clear()
+                    asked, pause = self._progress.asked, _TICK_S
+                    if await self._step():
+                        self._progress.reach(asked)
+                    else:
+                        pause = min(max((self._now() - self._hastened_at) / 10, _HASTE_S), _TICK_S)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(pause if self.pieces else None):
+                        await self._wake.wait()
+
+    async def _step(self) -> bool:
+        """Returns whether all is done that can be done."""
+        if not self.pieces:
+            if self._is_current:
+                await self._stop()
+            return True
+        try:
+            return await self._serve(self._program or await self._find_program())
+        except NoHAProxy as error:
+            self._tell(routes.ProxyReport(problem=str(error)))
+            return True
+        except (ProxyError, OSError) as error:
+            self._hastened_at = min(self._hastened_at, self._now() - _TICK_S)
+            if self._fail(f"HAProxy does not take changes: {error}"):
+                # The program that a pod was made for may be gone.
+                self._program = None
+                for pod in (each for each in self._pods if each.is_outdated):
+                    await pod.stop()
+            return False
+
+    @property
+    def _pods(self) -> tuple[ProxyPod, ...]:
+        """The pods that the node needs. The last one listens on the machine's ports."""
+        is_apart = netns.node.is_apart and self._network.pods.layout is not None
+        return (self._proxy, self._relay) if is_apart else (self._proxy,)
+
+    async def _serve(self, program: Program) -> bool:
+        pods, setting = self._pods, self._setting(program)
+        if self._relay not in pods:
+            await self._relay.stop(at_once=True)
+        ready = [pod for pod in pods if await pod.keep(program, setting)]
+        if ready and (self._is_current or self._listening.is_elsewhere(self._context.node.address)):
+            choice = await self._choose(is_bound=True) if pods[-1] in ready else self._listening.choice
+            for pod in ready:
+                if gone := await pod.apply(self._want(pod, choice)):
+                    self._progress.hold(pod.wait_for_answers(gone))
+            self._listening.confirm(choice)
+        if down := [pod for pod in pods if pod not in ready]:
+            self._fail(down[0].why_down())
+            return False
+        self._failing_since = None
+        if self._is_current:
+            self._tell(reports.report_of(self._listening.choice, self._proxy.refused))
+        return True
+
+    async def prepare(self, manifest_: core.Pod) -> None:
+        """Writes the configuration with which a pod's container is about to start. Raises: OSError."""
+        if self._unprepared == manifest_.metadata.uid:
+            await asyncio.sleep(_TICK_S)
+        async with self._working:
+            try:
+                await self._prepare(self._proxy if self._proxy.is_own(manifest_) else self._relay)
+            except (NoHAProxy, ProxyError, OSError) as error:
+                self._unprepared = manifest_.metadata.uid
+                raise OSError(str(error)) from None
+            self._unprepared, self._hastened_at = "", self._now()
+            self._wake.set()
+
+    async def _prepare(self, pod: ProxyPod) -> None:
+        if not self.pieces:
+            raise OSError("the node has no routes")
+        self._is_current, program = True, self._program
+        if program is None or self._now() > self._found_at + _TICK_S:
+            program = await self._find_program()
+        setting = self._setting(program)
+        pod.use(program, setting)
+        if pod.is_outdated:
+            await pod.stop(at_once=True)
+            self._hastened_at = self._now()
+            self._wake.set()
+            raise OSError("a pod with a newer manifest takes its place")
+        is_outer = pod is self._pods[-1]
+        choice = await self._choose(is_bound=False) if is_outer else self._listening.choice
+        await pod.prepare(program, self._want(pod, choice))
+        if is_outer:
+            self._listening.confirm(choice)
+
+    async def _stop(self) -> None:
+        await self._relay.stop()
+        await self._proxy.stop()
+        self._listening.end()
+        self._endpoints.of((), self._here)
+        self._wanted, self._program, self._failing_since = Wanted(), None, None
+        self._tell(routes.ProxyReport())
+
+    # -- what is wanted ----------------------------------------------------------------------------
+
+    async def _find_program(self) -> Program:
+        """Returns the machine's HAProxy, or else that of a pod that runs. Raises: NoHAProxy."""
+        try:
+            self._program = await asyncio.to_thread(find_haproxy)
+        except NoHAProxy:
+            self._program = self._proxy.program
+            if self._program is None:
+                await self._relay.stop(at_once=True)
+                await self._proxy.stop(at_once=True)
+                raise
+        self._found_at = self._now()
+        return self._program
+
+    def _setting(self, program: Program) -> manifest.Setting:
+        is_root, is_isolated = not ids.machine_user(), self._context.runtime.isolation == NAMESPACES
+        entered = [Path(program.folder or "/")]
+        if not is_isolated:
+            entered += [*entered[0].parents, *self._folder.parents]
+        has_user = (is_root or ids.own.count > manifest.USER) and all(map(_is_open, entered))
+        sockets = str(self._folder / "sockets") if self._relay in self._pods else ""
+        return manifest.Setting(self._node, program, has_user, is_isolated, is_root, sockets)
+
+    async def _choose(self, *, is_bound: bool) -> Choice:
+        fronts, address = self.pieces.fronts.values(), self._context.node.address
+        return await self._listening.choose(fronts, address, self._registry.pods(), is_bound=is_bound)
+
+    def _want(self, pod: ProxyPod, choice: Choice) -> Wanted:
+        network, pieces, layout = self._network, self.pieces, self._network.pods.layout
+        nodes = () if layout else tuple(network.topology.nodes.values())
+        avoided = frozenset(network.pods.rules.avoided)
+        if (
+            here := Standpoint(
+                self._node, self._context.node.address, layout, avoided, nodes, network.pods.domain
+            )
+        ) != self._here:
+            self._here = here
+        if (given := (self._progress.asked, choice, self._here)) != self._wanted_from:
+            families = layout.families if layout and not netns.node.is_apart else ()
+            self._wanted_from = given
+            self._wanted = Wanted(
+                listeners(pieces.fronts, choice),
+                dict(pieces.hosts),
+                dict(pieces.certificates),
+                self._endpoints.of(pieces.backends, self._here),
+                tuple(str(family.proxy_address) for family in families),
+            )
+        if pod is self._relay:
+            return Wanted(self._wanted.listeners)
+        return self._wanted if pod is self._pods[-1] else relay.behind(self._wanted)
+
+    # -- what others are told ----------------------------------------------------------------------
+
+    def _fail(self, why: str) -> bool:
+        """Reports a failure if failures have lasted for some time, and returns whether they have."""
+        self._failing_since = self._failing_since or self._now()
+        if is_lasting := self._now() > self._failing_since + _PATIENCE_S:
+            self._tell(routes.ProxyReport(problem=why))
+        return is_lasting
+
+    def _tell(self, report: routes.ProxyReport) -> None:
+        before, self._report = self._report, report
+        if report != before:
+            self._outbox.report_proxy(report.SerializeToString())
+            if self.pieces and report.problem != (before.problem if before else ""):
+                self._say(reports.problem_event(self._node, report.problem))
+
+    def _say(self, event: RecordEvent) -> None:
+        (log.warning if event.type == "Warning" else log.info)(event.message)
+        self._record(None, event)
+
+
+def _is_open(folder: Path) -> bool:
+    """Whether every user may enter a folder. One that is gone counts, since a pod that runs still has it."""
+    return not folder.exists() or bool(folder.stat().st_mode & stat.S_IXOTH)
