@@ -384,6 +384,18 @@ class StoreContract:
                 batch = await anext(watch)
             assert (batch.revision, list(batch.events)) == (revision, [])
 
+    async def test_the_read_revision_follows_other_watches_up_to_an_unread_event(self, empty: Store) -> None:
+        with empty.watch(b"quiet") as quiet, empty.watch(b"loud") as loud:
+            first = await put(empty, b"loud")
+            await following(loud)
+            assert quiet.read_revision >= first
+            unread = await put(empty, b"quiet")
+            last = await put(empty, b"loud")
+            await following(loud)
+            assert quiet.read_revision < unread
+            await following(quiet)
+            assert quiet.read_revision >= last
+
     async def test_closing_ends_a_waiting_reader(self, empty: Store) -> None:
         watch = empty.watch(b"a")
 
