@@ -40,8 +40,6 @@ log = get_logger("gateways")
 _WORKERS: Final = 4
 # The definitions come and change together.
 _SETTLE_SECONDS: Final = 0.1
-# What a plan raises for an object that the Gateway API's own definitions would have refused.
-_MALFORMED: Final = (AttributeError, LookupError, TypeError, ValueError)
 
 
 async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
@@ -150,7 +148,7 @@ class _Planning:
                 if ref.kind == GATEWAY:
                     await self._check_secrets(ref)
                 self._planner.plan(ref, self._given(ref))
-            except _MALFORMED as error:
+            except Exception as error:  # noqa: BLE001 - a definition without its schema admits any object
                 log.error("an object cannot be planned, and is not served", error, object=str(ref))
                 self._planner.plan(ref, None)
             await asyncio.sleep(0)
