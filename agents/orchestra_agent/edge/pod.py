@@ -158,7 +158,7 @@ class ProxyPod:
             sockets.chmod(0o700)
             os.chown(sockets, user, user)
         await self.apply(wanted)
-        self._begun_at = asyncio.get_running_loop().time()
+        self._answered, self._begun_at = ("", 0), asyncio.get_running_loop().time()
 
     async def apply(self, wanted: Wanted) -> frozenset[Address]:
         """Has HAProxy serve `wanted`. Returns the endpoints that have left. Raises: ProxyError, OSError."""
