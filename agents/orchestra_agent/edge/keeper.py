@@ -6,9 +6,7 @@ a master has sent the node's orders.
 
 import asyncio
 import contextlib
-import stat
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final
 
 from orchestra.base.haproxy import HAProxy as Program
@@ -28,6 +26,7 @@ from orchestra_agent.edge.pieces import Pieces
 from orchestra_agent.edge.pod import ProxyPod
 from orchestra_agent.edge.ports import Choice
 from orchestra_agent.edge.progress import Progress
+from orchestra_agent.edge.setting import setting_of
 from orchestra_agent.kernel import netns
 from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.link.outbox import Outbox
@@ -35,7 +34,6 @@ from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.node.local_store import LocalStore
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.registry import PodRegistry
-from orchestra_agent.rootless import ids
 from orchestra_agent.services.catalog import Key
 
 log = get_logger("agent.proxy")
@@ -136,6 +134,7 @@ class ProxyKeeper:
         try:
             return await self._serve(self._program or await self._find_program())
         except NoHAProxy as error:
+            self._failing_since = None
             self._tell(routes.ProxyReport(problem=str(error)))
             return True
         except (ProxyError, OSError) as error:
@@ -198,11 +197,11 @@ class ProxyKeeper:
             self._hastened_at = self._now()
             self._wake.set()
             raise OSError("a pod with a newer manifest takes its place")
-        is_outer = pod is self._pods[-1]
-        choice = await self._choose(is_bound=False) if is_outer else self._listening.choice
+        choice = self._listening.choice
+        if pod is self._pods[-1] or not choice.listening:
+            choice = await self._choose(is_bound=False)
         await pod.prepare(program, self._want(pod, choice))
-        if is_outer:
-            self._listening.confirm(choice)
+        self._listening.confirm(choice)
 
     async def _stop(self) -> None:
         await self._relay.stop()
@@ -228,13 +227,8 @@ class ProxyKeeper:
         return self._program
 
     def _setting(self, program: Program) -> manifest.Setting:
-        is_root, is_isolated = not ids.machine_user(), self._context.runtime.isolation == NAMESPACES
-        entered = [Path(program.folder or "/")]
-        if not is_isolated:
-            entered += [*entered[0].parents, *self._folder.parents]
-        has_user = (is_root or ids.own.count > manifest.USER) and all(map(_is_open, entered))
-        sockets = str(self._folder / "sockets") if self._relay in self._pods else ""
-        return manifest.Setting(self._node, program, has_user, is_isolated, is_root, sockets)
+        is_isolated = self._context.runtime.isolation == NAMESPACES
+        return setting_of(self._node, program, self._folder, is_isolated, has_relay=self._relay in self._pods)
 
     async def _choose(self, *, is_bound: bool) -> Choice:
         fronts, address = self.pieces.fronts.values(), self._context.node.address
@@ -283,8 +277,3 @@ class ProxyKeeper:
     def _say(self, event: RecordEvent) -> None:
         (log.warning if event.type == "Warning" else log.info)(event.message)
         self._record(None, event)
-
-
-def _is_open(folder: Path) -> bool:
-    """Whether every user may enter a folder. One that is gone counts, since a pod that runs still has it."""
-    return not folder.exists() or bool(folder.stat().st_mode & stat.S_IXOTH)

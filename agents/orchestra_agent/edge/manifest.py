@@ -26,6 +26,8 @@ class Setting:
 
     node: str
     program: Program
+    # The folders that the program needs beside the system's.
+    shown: tuple[str, ...]
     # Whether the pods can run as USER, and whether they get namespaces.
     has_user: bool
     is_isolated: bool
@@ -55,11 +57,11 @@ def manifest(name: str, command: Sequence[str], folder: str, setting: Setting) -
     _restrict(container.securityContext, setting)
     spec.volumes.add(name=STATE).volumeSource.emptyDir.medium = "Memory"
     container.volumeMounts.add(name=STATE, mountPath=folder)
-    own = setting.program.folder
-    for volume, path, target in (("program", own, own), ("sockets", setting.sockets, SOCKETS)):
+    shown = [(f"program-{number}", path, path) for number, path in enumerate(setting.shown)]
+    for volume, path, target in (*shown, ("sockets", setting.sockets, SOCKETS)):
         if path and setting.is_isolated:
             spec.volumes.add(name=volume).volumeSource.hostPath.path = path
-            container.volumeMounts.add(name=volume, mountPath=target, readOnly=volume == "program")
+            container.volumeMounts.add(name=volume, mountPath=target, readOnly=target != SOCKETS)
     digest = hashlib.md5(pod.SerializeToString(deterministic=True), usedforsecurity=False).hexdigest()
     meta.uid = meta.annotations[HASH] = PROXY_UID + digest[len(PROXY_UID) :]
     return pod

@@ -207,9 +207,10 @@ class ProxyPod:
         if serves:
             self._answered = run
         if serves or (is_due and (has_answered or now > self._begun_at + _START_S)):
-            self._probed_at, why = now, "" if serves else "HAProxy does not answer"
-            for probe in (Probe.READINESS, Probe.LIVENESS):
-                await self._registry.tell(
-                    worker, events.ProbeResult(manifest.CONTAINER, run[1], probe, serves, why)
-                )
+            self._probed_at, silent = now, "" if serves else "HAProxy does not answer"
+            has_no_port = self._applied is not None and not self._applied.listeners
+            unready = silent or "HAProxy can listen on none of its ports" * has_no_port
+            for probe, why in ((Probe.READINESS, unready), (Probe.LIVENESS, silent)):
+                result = events.ProbeResult(manifest.CONTAINER, run[1], probe, not why, why)
+                await self._registry.tell(worker, result)
         return serves

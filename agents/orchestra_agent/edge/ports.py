@@ -67,7 +67,9 @@ class Ports:
         self._had: dict[Address, float] = {}
         self._address = ""
         self._held: set[Address] = set()
-        self._used: dict[int, str] = {}
+        self._host_ports: Mapping[int, str] = {}
+        # The front's port for each port of the choice so far.
+        self._used: dict[int, int] = {}
 
     def own_port(self, front: routes.Front) -> int:
         """Returns the port of the node at which a front belongs."""
@@ -92,7 +94,7 @@ class Ports:
             each: at for each, at in self._had.items() if is_bound and self._now() < at + _FREE_FOR_S
         }
         self._had |= dict.fromkeys(self._held, self._now())
-        self._used = {port: f"pod {pod} has it as a hostPort" for port, pod in host_ports.items()}
+        self._host_ports, self._used = host_ports, {}
         choice, own_ports = Choice(), set(map(self.own_port, fronts))
         with _turn() if ip_address(address).is_loopback else contextlib.nullcontext():
             # A front that is served keeps its port.
@@ -113,17 +115,18 @@ class Ports:
     ) -> None:
         own, found, why = self.own_port(front), [], ""
         is_movable = not front.target_port and front.port not in self._flagged
+        first = own + _SHIFT if own < _PRIVILEGED else own + 1
+        others = range(first, min(first + _SUBSTITUTES_MAX, 1 << 16)) if is_movable else ()
         # Clients know a substitute, so it stays when the front's own port becomes free.
-        kept = [port for port in dict.fromkeys(port for _, port in before) if port != own and is_movable]
+        kept = [port for port in dict.fromkeys(port for _, port in before) if port in others]
         try:
             if kept and own in self._ceded:
                 raise _Obstacle(_OTHER_CLUSTER)
             found += self._take(front, own, is_movable)
         except _Obstacle as obstacle:
             why = f"cannot listen on port {own}: {obstacle}"
-            is_movable &= obstacle.is_lasting or ip_address(self._address).is_loopback
-        first = own + _SHIFT if own < _PRIVILEGED else own + 1
-        others = range(first, min(first + _SUBSTITUTES_MAX, 1 << 16)) if is_movable else ()
+            if not (obstacle.is_lasting or ip_address(self._address).is_loopback):
+                others = ()
         for port in (*kept, *(port for port in others if port not in own_ports and port not in kept)):
             if not found or port in kept:
                 with contextlib.suppress(_Obstacle):
@@ -135,8 +138,10 @@ class Ports:
 
     def _take(self, front: routes.Front, port: int, is_movable: bool) -> list[Address]:
         """Returns the addresses at which a front can have a port. Raises: _Obstacle."""
+        if port in self._host_ports:
+            raise _Obstacle(f"pod {self._host_ports[port]} has it as a hostPort")
         if port in self._used:
-            raise _Obstacle(self._used[port], is_lasting=self._used[port].startswith("the proxy"))
+            raise _Obstacle(f"it stands for port {self._used[port]}", is_lasting=True)
         is_local = ip_address(self._address).is_loopback
         hosts = (self._address,) if front.target_port or is_local else EVERYWHERE
         found = self._usable(hosts, port)
@@ -146,7 +151,7 @@ class Ports:
             except _Obstacle:
                 if is_movable and found[0] not in self._held:
                     raise
-        self._used[port] = f"the proxy serves port {front.port} there"
+        self._used[port] = front.port
         return found
 
     def _usable(self, hosts: tuple[str, ...], port: int) -> list[Address]:

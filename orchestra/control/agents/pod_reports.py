@@ -68,6 +68,7 @@ class PodReportWriter:
         self._backoffs: dict[str, Backoff] = {}
         # The tasks that hold `writes`.
         self._turns: set[object] = set()
+        self._proxy_writes = asyncio.Lock()
         self._wake = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
@@ -179,9 +180,14 @@ class PodReportWriter:
         return True
 
     async def _write(self, report: agent.PodReport) -> None:
+        if self._is_proxy(report):
+            # The next pod of that name follows at once, and their writes must not overtake each other.
+            async with self._proxy_writes:
+                with authors.writing_as(authors.EXEMPT):
+                    await self._write_mirror(report)
+            return
         if report.HasField("manifest"):
-            with authors.writing_as(authors.EXEMPT) if self._is_proxy(report) else contextlib.nullcontext():
-                await self._write_mirror(report)
+            await self._write_mirror(report)
             return
         known = self._pods.get(report.namespace, report.name)
         if report.finished:

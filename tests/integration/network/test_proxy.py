@@ -143,6 +143,8 @@ async def shared(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Node
         LocalCluster(0, port=0, master_flags=[PATIENT]) as cluster,
         patient_client(cluster.server) as client,
     ):
+        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+        await client.patch("namespaces", "", "kube-system", {"metadata": {"labels": labels}})
         found = Node(tmp_path_factory.mktemp("proxy") / "agent", cluster, client)
         await found.start()
         try:

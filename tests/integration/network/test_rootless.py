@@ -4,13 +4,16 @@ import json
 import os
 import re
 import signal
+import ssl
 import subprocess
 import sys
 import threading
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
+from http.client import HTTPConnection, HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -37,7 +40,7 @@ def until(look: Any, holds: Any = bool) -> Any:
     return until_blocking(look, holds, retry_on=(subprocess.CalledProcessError, OSError, LookupError))
 
 
-def fetch(url: str | urllib.request.Request) -> str:
+def fetch(url: str) -> str:
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=5) as answer:
         return answer.read().decode()
 
@@ -238,27 +241,31 @@ def test_own_programs_stay_in_the_laptops_network_and_reach_images(laptop: Lapto
 
 
 def test_an_ingress_leads_from_localhost_to_both_networks(laptop: Laptop) -> None:
-    def rule(name: str, port: int) -> dict[str, Any]:
-        path = {
-            "path": "/",
-            "pathType": "Prefix",
-            "backend": {"service": {"name": name, "port": {"number": port}}},
-        }
-        return {"host": f"{name}.localhost", "http": {"paths": [path]}}
+    def ingress(name: str, port: int) -> dict[str, Any]:
+        backend = {"service": {"name": name, "port": {"number": port}}}
+        http = {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}
+        found = manifest("Ingress", name, rules=[{"host": f"{name}.localhost", "http": http}])
+        return found | {"apiVersion": "networking.k8s.io/v1"}
 
-    def ask(name: str) -> str:
-        return fetch(
-            urllib.request.Request("http://127.0.0.1:8080", headers={"Host": f"{name}.localhost:8080"})
-        )
+    def ask(host: str, port: int = 8080) -> tuple[str, str | None]:
+        secure = partial(HTTPSConnection, context=ssl._create_unverified_context())
+        with closing((HTTPConnection if port == 8080 else secure)("127.0.0.1", port, timeout=5)) as link:
+            link.request("GET", "/", headers={"Host": host})
+            answer = link.getresponse()
+            return answer.read().decode(), answer.getheader("location")
 
-    ingress = manifest("Ingress", "all", rules=[rule("web", 80), rule("own", 8000)])
-    (laptop.folder / "ingress.json").write_text(json.dumps(ingress | {"apiVersion": "networking.k8s.io/v1"}))
-    laptop.orchestra("apply", "-f", str(laptop.folder / "ingress.json"))
+    web, own = ingress("web", 80), ingress("own", 8000)
+    web["metadata"]["annotations"] = {"nginx.ingress.kubernetes.io/force-ssl-redirect": "true"}
+    (file := laptop.folder / "ingresses.yaml").write_text(f"{json.dumps(web)}\n---\n{json.dumps(own)}")
+    laptop.orchestra("apply", "-f", str(file))
     try:
-        assert until(lambda: ask("web")) == WELCOME
-        assert until(lambda: ask("own")) == "own\n"
+        until(lambda: ask("own.localhost:8080"), lambda answer: answer == ("own\n", None))
+        assert ask("web.localhost:8080")[1] == "https://web.localhost:8443/"
+        # So a client asks that a router has sent here from port 80.
+        assert ask("web.localhost")[1] == "https://web.localhost/"
+        assert ask("web.localhost:8443", 8443) == (WELCOME, None)
     finally:
-        laptop.orchestra("delete", "ingress", "all")
+        laptop.orchestra("delete", "-f", str(file))
     until(lambda: processes("haproxy.cfg"), lambda left: not left)
 
 

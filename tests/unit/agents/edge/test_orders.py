@@ -176,3 +176,14 @@ async def test_orders_wait_only_once_for_a_proxy_that_hangs():
     assert progress.after(None) is None
     progress.reach(1)
     await progress.after(None)
+
+
+async def test_orders_wait_for_the_last_answers_of_a_stopping_pod():
+    progress, answered = Progress(), asyncio.Event()
+    progress.hold(answered.wait())
+    waiting = progress.after(None)
+    await asyncio.sleep(1)
+    assert not waiting.done()
+    answered.set()
+    await asyncio.sleep(0.01)
+    assert waiting.done()
