@@ -94,7 +94,8 @@ class ProxyKeeper:
             self._store.save_proxy(self.pieces.dump if self.pieces else None)
             self._changed()
         if self.pieces.is_listing:
-            return settling
+            # While a new leader makes its routes, pods that stop still wait for the proxy.
+            return self._progress.after(settling) if self.pieces.is_synced and self._is_current else settling
         if not self._is_current:
             self._is_current = True
             self._changed()

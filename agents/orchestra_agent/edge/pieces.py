@@ -23,6 +23,8 @@ class Pieces:
         self._encoded: dict[_Key, bytes] = {}
         # The part of a session's initial list that has come. It takes effect as a whole.
         self._listed: dict[_Key, bytes] | None = None
+        # Whether the session's other orders have come, and whether its master is still making its routes.
+        self.is_synced = self._is_pending = False
 
     def __bool__(self) -> bool:
         return bool(self._encoded)
@@ -34,12 +36,14 @@ class Pieces:
 
     def start_list(self) -> None:
         """Expects the initial list of a new session."""
-        self._listed = {}
+        self._listed, self.is_synced, self._is_pending = {}, False, False
 
     def handle(self, orders: wire.Orders) -> bool:
         """Carries out the orders about routes. Returns whether a piece has changed."""
         changed = False
         for order in orders.orders:
+            if order.object.routes_pending:
+                self._is_pending = not order.removed
             if not order.object.HasField("route") or (key := _key(order.object.route)) is None:
                 continue
             if self._listed is None:
@@ -48,7 +52,8 @@ class Pieces:
                 self._listed.pop(key, None)
             else:
                 self._listed[key] = order.object.route
-        if orders.synced and self._listed is not None:
+        self.is_synced |= orders.synced
+        if self.is_synced and not self._is_pending and self._listed is not None:
             listed, self._listed = self._listed, None
             for key in [*(key for key in self._encoded if key not in listed), *listed]:
                 changed |= self._set(key, listed.get(key))

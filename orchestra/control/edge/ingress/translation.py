@@ -24,6 +24,7 @@ PATH_LENGTH_MAX: Final = 1024
 _PATTERN_INSTRUCTIONS_MAX, _INSTRUCTIONS_MAX = 10_000, 1_000_000
 CHALLENGES: Final = "/.well-known/acme-challenge"
 _IS_PATTERN: Final = re.compile(r"[\\\[\](){}*+?|^$]")
+_PLAIN_START: Final = re.compile(r"/[A-Za-z0-9/_-]*")
 # HTTP/2 without TLS and HTTP with it, by a port's appProtocol or the annotation backend-protocol.
 _PROTOCOLS: Final = {
     **dict.fromkeys(("kubernetes.io/h2c", "h2c", "http2", "grpc"), routes.Backend.H2C),
@@ -129,7 +130,9 @@ class _Translator:
     def _rules(self) -> dict[str, list[tuple[routes.Rule, Tier]]]:
         rules: dict[str, list[tuple[routes.Rule, Tier]]] = {}
         for given in self._spec.rules:
-            found = (self._path_rule(path) for path in given.ingressRuleValue.http.paths)
+            found = (
+                self._path_rule(path) or self._closing(path) for path in given.ingressRuleValue.http.paths
+            )
             rules.setdefault(given.host, []).extend((rule, Tier.ROUTE) for rule in found if rule is not None)
         hosts = frozenset(rules)
         if self._spec.HasField("defaultBackend"):
@@ -180,6 +183,13 @@ class _Translator:
         if rule.backends and target not in ("", text):
             self._rewrite(rule, target)
         return rule
+
+    def _closing(self, given: networking.HTTPIngressPath) -> routes.Rule | None:
+        """For an invalid path of a refused Ingress, the rule that closes all which it may have matched."""
+        start = _PLAIN_START.match(given.path[:PATH_LENGTH_MAX])
+        if not self._settings.refusals or start is None:
+            return None
+        return self._rule(routes.Match(type=routes.Match.PATTERN, value=f"(?i){start[0]}.*"), given.backend)
 
     def _rewrite(self, rule: routes.Rule, target: str) -> None:
         if rule.path.type == routes.Match.PATTERN and "$" in target:
@@ -233,15 +243,13 @@ class _Translator:
         if service is None:
             where = f'the namespace "{self._its.namespace}"'
             self._warn("BackendNotFound", f'The Service "{name}" does not exist in {where}')
-        elif service.spec.type == "ExternalName":
-            why = "give it no selector and an EndpointSlice instead"
-            self._warn("UnsupportedBackend", f'The Service "{name}" is of the type ExternalName: {why}')
-            return None
         else:
             ports = [port for port in service.spec.ports if port.protocol in ("", "TCP")]
             for port in ports:
                 if port.name == wanted.name if wanted.name else port.port == wanted.number:
                     return port
+            if service.spec.type == "ExternalName" and not wanted.name:
+                return core.ServicePort(port=wanted.number)
             has = ", ".join(
                 f"{port.port} ({port.name})" if port.name else str(port.port) for port in ports[:5]
             )

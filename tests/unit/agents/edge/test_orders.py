@@ -54,6 +54,16 @@ def test_a_list_takes_effect_only_as_a_whole():
     assert list(pieces.backends) == [("default", "other", 80)]
 
 
+def test_a_list_waits_for_the_routes_that_a_new_leader_is_still_making():
+    pieces = Pieces()
+    pieces.handle(orders(FRONT, host("a"), host("b")))
+    pieces.start_list()
+    assert not pieces.handle(wire.Orders(orders=[{"object": {"routes_pending": True}}], synced=True))
+    assert not pieces.handle(orders(FRONT, host("a")))
+    assert pieces.handle(wire.Orders(orders=[{"object": {"routes_pending": True}, "removed": True}]))
+    assert [name for _, name, _ in pieces.hosts] == ["a"]
+
+
 def test_a_backend_stays_until_its_last_host_is_removed():
     pieces = Pieces()
     pieces.handle(orders(host("a"), host("b")))

@@ -8,6 +8,7 @@ from orchestra.control.edge.ingress.translation import PATHS_MAX, Facts, too_lar
 from orchestra.control.edge.table import Table
 from orchestra.control.edge.tls_secrets import check
 from orchestra.objects.network.ingress_annotations import settings_of
+from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.leader import decide, ingress, service
 from tests.unit.control.edge.test_table import drain
@@ -151,6 +152,12 @@ def test_a_missing_backend_keeps_its_path():
     ]
 
 
+def test_an_external_name_needs_to_list_no_port():
+    outside = core.Service(spec={"type": "ExternalName", "externalName": "nas.lan"})
+    found = translate(ingress("i", "a.org/ nas:5000"), Facts({"nas": outside}, {}))
+    assert (found.problems, len(found.routes.hosts)) == ([], 2)
+
+
 def test_rewrites():
     made = ingress("i", "a.org/api(/|$)(.*) one ImplementationSpecific", rewrite_target="/$2")
     assert only_rule(made).filters.path.template == "/$2"
@@ -210,6 +217,13 @@ def test_a_protection_that_is_not_enforced_closes_its_paths(key):
         hosts, {"a.org/": "one:80", "a.org/admin": 503, "https://a.org/admin/x": 503, "b.org/": 503}
     )
     assert problems(admin)[0].startswith(f"Refused: Orchestra cannot enforce the annotation {key},")
+
+
+def test_a_protected_path_is_closed_also_if_its_pattern_is_invalid():
+    admin = ingress("admin", "a.org/admin(?!/public) one", use_regex="true", auth_type="basic")
+    assert answers(
+        hosts_of(ingress("open", "a.org/ one"), admin), {"a.org/admin/x": 503, "a.org/x": "one:80"}
+    )
 
 
 def test_other_annotations_get_a_warning():
