@@ -117,6 +117,18 @@ async def test_life_of_a_gateway(world):
             feed.take_report("n1", report)
             assert await world.settle() == revision
 
+            await world.objects.delete(world.objects.kinds.in_group(GROUP, "GatewayClass"), "", "orchestra")
+            await status(world, "GatewayClass", "orchestra", lambda found: "supportedFeatures" in found)
+            await world.settle()
+            assert services.get("default", "g-orchestra").metadata.uid == service.metadata.uid
+
+            await client.apply(manifest("Gateway", "g", f"{{gatewayClassName: none, listeners: [{HTTP}]}}"))
+            orphaned = await status(world, "Gateway", "g", lambda found: "addresses" not in found)
+            assert said(orphaned["conditions"])["Programmed"] == "Unknown/Pending"
+            await world.gone(SERVICE, "default", "g-orchestra")
+            await client.apply(manifest("Gateway", "g", gateway.replace("LABELS", "{}")))
+            await world.until(SERVICE, "default", "g-orchestra", bool)
+
             await world.objects.delete(CUSTOM_RESOURCE_DEFINITION, "", f"gateways.{GROUP}")
             await world.gone(SERVICE, "default", "g-orchestra")
             await status(world, "HTTPRoute", "r", lambda found: not found["parents"])

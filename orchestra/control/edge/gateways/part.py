@@ -26,7 +26,8 @@ from orchestra.control.edge.gateways.plans.facts import (
 from orchestra.control.edge.gateways.plans.listeners import secrets_of
 from orchestra.control.edge.gateways.plans.planner import KINDS, Planner
 from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
-from orchestra.control.edge.gateways.writing import StatusReconciler, service_name
+from orchestra.control.edge.gateways.writing import OWN_CLASS, StatusReconciler, own_class, service_name
+from orchestra.control.edge.services import is_ours
 from orchestra.control.edge.tls_secrets import Checked
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject, Kind
@@ -90,7 +91,9 @@ class _Planning:
         self._queue: WorkQueue[Ref] = WorkQueue(rng=edge.context.objects.rng)
         self._has_work = asyncio.Event()
         self._ports = TargetPorts()
-        cluster = Cluster(self._services.get, self._labels, self._certificate, lambda: edge.services.has_pool)
+        cluster = Cluster(
+            self._services.get, self._labels, self._certificate, lambda: edge.services.has_pool, is_ours
+        )
         self._planner = Planner(edge.table, cluster, self._ports, self._queue.add)
 
     async def run(self, caught_up: Callable[[], None]) -> None:
@@ -103,6 +106,7 @@ class _Planning:
             self._adopt_ports()
             for unsubscribe in self._subscribe():
                 stack.callback(unsubscribe)
+            self._planner.outdate(OWN_CLASS)
             # An object may have gone while no planner ran.
             for kind in (GATEWAY, *ROUTE_KINDS):
                 for source in edge.table.sources(kind):
@@ -163,7 +167,12 @@ class _Planning:
                     await asyncio.sleep(0)
 
     def _given(self, ref: Ref) -> Given | None:
-        obj = self._caches[ref.kind].get(ref.namespace, ref.name) if ref.kind in self._caches else None
+        if (cache := self._caches.get(ref.kind)) is None:
+            return None
+        obj = cache.get(ref.namespace, ref.name)
+        if obj is None and ref == OWN_CLASS:
+            # It is about to be created again, and its Gateways keep their addresses meanwhile.
+            obj = own_class(cache.kind)
         return None if obj is None else Given.of(ref, obj)
 
     def _labels(self, name: str) -> Mapping[str, str]:

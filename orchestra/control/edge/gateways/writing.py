@@ -18,8 +18,9 @@ from orchestra.control.edge.gateways.plans.facts import GATEWAY, GATEWAY_CLASS, 
 from orchestra.control.edge.gateways.plans.gateways import GatewayPlan
 from orchestra.control.edge.gateways.plans.planner import Planner
 from orchestra.control.edge.gateways.plans.reach import Observed, reach_of
+from orchestra.control.edge.services import is_ours
 from orchestra.objects.codec.content import content_of, encoded_content
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import SERVICE, ApiObject, Kind, kind_of
 from orchestra.objects.names import dns_1035_label, label_value
 from orchestra.objects.network.gateways import CLASS, CONTROLLER, GROUP
 from orchestra.objects.times import format_seconds
@@ -31,6 +32,14 @@ OWN_CLASS: Final = Ref(GATEWAY_CLASS, "", CLASS)
 _COOLDOWN_NS: Final = NS_PER_SECOND // 10
 # No event says that a quota or a webhook would now let a Service pass.
 _RETRY_NS: Final = 10 * NS_PER_SECOND
+
+
+def own_class(kind: Kind) -> ApiObject:
+    """The GatewayClass that every cluster with the definitions has."""
+    made = kind.new()
+    made.apiVersion, made.metadata.name = f"{GROUP}/v1", CLASS
+    made.content = encoded_content({"spec": {"controllerName": CONTROLLER}})
+    return made
 
 
 def service_name(gateway: str) -> str:
@@ -68,8 +77,8 @@ class StatusReconciler:
         self._objects = edge.context.objects
 
     def all_keys(self) -> list[Ref]:
-        """The planner queues all other keys."""
-        return [OWN_CLASS]
+        """Returns none, because the planner has queued all keys."""
+        return []
 
     async def reconcile(self, key: Ref) -> Outcome:
         """Writes what differs from an object's plan. A plan that is outdated queues its key again."""
@@ -81,7 +90,8 @@ class StatusReconciler:
             return await self._keep_gateway(key, obj, now)
         if obj is None:
             if key == OWN_CLASS and not self._objects.defined.is_deleted(cache.kind):
-                await self._create_class(cache)
+                with suppress(AlreadyExists):
+                    await self._objects.create(own_class(cache.kind))
         elif key.kind == GATEWAY_CLASS:
             await self._keep_class(key, obj, now)
         else:
@@ -89,13 +99,6 @@ class StatusReconciler:
             refusal, losses = self._edge.proxies.refusal(source), self._edge.table.losses(source)
             await self._write(obj, lambda before: statuses.route_status(before, plan, refusal, losses, now))
         return DONE
-
-    async def _create_class(self, cache: Informer) -> None:
-        made = cache.kind.new()
-        made.apiVersion, made.metadata.name = f"{GROUP}/v1", CLASS
-        made.content = encoded_content({"spec": {"controllerName": CONTROLLER}})
-        with suppress(AlreadyExists):
-            await self._objects.create(made)
 
     async def _keep_class(self, key: Ref, obj: ApiObject, now: str) -> None:
         if (plan := self._planner.classes.get(key)) is None:
@@ -109,6 +112,9 @@ class StatusReconciler:
 
     async def _keep_gateway(self, key: Ref, obj: ApiObject | None, now: str) -> Outcome:
         plan = self._planner.gateways.get(key)
+        if plan is None and obj is not None and self._is_orphaned(key, obj):
+            # The definition's default says that the Gateway waits for a controller.
+            await self._write(obj, lambda before: {})
         if plan is None or not plan.fronts:
             await self._edge.services.remove(key.namespace, service_name(key.name))
         if obj is None or plan is None or obj.metadata.HasField("deletionTimestamp"):
@@ -124,6 +130,14 @@ class StatusReconciler:
             await self._write(obj, lambda before: statuses.gateway_status(before, plan, reach, attached, now))
         has_failed = isinstance(service, str) and bool(service)
         return Outcome(_RETRY_NS if has_failed else None, _COOLDOWN_NS)
+
+    def _is_orphaned(self, key: Ref, obj: ApiObject) -> bool:
+        """Whether a Gateway that was ours has no class now, so that no controller corrects its status."""
+        service = self._edge.context.informers.of(SERVICE).get(key.namespace, service_name(key.name))
+        if service is None or not is_ours(service):
+            return False
+        classes = self._caches.get(GATEWAY_CLASS)
+        return classes is None or classes.get("", Given.of(key, obj).spec["gatewayClassName"]) is None
 
     async def _keep_service(self, plan: GatewayPlan) -> core.Service | str:
         """Returns a Gateway's Service, or why it was refused."""

@@ -109,6 +109,8 @@ class Cluster:
     # Returns the certificate of a Secret, why it has none, or None if there is no such Secret.
     certificate: Callable[[str, str], "Checked | str | None"]
     has_pool: Callable[[], bool]
+    # Whether a Service leads to the proxy itself.
+    is_front: Callable[[core.Service], bool]
 
 
 class Facts:
@@ -118,10 +120,21 @@ class Facts:
         self._cluster, self._stated = cluster, stated
         self.read: dict[Fact, None] = {}
 
-    def service(self, namespace: str, name: str) -> core.Service | None:
-        """A Service, if it exists."""
+    def backend(self, namespace: str, name: str) -> core.Service:
+        """A Service that a route may lead to. Raises: Unresolved."""
         self.read["Service", namespace, name] = None
-        return self._cluster.service(namespace, name)
+        if (service := self._cluster.service(namespace, name)) is None:
+            message = f'The Service "{name}" does not exist in the namespace "{namespace}"'
+            raise Unresolved("BackendNotFound", message)
+        if service.spec.type == "ExternalName":
+            # The specification advises against them, because they lead into any namespace: CVE-2021-25740.
+            raise Unresolved(
+                "InvalidKind", f'The Service "{name}" is an ExternalName, which is not supported'
+            )
+        if self._cluster.is_front(service):
+            # A request that goes round in a circle would use up the proxy's connections.
+            raise Unresolved("InvalidKind", f'The Service "{name}" leads back to the proxy')
+        return service
 
     def namespace_labels(self, name: str) -> Mapping[str, str]:
         """The labels of a namespace."""

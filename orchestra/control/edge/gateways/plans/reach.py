@@ -58,6 +58,8 @@ def reach_of(plan: GatewayPlan, observed: Observed) -> Reach:
         programmed = Verdict(False, "AddressNotAssigned", _why_no_address(observed.service))
     else:
         notes += filter(None, (plan.why_unshared, _note_on_nodes(plan, observed)))
+        if isinstance(observed.service, str):
+            notes.append(_why_no_address(observed.service))
         programmed = Verdict(True, "Programmed", ". ".join(["The Gateway is served", *notes]))
     shown = [each for each in addresses if each in plan.wished or not plan.wished][:_ADDRESSES_MAX]
     typed = [{"type": "Hostname" if ip_problem(each) else "IPAddress", "value": each} for each in shown]

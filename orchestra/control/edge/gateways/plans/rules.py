@@ -169,14 +169,7 @@ class RouteRules:
         if (group, kind) != ("", "Service"):
             raise Unresolved("InvalidKind", f'The backend "{name}" is a {kind}: only Services are supported')
         self._facts.check_grant(self._ref, Ref(kind, namespace, name))
-        if (service := self._facts.service(namespace, name)) is None:
-            message = f'The Service "{name}" does not exist in the namespace "{namespace}"'
-            raise Unresolved("BackendNotFound", message)
-        if service.spec.type == "ExternalName":
-            # The specification advises against them, because they lead into any namespace: CVE-2021-25740.
-            raise Unresolved(
-                "InvalidKind", f'The Service "{name}" is an ExternalName, which is not supported'
-            )
+        service = self._facts.backend(namespace, name)
         ports = {each.protocol: each for each in service.spec.ports if each.port == number}
         if (port := ports.get("TCP")) is None:
             reason = "UnsupportedProtocol" if ports else "BackendNotFound"

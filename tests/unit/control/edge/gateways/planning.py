@@ -39,6 +39,7 @@ class Plans:
             lambda name: self.labels.get(name, {}),
             lambda *key: self.secrets.get(key),
             lambda: self.has_pool,
+            lambda service: service.spec.type == "LoadBalancer",
         )
         self.planner = Planner(self.table, cluster, TargetPorts(ports), lambda ref: None)
         self.service("web", core.ServicePort(name="main", port=80, protocol="TCP"))

@@ -139,12 +139,14 @@ def test_precedence_across_routes(plans):
         ("name: web, port: 81", "BackendNotFound"),
         ("name: udp, port: 80", "UnsupportedProtocol"),
         ("name: far, port: 80", "InvalidKind"),
+        ("name: g-orchestra, port: 80", "InvalidKind"),
         ("name: web, port: 80, kind: Bucket", "InvalidKind"),
         ("name: web, port: 80, namespace: b", "RefNotPermitted"),
         ("name: web, port: 80, filters: [{type: ExtensionRef, extensionRef: {kind: Auth}}]", "InvalidKind"),
     ],
 )
 def test_unresolved_backend_gets_no_request(plans, backend, reason):
+    plans.service("g-orchestra", core.ServicePort(port=80, protocol="TCP"), type="LoadBalancer")
     plans.service("udp", core.ServicePort(port=80, protocol="UDP"))
     plans.service("far", core.ServicePort(port=80, protocol="TCP"), type="ExternalName")
     plans.route(f"backendRefs: [{{{backend}}}]")
