@@ -135,7 +135,7 @@ class Agent:
             await asyncio.to_thread(self._held.load)
             self._fallback.restore(stored.loopback, idle=idle)
             network = self._network
-            await network.open(stored.network, has_pods=bool(recovered.sandboxes))
+            await network.open(stored.network, stored.policies, has_pods=bool(recovered.sandboxes))
             # Without stored routes, a sync would close the earlier agent's sockets.
             if stored.routes:
                 await self._proxy.sync()
@@ -276,6 +276,7 @@ class Agent:
         listener = NetworkListener(
             self._node_changed,
             self._store.save_network,
+            self._store.save_policies,
             self.record,
             self._ranges_changed,
             lambda: self.connected,

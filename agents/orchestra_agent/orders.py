@@ -137,6 +137,7 @@ class OrderHandler:
         self._context.configs.start_list()
         self._context.volumes.start_list()
         self._network.topology.start_list()
+        self._network.policies.start_list()
 
     async def handle(self, orders: wire.Orders) -> asyncio.Task[None] | None:
         """Carries out orders. Returns what NodeNetwork.sync returns."""
@@ -162,6 +163,7 @@ class OrderHandler:
             routes = True
             self._network.catalog.keep_only(initial.services, initial.slices | self._bridge.kept_slices())
         routes |= await self._network.handle(orders)
+        await self._network.policies.handle(orders)
         for order in orders.orders:
             if order.object.HasField("pod"):
                 await self._pod(order.object.pod, order.removed)

@@ -17,6 +17,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import ApiObject, api_version_of, kind_of
 from orchestra.objects.times import time_from_ns
+from orchestra.objects.traffic.drops import DROPPED
 from orchestra.pb import core
 from orchestra.store.objects import ObjectStore
 
@@ -32,6 +33,9 @@ MESSAGE_LENGTH_MAX = 1024
 # Rate limit for each object: a burst, then one more event each REFILL_SECONDS.
 BURST = 25
 REFILL_SECONDS = 300
+# Events with these reasons may go on for days. Each has a limit of its own, so that it hides no other event.
+OWN_REFILL_SECONDS = {DROPPED: 10}
+_COUNT_MAX = 2**31 - 1
 RETRY_INITIAL_MS = 100
 RETRY_LIMIT_MS = 5_000
 WRITE_TRIES = 5
@@ -82,7 +86,9 @@ class RecorderStatus:
 class Recorder(Protocol):
     """Records Events under one component's name."""
 
-    def record(self, obj: ApiObject, type: EventType, reason: str, message: str, *, host: str = "") -> None:
+    def record(
+        self, obj: ApiObject, type: EventType, reason: str, message: str, *, host: str = "", times: int = 1
+    ) -> None:
         """Records an event about an object. Never blocks or raises."""
         ...
 
@@ -125,26 +131,30 @@ class EventRecorder:
         *,
         host: str = "",
         component: str = "",
+        times: int = 1,
     ) -> None:
         """Records an event about an object. Never blocks or raises.
 
-        host, component: the event's source, if not the recorder's own.
+        host, component: the event's source, if not the recorder's own. times: how often it has happened.
         """
         try:
             text = message[:MESSAGE_LENGTH_MAX]
-            self._record(obj, type, reason, text, component or self._component, host or self._host)
+            self._record(obj, type, reason, text, component or self._component, host or self._host, times)
         except Exception as error:  # noqa: BLE001 - recording must not fail the caller's work
             self._counts["failed"] += 1
             log.error("cannot record an event", error, reason=reason)
 
     def _record(
-        self, obj: ApiObject, type_: str, reason: str, message: str, component: str, host: str
+        self, obj: ApiObject, type_: str, reason: str, message: str, component: str, host: str, times: int
     ) -> None:
         clock = self._objects.clock
         now_ns, wall_ns = clock.monotonic_ns(), clock.wall_ns()
         metadata = obj.metadata
         place = f"{kind_of(obj).resource}/{metadata.namespace}/{metadata.name}"
-        if not self._allowed(metadata.uid or place, now_ns):
+        subject, refill_s = metadata.uid or place, REFILL_SECONDS
+        if reason in OWN_REFILL_SECONDS:
+            subject, refill_s = f"{subject}/{reason}", OWN_REFILL_SECONDS[reason]
+        if not self._allowed(subject, refill_s, now_ns):
             self._counts["limited"] += 1
             return
         identity = _Identity(metadata.uid, place, component, host, type_, reason, message)
@@ -152,10 +162,11 @@ class EventRecorder:
         if known is not None and now_ns - known.last_ns < WINDOW_SECONDS * NS_PER_SECOND:
             event = core.Event()
             event.CopyFrom(known.event)
-            event.count += 1
+            event.count = min(event.count + times, _COUNT_MAX)
             event.lastTimestamp.CopyFrom(time_from_ns(wall_ns))
         else:
             event = self._new_event(obj, identity, wall_ns)
+            event.count = times
         self._known[identity] = _Recorded(event, now_ns)
         self._known.move_to_end(identity)
         if len(self._known) > KNOWN_BOUND:
@@ -194,7 +205,7 @@ class EventRecorder:
             involved.resourceVersion = metadata.resourceVersion
         return event
 
-    def _allowed(self, subject: str, now_ns: int) -> bool:
+    def _allowed(self, subject: str, refill_s: int, now_ns: int) -> bool:
         """Takes a token from the object's bucket; False if it is empty."""
         bucket = self._buckets.get(subject)
         if bucket is None:
@@ -203,7 +214,7 @@ class EventRecorder:
                 self._buckets.popitem(last=False)
         else:
             self._buckets.move_to_end(subject)
-            since = (now_ns - bucket.at_ns) / NS_PER_SECOND / REFILL_SECONDS
+            since = (now_ns - bucket.at_ns) / NS_PER_SECOND / refill_s
             bucket.tokens = min(BURST, bucket.tokens + since)
             bucket.at_ns = now_ns
         if bucket.tokens < 1:
@@ -268,6 +279,8 @@ class ComponentRecorder:
         self._recorder = recorder
         self._component = component
 
-    def record(self, obj: ApiObject, type: EventType, reason: str, message: str, *, host: str = "") -> None:
+    def record(
+        self, obj: ApiObject, type: EventType, reason: str, message: str, *, host: str = "", times: int = 1
+    ) -> None:
         """Records an event about an object. Never blocks or raises."""
-        self._recorder.record(obj, type, reason, message, host=host, component=self._component)
+        self._recorder.record(obj, type, reason, message, host=host, component=self._component, times=times)

@@ -35,6 +35,10 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 _READ_BYTES: Final = 1 << 16
 _NOTIFICATION_BYTES: Final = 8192
 _ANSWER_S: Final = 5.0
+_SO_SNDBUFFORCE, _OVERHEAD_BYTES = 32, 32
+
+# The type of a message, its flags and its body.
+Request = tuple[int, int, bytes]
 
 
 def attribute(kind: int, value: bytes | str | int) -> bytes:
@@ -48,12 +52,15 @@ def attribute(kind: int, value: bytes | str | int) -> bytes:
 
 def attributes(data: bytes, at: int = 0) -> dict[int, bytes]:
     """Decodes the attributes that begin at the offset `at`, and returns their values by type."""
-    found = {}
+    return dict(listed(data, at))
+
+
+def listed(data: bytes, at: int = 0) -> Iterator[tuple[int, bytes]]:
+    """Yields the type and the value of each attribute, for lists in which types repeat."""
     while at + 4 <= len(data):
         size, kind = _ATTRIBUTE.unpack_from(data, at)
-        found[kind & _TYPE_MASK] = data[at + 4 : at + size]
+        yield kind & _TYPE_MASK, data[at + 4 : at + size]
         at += max(4, size + -size % 4)
-    return found
 
 
 class Netlink:
@@ -68,7 +75,34 @@ class Netlink:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the socket."""
         self._socket.close()
+
+    @property
+    def port(self) -> int:
+        """The number by which notifications name this socket as their cause. It is 0 before any request."""
+        return int(self._socket.getsockname()[0])
+
+    def make_room(self, size: int) -> int:
+        """Tries to let the socket send so many bytes at once, and returns how many it can."""
+        if size > self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) - _OVERHEAD_BYTES:
+            try:
+                self._socket.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, size)
+            except PermissionError:
+                self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, size)
+        return self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) - _OVERHEAD_BYTES
+
+    def ask_at_once(self, begin: Request, requests: Sequence[Request], end: Request) -> None:
+        """Sends requests that have no answers in one datagram, between two messages that frame them."""
+        self._sequence += 1
+        kind, flags, body = requests[-1]
+        # The kernel reports each failure before it acknowledges the last request.
+        whole = (begin, *requests[:-1], (kind, flags | _ACK, body), end)
+        self._socket.send(b"".join(self._message(*each) for each in whole))
+        list(self._read())
 
     def ask(self, kind: int, body: bytes, flags: int = 0) -> list[bytes]:
         """Sends a request, and returns the bodies of all its answers."""
@@ -77,8 +111,13 @@ class Netlink:
     def answers(self, kind: int, body: bytes, flags: int = 0) -> Iterator[bytes]:
         """Sends a request, and yields the bodies of its answers one by one, which suits long dumps."""
         self._sequence += 1
-        size = _HEADER.size + len(body)
-        self._socket.send(_HEADER.pack(size, kind, flags | _REQUEST | _ACK, self._sequence, 0) + body)
+        self._socket.send(self._message(kind, flags | _ACK, body))
+        yield from self._read()
+
+    def _message(self, kind: int, flags: int, body: bytes) -> bytes:
+        return _HEADER.pack(_HEADER.size + len(body), kind, flags | _REQUEST, self._sequence, 0) + body
+
+    def _read(self) -> Iterator[bytes]:
         while True:
             data, at = self._socket.recv(_READ_BYTES), 0
             while at < len(data):

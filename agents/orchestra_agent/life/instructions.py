@@ -90,12 +90,13 @@ class AwaitDrain:
 
 @dataclass(frozen=True, slots=True)
 class RecordEvent:
-    """Record a Kubernetes Event. container: "" for one about the pod."""
+    """Record a Kubernetes Event. container: "" for one about the pod. times: how often it has happened."""
 
     type: str
     reason: str
     message: str
     container: str
+    times: int = 1
 
 
 @dataclass(frozen=True, slots=True)

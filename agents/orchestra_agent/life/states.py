@@ -189,6 +189,8 @@ class PodState:
         self.resize: tuple[str, str, str] | None = None
         # The pod's own addresses; none if it shares the node's network.
         self.addresses: tuple[str, ...] = ()
+        # Whether a NetworkPolicy selected the pod when it was admitted.
+        self.was_selected = False
 
     @property
     def containers(self) -> list[ContainerState]:

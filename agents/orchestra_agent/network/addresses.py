@@ -6,9 +6,15 @@ no address can leak: each pod keeps its addresses in its checkpoint and its stat
 
 from collections.abc import Collection, Sequence
 from ipaddress import ip_address
+from math import inf
+from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.network.layout import Layout
+
+# The address of a pod that has ended stays unused for this time, in which the other nodes learn of the end.
+# Until then their network policies would take a new pod for the old one.
+_REST_S: Final = 2.0
 
 
 class NoFreeAddress(OrchestraError):
@@ -32,6 +38,8 @@ class AddressPool:
     def __init__(self) -> None:
         self._by_uid: dict[str, str] = {}
         self._last = 0
+        # When each primary address, as an integer, was last freed.
+        self._freed: dict[int, float] = {}
 
     def reserve(self, uid: str, addresses: Sequence[str]) -> None:
         """Keeps the addresses that a pod had under an earlier agent, unless another pod has them."""
@@ -48,9 +56,14 @@ class AddressPool:
             free = self.free(layout)
             if not free:
                 raise NoFreeAddress(f"every address of the node's range {layout.families[0].own} is in use")
-            # Numbers are handed out in turn, not reused at once: clients and other nodes may still know the
-            # address of a pod that has just ended.
-            number = self._last = next((each for each in free if each > self._last), free[0])
+            # The address that has been free longest goes first: clients and other nodes may still know that
+            # of a pod that has just ended. A new agent does not know the times, and goes on in turn.
+            if not self._last:
+                self._last = max((number_of(layout, each) for each in self._by_uid.values()), default=0)
+            last, base = self._last, int(layout.families[0].own.network_address)
+            number = self._last = min(
+                free, key=lambda each: (self._freed.get(base + each, -inf), each <= last)
+            )
         addresses = addresses_of(layout, number)
         self._by_uid[uid] = addresses[0]
         return addresses
@@ -60,9 +73,14 @@ class AddressPool:
         used = {number_of(layout, address) for address in self._by_uid.values()}
         return [number for number in layout.pod_numbers if number not in used]
 
-    def release(self, uid: str) -> None:
-        """Frees the addresses of a pod that has ended."""
-        self._by_uid.pop(uid, None)
+    def release(self, uid: str, now: float) -> None:
+        """Frees the addresses of a pod that has ended. `now` is in seconds."""
+        if address := self._by_uid.pop(uid, ""):
+            self._freed[int(ip_address(address))] = now
+
+    def rests_until(self, address: str) -> float:
+        """Returns the time from which a new pod may use a primary address."""
+        return self._freed.get(int(ip_address(address)), -inf) + _REST_S
 
     def keep_only(self, uids: Collection[str]) -> None:
         """Frees what was reserved for pods that are not on the node any more."""

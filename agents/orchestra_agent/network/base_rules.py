@@ -188,6 +188,8 @@ def _guards(layout: Layout, family: Family) -> str:
     chain received {{
         type filter hook prerouting priority -150;
         {_REFUSAL} jump refused
+        # A pod must not slip packets into another's flow. TCP has its sequence numbers against that.
+        meta l4proto != 6 iifname "{names.pods}*" fib saddr . iif oif missing drop
         ct state established return
         iifname "{names.pods}*" goto from_pod
         # DNS is for the cluster.

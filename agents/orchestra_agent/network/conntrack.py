@@ -1,15 +1,13 @@
-"""Deletes the kernel's connection tracking entries for UDP flows to endpoints that have left.
-
-A UDP flow is never closed, so a client that keeps sending would otherwise stay with a dead endpoint.
+"""Lists and deletes the kernel's connection tracking entries. All calls block, and raise OSError.
 
 Source: linux/netfilter/nfnetlink_conntrack.h, net/netfilter/nf_conntrack_netlink.c.
 """
 
 import contextlib
 import socket
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from ipaddress import ip_address
-from typing import Final
+from typing import Final, NamedTuple
 
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.netlink import DUMP, NESTED, NETFILTER, Netlink, attribute, attributes
@@ -30,44 +28,70 @@ _ONLY_UDP: Final = attribute(
 ) + attribute(_FILTER | NESTED, attribute(_FILTER_ORIGINAL, _BY_PROTO_NUM))
 
 
+class Flow(NamedTuple):
+    """One entry. The ports are 0 if the protocol has none."""
+
+    protocol: int
+    # The source and the destination of its first packet.
+    client: Address
+    asked: Address
+    # Those of the answers. They differ where an address is translated.
+    server: Address
+    answered: Address
+    # The body of a request about it.
+    key: bytes
+
+
+def entries(kernel: Netlink, family: int, only: bytes = b"") -> Iterator[bytes]:
+    """Yields the entries of an address family, for `flow_of`. `only` is a filter."""
+    return kernel.answers(_GET, bytes((family, 0, 0, 0)) + only, DUMP)
+
+
+def flow_of(entry: bytes) -> Flow:
+    """Decodes an entry."""
+    parts, family = attributes(entry, 4), entry[0]
+    protocol, client, asked = _direction(family, parts[_ORIGINAL])
+    _, server, answered = _direction(family, parts[_REPLY])
+    key = bytes((family, 0, 0, 0)) + attribute(_ORIGINAL | NESTED, parts[_ORIGINAL])
+    return Flow(protocol, client, asked, server, answered, key)
+
+
+def delete(kernel: Netlink, flow: Flow) -> None:
+    """Deletes an entry, unless it has expired since it was listed."""
+    with contextlib.suppress(FileNotFoundError):
+        kernel.ask(_DELETE, flow.key)
+
+
 @netns.of_node
 def delete_stale_flows(endpoints: Mapping[Frontend, Collection[Address]]) -> None:
-    """Deletes each flow that goes to one of these frontends but to none of that frontend's endpoints.
+    """Deletes each UDP flow that goes to one of these frontends but to none of that frontend's endpoints.
 
-    The call blocks. Raises: OSError.
+    A UDP flow is never closed, so a client that keeps sending would otherwise stay with a dead endpoint.
     """
-    ports = {frontend.port.to_bytes(2, "big") for frontend in endpoints}
+    ports = {frontend.port for frontend in endpoints}
     with Netlink(NETFILTER) as listing, Netlink(NETFILTER) as deleting:
         for family in {family_of(frontend.ip) for frontend in endpoints}:
-            head = bytes((family, 0, 0, 0))
-            for body in listing.answers(_GET, head + _ONLY_UDP, DUMP):
-                flow = attributes(body, len(head))
-                asked = attributes(attributes(flow[_ORIGINAL])[_TUPLE_PROTO])
-                if (
-                    asked[_PROTO_NUM] == _UDP
-                    and asked[_DESTINATION_PORT] in ports
-                    and _is_stale(flow, endpoints)
-                ):
-                    # The flow may have expired since it was listed.
-                    with contextlib.suppress(FileNotFoundError):
-                        deleting.ask(_DELETE, head + attribute(_ORIGINAL | NESTED, flow[_ORIGINAL]))
+            for flow in map(flow_of, entries(listing, family, _ONLY_UDP)):
+                is_asked = flow.protocol == socket.IPPROTO_UDP and flow.asked.port in ports
+                if is_asked and _is_stale(flow, endpoints):
+                    delete(deleting, flow)
 
 
-def _is_stale(flow: Mapping[int, bytes], endpoints: Mapping[Frontend, Collection[Address]]) -> bool:
-    asked, answering = _ends(flow[_ORIGINAL])[1], _ends(flow[_REPLY])[0]
-    ip = ip_address(asked.host)
-    frontend = Frontend(ip, socket.IPPROTO_UDP, asked.port)
+def _is_stale(flow: Flow, endpoints: Mapping[Frontend, Collection[Address]]) -> bool:
+    ip = ip_address(flow.asked.host)
+    frontend = Frontend(ip, socket.IPPROTO_UDP, flow.asked.port)
     everywhere = frontend._replace(ip=type(ip)(0))
-    if frontend not in endpoints and everywhere in endpoints and is_assigned(asked.host):
+    if frontend not in endpoints and everywhere in endpoints and is_assigned(flow.asked.host):
         frontend = everywhere
-    return frontend in endpoints and answering not in endpoints[frontend]
+    return frontend in endpoints and flow.server not in endpoints[frontend]
 
 
-def _ends(encoded: bytes) -> list[Address]:
-    """Returns the source and the destination of one direction of a flow."""
+def _direction(family: int, encoded: bytes) -> tuple[int, Address, Address]:
+    """Returns the protocol, the source and the destination of one direction of a flow."""
     parts = attributes(encoded)
     ips, ports = sorted(attributes(parts[_TUPLE_IP]).items()), attributes(parts[_TUPLE_PROTO])
-    return [
-        Address(str(ip_address(ip)), int.from_bytes(ports[port], "big"))
+    source, destination = (
+        Address(socket.inet_ntop(family, ip), int.from_bytes(ports.get(port, b""), "big"))
         for (_, ip), port in zip(ips, (_SOURCE_PORT, _DESTINATION_PORT), strict=True)
-    ]
+    )
+    return ports[_PROTO_NUM][0], source, destination

@@ -170,6 +170,7 @@ def remove(names: Names) -> None:
                 kernel.delete_route(route)
         if versions := [version for version in (4, 6) if nftables.has_table(version, names.table)]:
             nftables.commit(removal(names, versions))
+        nftables.delete_policy_tables(names)
         try:
             iptables.close(names)
         except OSError as error:

@@ -37,6 +37,11 @@ class Names:
         return f"orchestra-{self._id}"
 
     @property
+    def policy_tables(self) -> str:
+        """The prefix of the names of the node's tables for network policies."""
+        return f"orchestra-policies-{self._id}-"
+
+    @property
     def gateway(self) -> str:
         """The name of the device that has the node's gateway addresses."""
         return GATEWAYS + self._id

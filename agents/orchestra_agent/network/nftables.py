@@ -1,6 +1,7 @@
 """Runs nftables transactions, and asks the kernel what it has. All functions block."""
 
 import errno
+import os
 import socket
 import subprocess
 from collections.abc import Iterable
@@ -9,10 +10,13 @@ from typing import Final
 from orchestra.base import rootless
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.netlink import DUMP, NETFILTER, Netlink, attribute, attributes, kind_of
+from orchestra_agent.network.layout import Names
 from orchestra_agent.runtime.spawner import syscalls
 
 # Source: linux/netfilter/nfnetlink.h and nf_tables.h.
 CHANGES: Final = 1 << 6
+# The family of a table that serves both IP versions.
+INET: Final = 1
 _GETTABLE, _GETRULE = 10 << 8 | 1, 10 << 8 | 7
 _TABLE, _CHAIN = 1, 2
 # The notifications of new and deleted elements, and of a transaction's end.
@@ -51,7 +55,7 @@ def commit(commands: Iterable[str]) -> None:
 
 
 def has_rules(version: int, table: str, chain: str) -> bool:
-    """Whether a chain exists and is not empty. Raises: OSError."""
+    """Whether a chain exists and is not empty. The version 0 stands for the family inet. Raises: OSError."""
     return _exists(_GETRULE, version, attribute(_TABLE, table) + attribute(_CHAIN, chain), DUMP)
 
 
@@ -62,9 +66,23 @@ def has_table(version: int, table: str) -> bool:
 
 def has_foreign_tables() -> bool:
     """Whether a program other than an agent has a table. Raises: OSError."""
-    with Netlink(NETFILTER) as kernel:
-        tables = kernel.ask(_GETTABLE, bytes(4), DUMP)
-    return any(not attributes(each, 4)[_TABLE].startswith(_OURS) for each in tables)
+    return any(not name.startswith(_OURS) for name in _table_names(_ask(_GETTABLE, 0, b"", DUMP)))
+
+
+def policy_tables(names: Names) -> list[str]:
+    """Returns the names of a node's tables for network policies. Raises: OSError."""
+    found = map(os.fsdecode, _table_names(_ask(_GETTABLE, INET, b"", DUMP)))
+    return [name for name in found if name.startswith(names.policy_tables)]
+
+
+def delete_policy_tables(names: Names) -> None:
+    """Deletes a node's tables for network policies. Raises: OSError."""
+    if found := policy_tables(names):
+        commit(f"delete table inet {name}" for name in found)
+
+
+def _table_names(tables: Iterable[bytes]) -> list[bytes]:
+    return [attributes(each, 4)[_TABLE].rstrip(b"\0") for each in tables]
 
 
 def is_foreign_change(notification: bytes) -> bool:
@@ -76,14 +94,17 @@ def is_foreign_change(notification: bytes) -> bool:
     return kind_of(notification) not in _NO_RULES and not notification[24:].startswith(_OURS)
 
 
-@netns.of_node
 def _exists(kind: int, version: int, which: bytes, flags: int) -> bool:
-    head = bytes((socket.AF_INET if version == 4 else socket.AF_INET6, 0, 0, 0))
+    return bool(_ask(kind, {4: socket.AF_INET, 6: socket.AF_INET6}.get(version, INET), which, flags))
+
+
+@netns.of_node
+def _ask(kind: int, family: int, which: bytes, flags: int) -> list[bytes]:
     try:
         with Netlink(NETFILTER) as kernel:
-            return bool(kernel.ask(kind, head + which, flags))
+            return kernel.ask(kind, bytes((family, 0, 0, 0)) + which, flags)
     except OSError as error:
         # ENOENT means that it does not exist. The other errors come from a kernel without nftables.
         if error.errno in (errno.ENOENT, errno.EINVAL, errno.EPROTONOSUPPORT, errno.EOPNOTSUPP):
-            return False
+            return []
         raise

@@ -17,7 +17,7 @@ from orchestra.pb import core
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.ip import Range
 from orchestra_agent.life.instructions import RecordEvent
-from orchestra_agent.network import condition, devices, obstacles
+from orchestra_agent.network import condition, devices, nftables, obstacles
 from orchestra_agent.network.covered_ports import CoveredPorts
 from orchestra_agent.network.firewall import Firewall
 from orchestra_agent.network.frontends import parsed, serves_node_ports
@@ -42,12 +42,14 @@ log = get_logger("agent.network")
 class NetworkListener:
     """The callbacks through which the network reports to the agent."""
 
-    # Called when the PodNetwork condition has changed.
+    # Called when the condition PodNetwork or PoliciesEnforced has changed.
     changed: Callable[[], None]
     # Saves the topology for the next agent. Its argument is the method `Topology.dump`.
     save: Callable[[Callable[[], bytes]], None]
-    # Sends an event about a Service, or with None about the node.
-    record: Callable[[core.Service | None, RecordEvent], None]
+    # Saves the network policies in the same way.
+    save_policies: Callable[[Callable[[], bytes]], None]
+    # Sends an event about a pod or a Service, or with None about the node.
+    record: Callable[[core.Pod | core.Service | None, RecordEvent], None]
     # Called when the node's ranges may have changed, so that pods may have addresses that lead nowhere.
     ranges_changed: Callable[[], Awaitable[None]]
     # Says whether a master is connected.
@@ -82,6 +84,8 @@ class NodeNetwork:
         self._rules = self.pods.rules
         self._rules.on_error = self._report
         self.firewall = Firewall(self.pods, self._report)
+        self.policies = gate = self.pods.policies
+        gate.save, gate.record, gate.changed = listener.save_policies, listener.record, listener.changed
         self._unable = obstacles.missing_privilege(settings.network, runtime.isolation)
         # The value of the Node's network label.
         needs_tunnel = settings.network == VXLAN or netns.node.tunnel_source is not None
@@ -123,13 +127,17 @@ class NodeNetwork:
 
     def policies_condition(self) -> core.NodeCondition:
         """Returns the Node condition PoliciesEnforced, without its timestamps."""
-        return condition.policies(self._why_not if self.pods.layout is None else "", "")
+        return condition.policies(self._why_not if self.pods.layout is None else "", self.policies.error)
 
-    async def open(self, stored: bytes, *, has_pods: bool) -> None:
+    async def open(self, stored: bytes, policies: bytes | None, *, has_pods: bool) -> None:
         """Sets up the network from what the previous agent knew.
 
-        `stored` is that agent's `Topology.dump`, and `has_pods` says whether some of its pods still run.
+        `stored` is that agent's `Topology.dump`, `policies` is for `PolicyGate.open`, and `has_pods` says
+        whether some of its pods still run.
         """
+        if not self._unable and not has_pods:
+            await in_thread(nftables.delete_policy_tables, self._names)
+        await self.policies.open(policies, [] if self._unable else nftables.policy_tables(self._names))
         self._takes_over = has_pods
         self.topology.handle(wire.Orders.FromString(stored))
         await self.configure()
@@ -138,6 +146,7 @@ class NodeNetwork:
         """Starts the network's background tasks. `synced` is set once a master has sent all Services."""
         self._servers.start(supervisor, synced)
         supervisor.start("network-fallback", self._fallback.run)
+        supervisor.start("network-policies", self.policies.run)
         tasks: dict[str, Callable[[], Awaitable[None]]] = {
             "rules": self._rules.run,
             "peers": self._routes.follow_kernel,
@@ -198,6 +207,7 @@ class NodeNetwork:
         for task in self._syncs:
             task.cancel()
         await self._rules.use(None)
+        await self.policies.use(None)
         if remove:
             await self._remove()
 
@@ -211,6 +221,7 @@ class NodeNetwork:
             before = self.pods.layout
             self.pods.domain = self.topology.cluster.domain or self.pods.domain
             layout = await self._choose_layout(before)
+            await self.policies.use(layout)
             if layout is None:
                 await self._rules.use(None)
                 await self._servers.use(None, self.topology.cluster)

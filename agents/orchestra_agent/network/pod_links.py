@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import time
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from ipaddress import ip_address
 
@@ -17,6 +18,7 @@ from orchestra_agent.network.frontends import MASTERS, PROTOCOLS, Frontend, Rank
 from orchestra_agent.network.kernel_services import KernelServices
 from orchestra_agent.network.layout import Layout
 from orchestra_agent.network.loopback_programs import LoopbackPrograms
+from orchestra_agent.network.policy_gate import PolicyGate
 from orchestra_agent.node.address import is_assigned
 from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.services.catalog import ServiceCatalog
@@ -39,6 +41,7 @@ class PodLinks:
         self._catalog = catalog or ServiceCatalog()
         self.rules = KernelServices(self._catalog)
         self.pool = AddressPool()
+        self.policies = PolicyGate()
         self.loopback = LoopbackPrograms(self.rules)
         # None while new pods share the node's network.
         self.layout: Layout | None = None
@@ -62,6 +65,8 @@ class PodLinks:
 
     async def connect(self, uid: str, address: str, open_namespace: OpenNamespace) -> None:
         """Gives a pod's network namespace its addresses. Raises: RuntimeFailure, OSError."""
+        if (wait_s := self.pool.rests_until(address) - time.monotonic()) > 0:
+            await asyncio.sleep(wait_s)
         async with self.changing:
             await self._connect(self.layout, address, open_namespace)
             self.adopt(uid, address, open_namespace)
@@ -119,7 +124,8 @@ class PodLinks:
 
     def release(self, uid: str) -> None:
         """Frees the addresses and hostPorts of a pod that has ended. Its link goes with its namespace."""
-        self.pool.release(uid)
+        self.pool.release(uid, time.monotonic())
+        self.policies.remove_pod(uid)
         self._linked.pop(uid, None)
         self.rules.set_ports(uid, None)
         self.loopback.set_host_ports(uid, ())

@@ -33,6 +33,7 @@ _LOOPBACK = "loopback"
 _VOLUMES = "volumes"
 _PROXY = "proxy"
 _SEALED = (_CONFIGS, _PROXY)
+_POLICIES = "policies"
 _POD = "pod-"
 _UNFINISHED = ".tmp"
 # Changes within this time are written together.
@@ -46,6 +47,7 @@ class StoredState(NamedTuple):
     pods: by uid, each with its last status.
     configs, routes, network, loopback: the dumps of Configs, ServiceCatalog, Topology and LoopbackAddresses.
     volumes, proxy: those of VolumeCatalog and of the Pieces of routes.
+    policies: that of the network policies, or None if it is damaged.
     rebooted: the machine was restarted since. damaged: a message for each file that could not be read.
     """
 
@@ -59,6 +61,7 @@ class StoredState(NamedTuple):
     loopback: bytes = b""
     volumes: bytes = b""
     proxy: bytes = b""
+    policies: bytes | None = b""
 
 
 def boot_id() -> str:
@@ -90,7 +93,7 @@ def _pod_of(name: str, content: bytes) -> core.Pod:
 
 def _check(name: str, content: bytes) -> None:
     """Validates a file that holds no pod. Raises: DecodeError, ValueError."""
-    if name in (_CONFIGS, _ROUTES, _NETWORK, _VOLUMES, _PROXY):
+    if name in (_CONFIGS, _ROUTES, _NETWORK, _VOLUMES, _PROXY, _POLICIES):
         wire.Orders.FromString(content)
     elif name == _BOOT and not (content and content.decode().isprintable()):
         raise ValueError("it holds no boot id")
@@ -160,6 +163,7 @@ class LocalStore:
             self._written.get(_LOOPBACK, b""),
             self._written.get(_VOLUMES, b""),
             self._written.get(_PROXY, b""),
+            None if _POLICIES in damaged else self._written.get(_POLICIES, b""),
         )
 
     def _open_configs(self, stored: bytes) -> bytes:
@@ -207,6 +211,10 @@ class LocalStore:
     def save_network(self, dump: Callable[[], bytes]) -> None:
         """Stores the ranges of the cluster and its nodes. `dump` is called when they are written."""
         self._queue(_NETWORK, dump)
+
+    def save_policies(self, dump: Callable[[], bytes]) -> None:
+        """Stores the network policies. `dump` is called when they are written."""
+        self._queue(_POLICIES, dump)
 
     def save_loopback(self, dump: Callable[[], bytes]) -> None:
         """Stores the loopback addresses of Services. `dump` is called when they are written."""

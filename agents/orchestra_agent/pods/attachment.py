@@ -43,6 +43,7 @@ class Attachment:
         self._state = state
         self._context = context
         self._links = context.network
+        self._policies = context.network.policies
         # The ports on which each container listens.
         self.ports = ports
         # The ports of the node that are reserved for the pod.
@@ -51,6 +52,13 @@ class Attachment:
         self._stays = False
         if state.stage is not Stage.CLOSED:
             self._links.pool.reserve(self._uid, state.addresses)
+            self._policies.add_pod(pod)
+        if state.stage not in (Stage.OPENING, Stage.CLOSED):
+            # A new table must have this pod before it takes the place of the previous agent's.
+            self._place()
+
+    def _place(self) -> None:
+        self._policies.place(self._uid, self.addresses[0] if self.is_own else "")
 
     @property
     def is_own(self) -> bool:
@@ -84,7 +92,11 @@ class Attachment:
             for reference in {each.image for each in (*spec.initContainers, *spec.containers) if each.image}:
                 if not await images.stands_on_node(reference):
                     return
-        self._stays = True
+        self._stays = not self._is_selected
+
+    @property
+    def _is_selected(self) -> bool:
+        return self._state.was_selected or self._policies.selects(self._uid)
 
     @property
     def is_stranded(self) -> bool:
@@ -99,6 +111,10 @@ class Attachment:
         Returns None, or the event that fails the pod if it cannot have them on this node.
         """
         context, spec, layout = self._context, self._pod.spec, self._links.layout
+        self._state.was_selected = self._is_selected
+        if self._state.was_selected and not self.can_be_own:
+            why = "a NetworkPolicy selects it, and the node has no pod network to enforce that in"
+            return events.PodFailed("NetworkPolicyNotEnforced", f"Pod was rejected: {why}")
         try:
             if layout is None or not self.can_be_own:
                 self._state.addresses = ()
@@ -118,6 +134,7 @@ class Attachment:
             return events.PodFailed("NodePorts", f"Pod was rejected: {error}")
         except NoFreeAddress as error:
             return events.PodFailed("OutOfAddresses", f"Pod was rejected: {error}")
+        self._place()
         return None
 
     def reclaim(self) -> None:
@@ -140,8 +157,9 @@ class Attachment:
         return published
 
     async def connect(self) -> None:
-        """Connects the network namespace of the open sandbox. Raises: RuntimeFailure, OSError."""
+        """Connects the open sandbox, and puts its policies in force. Raises: RuntimeFailure, OSError."""
         await self._links.connect(self._uid, self.addresses[0], self._open_namespace)
+        await self._policies.enforce(self._uid, was_selected=self._state.was_selected)
         if self._publish():
             await self._links.loopback.look()
             await self._links.rules.sync()

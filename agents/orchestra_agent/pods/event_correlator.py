@@ -11,6 +11,7 @@ from orchestra_agent.life.instructions import RecordEvent
 
 _KEYS_MAX = 1024
 _NAME_MAX = 230
+_TIMES_MAX = 2**31 - 1
 # The limit of events.k8s.io/v1.
 _MESSAGE_MAX = 1024
 
@@ -49,6 +50,9 @@ class EventCorrelator:
         known.lastTimestamp.CopyFrom(now)
         copy = core.Event()
         copy.CopyFrom(known)
+        if event.times > 1:
+            # The leader keeps its own count, and adds that of a series to it.
+            copy.series.count = min(event.times, _TIMES_MAX)
         return copy
 
     def _about_node(self, event: RecordEvent) -> core.Event:

@@ -5,6 +5,8 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, POD, SERVICE, ApiObject, kind_for
+from orchestra.objects.traffic.drops import DROPPED, with_name
+from orchestra.objects.traffic.ends import End
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.events import Recorder
@@ -15,11 +17,15 @@ EVENTS_MAX: Final = 200
 
 
 def record_events(
-    recorder: Recorder, node: str, report: agent.EventReport, is_own_pod: Callable[[str, str], bool]
+    recorder: Recorder,
+    node: str,
+    report: agent.EventReport,
+    is_own_pod: Callable[[str, str], bool],
+    end_at: Callable[[str], End | None],
 ) -> None:
     """Records an agent's events about its own pods, its own node and Services; others are ignored.
 
-    is_own_pod: given a namespace and a name.
+    is_own_pod: given a namespace and a name. end_at: returns what has an address.
     """
     for event in report.events[:EVENTS_MAX]:
         involved = event.involvedObject
@@ -39,8 +45,10 @@ def record_events(
             continue
         subject.metadata.name, subject.metadata.uid = involved.name, involved.uid
         is_warning = event.type == "Warning"
+        message = with_name(event.message, end_at) if event.reason == DROPPED else event.message
+        times = max(1, event.series.count)
         recorder.record(
-            subject, "Warning" if is_warning else "Normal", event.reason, event.message, host=node
+            subject, "Warning" if is_warning else "Normal", event.reason, message, host=node, times=times
         )
     if len(report.events) > EVENTS_MAX:
         log.warning("too many events in one report", node=node, dropped=len(report.events) - EVENTS_MAX)

@@ -315,7 +315,8 @@ class AgentHub:
         elif kind == "proxy_report":
             self.routes.take_report(node, message.proxy_report)
         elif kind == "event_report":
-            record_events(self._recorder, node, message.event_report, self._is_own_pod(node))
+            end_at = self._feed.policies.end_at
+            record_events(self._recorder, node, message.event_report, self._is_own_pod(node), end_at)
         else:
             log.warning("unknown message from an agent", node=node, kind=kind)
 

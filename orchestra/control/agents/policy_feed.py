@@ -23,6 +23,7 @@ from orchestra.pb import core
 from orchestra.store.informer import Informers
 
 if TYPE_CHECKING:
+    from orchestra.objects.traffic.ends import End
     from orchestra.objects.traffic.groups import Order
     from orchestra.objects.traffic.needs import Needs
 
@@ -90,6 +91,10 @@ class PolicyFeed:
         """Queues all that a newly connected agent needs."""
         for order in self._needs.orders_of(node) if self._needs is not None else ():
             self._send([node], order)
+
+    def end_at(self, address: str) -> "End | None":
+        """Returns the pod, proxy or DNS server that has an address, if the cluster has policies."""
+        return self._needs.end_at(address) if self._needs is not None else None
 
     def released(self, pod: core.Pod) -> core.Pod | None:
         """Returns the newest state of a pod that its node may see, or None if the node may not see it yet."""

@@ -129,7 +129,7 @@ class Groups:
         """Adds, replaces or removes an end, and sends the members that come and go."""
         old = self._ends.pop(key, None)
         both = [end for end in (old, new) if end is not None]
-        before = {address: self._holder(address) for end in both for address in end.addresses}
+        before = {address: self.holder_of(address) for end in both for address in end.addresses}
         if old is not None:
             self._by_labels.remove(key, old.namespace, old.labels)
             for address in old.addresses:
@@ -140,7 +140,7 @@ class Groups:
             for address in new.addresses:
                 self._claimants.setdefault(address, {})[key] = new
         for address, earlier in before.items():
-            if (later := self._holder(address)) is None:
+            if (later := self.holder_of(address)) is None:
                 del self._claimants[address]
             was, now = self._memberships(address, earlier), self._memberships(address, later)
             for changed, others, removed in ((was, now, True), (now, was, False)):
@@ -187,12 +187,13 @@ class Groups:
         yield
         for end in self.candidates(namespace, group.definition.scope.pods):
             for address in end.addresses if group.selects(end) else ():
-                if len(self._claimants[address]) == 1 or self._holder(address) is end:
+                if len(self._claimants[address]) == 1 or self.holder_of(address) is end:
                     for member in group.members_at(address, end):
                         self._change(group, member, removed=removed)
             yield
 
-    def _holder(self, address: str) -> End | None:
+    def holder_of(self, address: str) -> End | None:
+        """Returns the end that has an address."""
         return holder(self._claimants.get(address, {}).values())
 
     def _memberships(self, address: str, end: End | None) -> dict[tuple[_Group, bytes], None]:

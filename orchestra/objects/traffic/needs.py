@@ -58,6 +58,10 @@ class Needs:
         """Whether sweep() has anything to do."""
         return bool(self._unused)
 
+    def end_at(self, address: str) -> End | None:
+        """Returns what has an address."""
+        return self._groups.holder_of(address)
+
     def orders_of(self, node: str) -> list[Order]:
         """Returns all that a node has been sent, groups first. It may be called between any two steps."""
         policies = [policy.order for policy in self._policies.values() if node in policy.nodes]

@@ -46,14 +46,23 @@ def test_addresses_are_given_in_turn_and_never_twice():
     pool = AddressPool()
     pool.reserve("old", ["10.244.1.3"])
     pool.reserve("twin", ["10.244.1.3"])
-    assert pool.take("a", LAYOUT) == ("10.244.1.2", "fd01:0:0:1::2")
-    pool.release("a")
-    assert [pool.take(uid, LAYOUT)[0] for uid in ("twin", "old")] == ["10.244.1.4", "10.244.1.3"]
+    assert pool.take("a", LAYOUT) == ("10.244.1.4", "fd01:0:0:1::4")
+    pool.release("a", 0)
+    assert [pool.take(uid, LAYOUT)[0] for uid in ("twin", "old")] == ["10.244.1.5", "10.244.1.3"]
     assert len({pool.take(str(uid), LAYOUT) for uid in range(251)}) == 251
     with pytest.raises(NoFreeAddress, match=r"10\.244\.1\.0/24 is in use"):
         pool.take("late", LAYOUT)
     pool.keep_only({"old"})
     assert len(pool.free(LAYOUT)) == 252
+
+
+def test_the_address_that_has_been_free_longest_goes_first_and_none_is_used_at_once():
+    pool = AddressPool()
+    given = [pool.take(str(uid), LAYOUT)[0] for uid in range(253)]
+    pool.release("9", 100)
+    pool.release("0", 101)
+    assert [pool.take(uid, LAYOUT)[0] for uid in "ab"] == [given[9], given[0]]
+    assert [pool.rests_until(given[at]) > 102.5 for at in (0, 5, 9)] == [True, False, False]
 
 
 def test_an_address_of_a_former_range_is_replaced():
