@@ -58,6 +58,7 @@ def dependencies() -> list[str]:
         "aiohttp>=3.12,<4",
         "aiohttp-socks>=0.12,<1",
         "aiohttp-s3-client>=1.2,<2",
+        "idna>=3.7",
         "packaging>=24",
         "pathspec>=1,<2",
         "watchfiles>=1.1,<2",

@@ -39,7 +39,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "service": ("verbs.service", _RUN, "Keep this machine's master or agent running, from each boot on"),
     "get": ("verbs.get", _BASIC, "Display one or many resources"),
     "create": ("verbs.create", _BASIC, "Create a resource from a file, from stdin or from flags"),
-    "expose": ("verbs.expose", _BASIC, "Make a service for the pods of a workload, a pod or a service"),
+    "expose": ("verbs.expose", _BASIC, "Make a service for pods, and with --host a name with HTTPS"),
     "run": ("verbs.run", _BASIC, "Run one pod"),
     "explain": ("verbs.explain", _BASIC, "Get documentation for a resource and its fields"),
     "edit": ("verbs.edit", _BASIC, "Edit a resource on the server"),

@@ -22,6 +22,7 @@ from orchestra.cli.resources.verdicts import check_here, is_only_defined, judged
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.create_access import ACCESS
 from orchestra.cli.verbs.create_config import CONFIG_MAP, SECRET
+from orchestra.cli.verbs.create_ingress import INGRESSES
 from orchestra.cli.verbs.create_job import JOBS
 from orchestra.cli.verbs.create_policy import POLICIES
 from orchestra.cli.verbs.create_service import SERVICE
@@ -160,6 +161,6 @@ COMMANDS = (
                     _PRIORITY_FLAGS, "orchestra create priorityclass high --value=1000", _priority_class)
             for word in ("priorityclass", "pc")
         )
-        + (*CONFIG_MAP, SECRET, *SERVICE, *ACCESS, *JOBS, *POLICIES),
+        + (*CONFIG_MAP, SECRET, *SERVICE, *INGRESSES, *ACCESS, *JOBS, *POLICIES),
     ),
 )  # fmt: skip

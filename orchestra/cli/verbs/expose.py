@@ -1,6 +1,7 @@
 """`orchestra expose` creates a service for the pods of a workload, a pod or another service."""
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
@@ -13,11 +14,13 @@ from orchestra.cli.session import Session
 from orchestra.cli.verbs.overrides import OVERRIDES, overridden
 from orchestra.objects import intstr
 from orchestra.objects.kinds import (
+    DAEMON_SET,
     DEPLOYMENT,
     POD,
     REPLICA_SET,
     REPLICATION_CONTROLLER,
     SERVICE,
+    STATEFUL_SET,
     ApiObject,
     kind_of,
 )
@@ -90,35 +93,49 @@ def exposed(
     return made
 
 
+def _service(session: Session, obj: ApiObject, selector: Mapping[str, str], *ports: int) -> ApiObject:
+    """The service that the flags ask for."""
+    options = session.options
+    made = exposed(
+        obj,
+        name=options.name,
+        selector=selector,
+        ports=ports,
+        protocol=options.protocol,
+        target=options.target_port,
+    )
+    made.metadata.labels.update(key_values(options.labels, "label"))
+    for field, value in (
+        ("type", options.type),
+        ("clusterIP", options.cluster_ip),
+        ("loadBalancerIP", options.load_balancer_ip),
+        ("sessionAffinity", options.session_affinity),
+    ):
+        if value:
+            setattr(made.spec, field, value)
+    made.spec.externalIPs.extend(options.external_ip)
+    return overridden(session, made)
+
+
+async def _objects(session: Session) -> list[ApiObject]:
+    found = await find(session)
+    found.raise_failures()
+    if not found.objects:
+        raise UsageError("no objects passed to expose")
+    return found.objects
+
+
 async def _expose(session: Session) -> int:
     options = session.options
     changes = Changes(session)
     # For expose, --selector is the service's selector and does not choose the objects.
     selector, options.selector = key_values(options.selector, "selector"), ""
-    found = await find(session)
-    found.raise_failures()
-    if not found.objects:
-        raise UsageError("no objects passed to expose")
-    for obj in found.objects:
-        made = exposed(
-            obj,
-            name=options.name,
-            selector=selector,
-            ports=[port_number(text) for text in options.port],
-            protocol=options.protocol,
-            target=options.target_port,
-        )
-        made.metadata.labels.update(key_values(options.labels, "label"))
-        for field, value in (
-            ("type", options.type),
-            ("clusterIP", options.cluster_ip),
-            ("loadBalancerIP", options.load_balancer_ip),
-            ("sessionAffinity", options.session_affinity),
-        ):
-            if value:
-                setattr(made.spec, field, value)
-        made.spec.externalIPs.extend(options.external_ip)
-        made = overridden(session, made)
+    if "host" in session.given:
+        return await _with_host(session, changes, selector)
+    if flags := sorted({"certificate", "path", "timeout"} & {*session.given}):
+        raise UsageError(f"--{flags[0]} goes with --host")
+    for obj in await _objects(session):
+        made = _service(session, obj, selector, *map(port_number, options.port))
         if not changes.client_only:
             made = await session.client.create(made, dry_run=changes.server_only)
         changes.report(made, "exposed")
@@ -126,12 +143,29 @@ async def _expose(session: Session) -> int:
     return 0
 
 
+async def _with_host(session: Session, changes: Changes, selector: Mapping[str, str]) -> int:
+    from orchestra.cli.verbs.expose_host import expose_host, places
+
+    options = session.options
+    wanted = places(options.host or [""], options.path, options.certificate)
+    if len(options.port) > 1 or options.protocol not in ("", "TCP"):
+        raise UsageError("--host goes with one TCP port")
+    obj, *others = await _objects(session)
+    if others:
+        raise UsageError("--host goes with one object: expose each with a --host or a --path of its own")
+    if kind_of(obj) in (DAEMON_SET, STATEFUL_SET):
+        selector = selector or dict(obj.spec.selector.matchLabels)
+    elif kind_of(obj) not in (DEPLOYMENT, POD, REPLICA_SET, REPLICATION_CONTROLLER, SERVICE):
+        raise OrchestraError(f"cannot expose a {qualified(kind_of(obj))}")
+    return await expose_host(session, changes, obj, wanted, partial(_service, session, obj, selector))
+
+
 COMMANDS = (
     Command(
         "expose",
         "Create a service for a pod, or for the pods of a deployment, a replica set, a replication "
-        "controller or another service.",
-        "(-f FILE | TYPE NAME | TYPE/NAME) [--port=PORT] [--target-port=PORT] [options]",
+        "controller or another service. With --host, also give it a name and a certificate, by an ingress.",
+        "(-f FILE | TYPE NAME | TYPE/NAME) [--host=NAME] [--port=PORT] [--target-port=PORT] [options]",
         (
             DRY_RUN,
             FIELD_MANAGER,
@@ -140,19 +174,29 @@ COMMANDS = (
             OUTPUT,
             *OVERRIDES,
             RECURSIVE,
+            Flag(
+                "certificate",
+                "Who signs for --host (default: the cluster for private names, and ACME for all others).",
+                choices=("acme", "auto", "cluster"),
+            ),
             Flag("cluster-ip", "The cluster IP (default: a free one); None makes a headless service."),
             Flag("external-ip", "An additional address of the service.", shape="list"),
+            Flag("host", "A name or a URL at which the service is to answer, with HTTPS.", shape="list"),
             Flag("labels", "Additional labels of the service (k=v,k=v).", "l"),
             Flag("load-balancer-ip", "The address that a LoadBalancer service wants of the cluster's pool."),
             Flag("name", "The service's name (default: the exposed object's)."),
+            Flag("path", "With --host: only the paths that begin like this one, such as /api."),
             Flag("port", "The service's port (default: the containers' ports).", shape="list"),
             Flag("protocol", "TCP, UDP or SCTP."),
             Flag("selector", "The pods' labels (k=v,k=v; default: those that the object selects)."),
             Flag("session-affinity", "None or ClientIP."),
             Flag("target-port", "The pods' port, a number or a name (default: the service's port)."),
+            Flag("timeout", "How long to wait for an answer at --host.", shape="duration", default=15.0),
             Flag("type", "ClusterIP, NodePort or LoadBalancer."),
         ),
         """
+        orchestra expose deploy/web --host=web.example.org
+        orchestra expose deploy/api --host=web.example.org --path=/api
         orchestra expose deployment web --port=80 --target-port=8080
         orchestra expose rc/web --type=NodePort --name=web-outside
         """,

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from orchestra.base.addresses import host_port
+from orchestra.objects.network.exposing import guessed_scheme
 from orchestra.pb import core
 
 
@@ -19,15 +20,5 @@ def address_lines(service: core.Service, nodes: Sequence[str], *, has_cluster_ip
                 places = [(spec.clusterIP, port.port)]
         if places:
             yield f"{name} answers at  " + "  ".join(
-                f"{_scheme(port)}://{host_port(*each)}" for each in places
+                f"{guessed_scheme(port)}://{host_port(*each)}" for each in places
             )
-
-
-def _scheme(port: core.ServicePort) -> str:
-    """A guess: most node ports are for browsers."""
-    if port.protocol not in ("", "TCP"):
-        return port.protocol.lower()
-    said = port.appProtocol or port.name.partition("-")[0]
-    if said == "https" or port.port == 443:
-        return "https"
-    return "http" if said == "http" or port.port in (80, 8080) or port.nodePort else "tcp"

@@ -1,0 +1,132 @@
+"""Waits until a route of an Ingress answers, and finds out why it does not."""
+
+import asyncio
+import contextlib
+import re
+import ssl
+from typing import TYPE_CHECKING, Final, NamedTuple
+from urllib.parse import quote
+
+from orchestra.aio.backoff import Backoff
+from orchestra.base.addresses import host_port
+from orchestra.base.errors import Forbidden
+from orchestra.base.systems import socket_failure
+from orchestra.objects.kinds import EVENT, INGRESS
+from orchestra.objects.network.exposing import Route, addresses_of, port_of, standing_warnings
+from orchestra.pb import networking
+
+if TYPE_CHECKING:
+    from orchestra.client.client import Client
+
+_CONNECT_S, _ANSWER_S = 2.0, 5.0
+# A proxy that has yet to get a new route answers 404, as an application may.
+_APPLIED_S: Final = 0.5
+_MEANINGS: Final = {
+    502: "the application does not answer in HTTP",
+    503: "no pod is ready, or none accepts the proxy's connections at that port",
+    504: "the application does not answer in time",
+}
+NO_CONTROLLER: Final = "no ingress controller has given it an address"
+NO_CERTIFICATE: Final = "the proxy has no certificate for the name yet"
+
+
+class Outcome(NamedTuple):
+    """How far a request for a route has come."""
+
+    # The addresses in the Ingress's status. There are none if no controller serves it.
+    addresses: list[str]
+    port: int
+    # Why the application has not answered, or "" if it has.
+    why_not: str
+    # The status of the answer, or 0 if none came.
+    status: int = 0
+
+
+async def wait_for_route(
+    client: "Client", ingress: networking.Ingress, route: Route, seconds: float, address: str = ""
+) -> Outcome:
+    """Requests a route until it answers, until waiting cannot help, or for `seconds`.
+
+    It calls `address`, by default the first one in the status. Raises: ApiError.
+    """
+    now, backoff, its = asyncio.get_running_loop().time, Backoff(10, 250), ingress.metadata
+    began = now()
+    while True:
+        ingress = await client.get(INGRESS, its.namespace, its.name)
+        addresses, port = addresses_of(ingress), port_of(ingress, has_tls=route.has_tls)
+        status, why_not, may_change = 0, "", True
+        if addresses:
+            status, why_not, may_change = await _request(address or addresses[0], port, route)
+        if status == 404:
+            may_change = now() < began + _APPLIED_S
+        if not may_change or now() >= began + seconds:
+            break
+        await asyncio.sleep(backoff.next_ms() / 1000)
+    if not addresses:
+        why_not = "; ".join(await _warnings_of(client, ingress)) or NO_CONTROLLER
+    return Outcome(addresses, port, why_not, status)
+
+
+async def _warnings_of(client: "Client", ingress: networking.Ingress) -> list[str]:
+    """Returns what controllers have found wrong with an Ingress, if the caller may read events."""
+    its = ingress.metadata
+    try:
+        events = await client.list(EVENT, its.namespace, fields=f"involvedObject.uid={its.uid}")
+    except Forbidden:
+        return []
+    standing = {each.reason: each.message for each in standing_warnings(events.items, "Served")}
+    # While no node serves any Ingress, the other problems are of no interest.
+    return [standing["NotServed"]] if "NotServed" in standing else list(standing.values())
+
+
+async def why_unreached(address: str, port: int) -> str:
+    """Returns why this computer cannot connect to a port, or "" if it can."""
+    try:
+        async with asyncio.timeout(_CONNECT_S):
+            _, writer = await asyncio.open_connection(address, port)
+    except OSError as error:
+        return _failure(address, port, error)
+    writer.close()
+    return ""
+
+
+def _failure(address: str, port: int, error: OSError) -> str:
+    return f"this computer does not reach {host_port(address, port)} ({socket_failure(error) or 'timed out'})"
+
+
+async def _request(address: str, port: int, route: Route) -> tuple[int, str, bool]:
+    """Returns a GET's status or 0, why that is not the application's answer, and whether it may change."""
+    try:
+        async with asyncio.timeout(_CONNECT_S):
+            reader, writer = await asyncio.open_connection(address, port)
+    except OSError as error:
+        return 0, _failure(address, port, error), isinstance(error, ConnectionRefusedError)
+    try:
+        async with asyncio.timeout(_ANSWER_S):
+            if route.has_tls and not await _has_certificate(writer, route.host):
+                return 0, NO_CERTIFICATE, True
+            path = quote(route.path, safe="/%:@!$&'()*+,;=")
+            writer.write(f"GET {path} HTTP/1.1\r\nHost: {route.host}\r\nConnection: close\r\n\r\n".encode())
+            found = re.fullmatch(rb"HTTP/1\.\d (\d{3})", await reader.readexactly(12))
+    except TimeoutError:
+        return 0, f"no answer has come in {_ANSWER_S:g} s", False
+    except (OSError, EOFError):
+        return 0, "the connection has ended without an answer", True
+    finally:
+        writer.close()
+    status = int(found[1]) if found else 502
+    return status, f"{_MEANINGS[status]} ({status})" if status in _MEANINGS else "", status in (404, 503)
+
+
+async def _has_certificate(writer: asyncio.StreamWriter, host: str) -> bool:
+    """Begins TLS, and returns whether the certificate names the host. Its authority may be the cluster's."""
+    from cryptography import x509
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    with contextlib.suppress(ssl.SSLError, ValueError, x509.ExtensionNotFound):
+        await writer.start_tls(context, server_hostname=host)
+        shown = x509.load_der_x509_certificate(writer.get_extra_info("ssl_object").getpeercert(True))
+        names = shown.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        return not {host, f"*.{host.partition('.')[2]}"}.isdisjoint(names.get_values_for_type(x509.DNSName))
+    return False
