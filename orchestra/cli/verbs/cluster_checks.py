@@ -1,23 +1,36 @@
 """Asks a cluster what `orchestra.hosts.doctor.cluster` needs to judge it."""
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Awaitable, Sequence
 from typing import Final, TypeVar
 
 from orchestra import __version__
-from orchestra.base.errors import ApiError, Forbidden, NotSupported, OrchestraError, Unauthorized
+from orchestra.base.errors import ApiError, Forbidden, NotFound, NotSupported, OrchestraError, Unauthorized
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.errors import is_unreached
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.member import members_at, members_seen
 from orchestra.client import Client
-from orchestra.hosts.doctor import cluster, masters
+from orchestra.client.waiting.routes import why_unreached
+from orchestra.hosts.doctor import cluster, edge, masters
 from orchestra.hosts.doctor.facts import Offset
 from orchestra.hosts.doctor.findings import Finding
 from orchestra.hosts.doctor.volumes import volume_findings
-from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
+from orchestra.objects.kinds import (
+    EVENT,
+    INGRESS,
+    INGRESS_CLASS,
+    NETWORK_POLICY,
+    NODE,
+    PERSISTENT_VOLUME,
+    POD,
+)
+from orchestra.objects.network.exposing import addresses_of, port_of
+from orchestra.objects.network.ingress_classes import class_of, served_names
 from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb import core
 from orchestra.pb.trust_v1_pb2 import SECURE
 
 T = TypeVar("T")
@@ -34,13 +47,14 @@ class ClusterChecks:
     """One examination of a cluster.
 
     After `run`, `findings` has what is wrong, `skipped` says what could not be examined and why, and `clock`
-    is how far a master's clock is from ours.
+    is how far a master's clock is from ours. `has_routes` says whether Orchestra serves any Ingress.
     """
 
     def __init__(self, session: Session) -> None:
         self._session = session
         self._members: Sequence[api.ClusterMember] = ()
         self.exists = True
+        self.has_routes = False
         self.findings: list[Finding] = []
         self.skipped: list[str] = []
         self.clock: Offset | None = None
@@ -105,9 +119,32 @@ class ClusterChecks:
             self.findings += volume_findings(volumes.items)
         if extensions := await self._ask("webhooks and APIServices", client.check_extensions()):
             self.findings += (Finding(each.problem, each.remedy, each.fatal) for each in extensions.faults)
+        # Masters of 0.4.0 know neither Ingresses nor policies.
+        with contextlib.suppress(NotFound):
+            await self._ask("routes and network policies", self._edge(nodes.items if nodes else ()))
         security = await self._ask("the cluster's security", client.security_status())
         if security and security.stage != SECURE:
             self.findings.append(_OPEN)
+
+    async def _edge(self, nodes: Sequence[core.Node]) -> None:
+        client = self._session.client
+        if (await client.list(NETWORK_POLICY, "", limit=1)).items:
+            self.findings += edge.policy_findings(nodes)
+        classes = served_names([*(await client.list(INGRESS_CLASS)).items])
+        ingresses = [each for each in (await client.list(INGRESS, "")).items if class_of(each) in classes]
+        self.has_routes = bool(ingresses)
+        lists = await self._session.gather(
+            client.list(EVENT, "", fields=f"reason={reason}") for reason in edge.REASONS
+        )
+        events = [event for each in lists for event in each.items]
+        self.findings += [*edge.ingress_findings(ingresses, events), *edge.proxy_findings(nodes, events)]
+        if served := next(filter(addresses_of, ingresses), None):
+            address, ports = (
+                addresses_of(served)[0],
+                [port_of(served, has_tls=each) for each in (False, True)],
+            )
+            failures = await asyncio.gather(*(why_unreached(address, port) for port in ports))
+            self.findings += edge.reach_findings(dict(zip(ports, failures, strict=True)))
 
     async def _ask(self, what: str, request: Awaitable[T]) -> T | None:
         try:

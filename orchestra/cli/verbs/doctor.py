@@ -12,7 +12,7 @@ from orchestra.cli.session import Session
 from orchestra.cli.verbs.cluster_checks import ClusterChecks
 from orchestra.hosts.doctor.clocks import apart
 from orchestra.hosts.doctor.findings import Finding, worst_first
-from orchestra.hosts.doctor.here import apply_fix, own_facts, own_purpose, user_findings
+from orchestra.hosts.doctor.here import apply_fix, own_facts, own_purpose, route_findings, user_findings
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import Purpose
 from orchestra.hosts.services.layout import MASTER, ROLES
@@ -35,6 +35,7 @@ def _machine(purpose: Purpose, cluster: ClusterChecks) -> list[Finding]:
     facts = own_facts(purpose)
     found = host_findings(facts, purpose)
     found += user_findings(purpose)
+    found += route_findings(facts, purpose, has_routes=cluster.has_routes)
     if cluster.clock is not None:
         found += apart(facts, cluster.clock, "the master's", MASTER in purpose.roles)
     return found

@@ -4,11 +4,13 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from orchestra.hosts.doctor.purpose import Port
+from orchestra.hosts.doctor.purpose import WEB_PORTS, Port
 
 _OWNERS = {"ufw-before": "ufw", "firewalld": "firewalld", "DOCKER-USER": "Docker"}
 # Matches a rule that names pods, by their network devices or by their default address range.
 _NAMES_PODS = re.compile(r"\borch[*+]|\b10\.244\.0\.0/16|\b10\.0\.0\.0/8")
+_PORTS = re.compile(r"(?:dport|elements =) (?:vmap )?(\{[^}]*\}|\S+)")
+_RANGE = re.compile(r"\b(\d{1,5})(?:-(\d{1,5}))?\b")
 _NFT_DROPS = re.compile(r'policy drop;|^(counter )?(drop|reject|xt target "?REJECT)', re.MULTILINE)
 
 
@@ -23,6 +25,8 @@ class Firewall(NamedTuple):
     chain: str
     # Whether the chain's table has a rule for pods.
     knows_pods: bool
+    # Which of the ports 80 and 443 the table has a rule for.
+    web_ports: frozenset[int] = frozenset()
 
 
 def firewalls_of(nft: Iterable[str], iptables: Sequence[str]) -> tuple[Firewall, ...]:
@@ -49,7 +53,13 @@ def _firewall(table: str, tool: str, hook: str, chain: str) -> Firewall:
     owner = next((owner for mark, owner in _OWNERS.items() if mark in table), tool)
     if (owner, hook) == ("Docker", "input"):
         owner = tool
-    return Firewall(owner, hook, chain, bool(_NAMES_PODS.search(table)))
+    ranges = [
+        (int(low), int(high or low)) for ports in _PORTS.findall(table) for low, high in _RANGE.findall(ports)
+    ]
+    web = frozenset(
+        port.number for port in WEB_PORTS if any(low <= port.number <= high for low, high in ranges)
+    )
+    return Firewall(owner, hook, chain, bool(_NAMES_PODS.search(table)), web)
 
 
 def accepting_pods(firewall: Firewall) -> list[str]:

@@ -12,6 +12,8 @@ import yaml
 
 from orchestra.base import rootless
 from orchestra.base.errors import OrchestraError
+from orchestra.base.haproxy import NoHAProxy, find_haproxy
+from orchestra.hosts.doctor.edge import web_port_findings
 from orchestra.hosts.doctor.facts import Facts, parse_facts
 from orchestra.hosts.doctor.findings import Finding
 from orchestra.hosts.doctor.purpose import Purpose
@@ -20,7 +22,7 @@ from orchestra.hosts.services.layout import AGENT, ROLES, Layout
 
 # Matches the command line `orchestra ROLE`, also when it is run as a Python script or module.
 _ROLE: Final = re.compile(r"(?:^|[/\0])orchestra(?:\.[\w.]+)?\0(master|agent)\0")
-_FLAG: Final = re.compile(r"\0--(data-dir|network)[=\0]([^\0]*)")
+_FLAG: Final = re.compile(r"\0--(data-dir|network|proxy-ports)[=\0]([^\0]*)")
 
 
 def _sh(script: str, *args: str, seconds: int) -> str:
@@ -63,6 +65,19 @@ def user_findings(purpose: Purpose) -> list[Finding]:
         problem, _, remedy = why.partition(": ")
         if why:
             found.append(Finding(f"{problem}, so without root {follows}", remedy, False))
+    return found
+
+
+def route_findings(facts: Facts, purpose: Purpose, *, has_routes: bool) -> list[Finding]:
+    """Returns what keeps this machine's agent from serving routes, if the cluster or the agent has any."""
+    # A node has no credentials to ask the cluster, but its agent has this file while it has routes.
+    if AGENT not in purpose.roles or not (has_routes or os.path.exists(f"{purpose.data(AGENT)}/kept/proxy")):
+        return []
+    found = [] if purpose.flag(AGENT, "proxy-ports") else list(web_port_findings(facts))
+    try:
+        find_haproxy()
+    except NoHAProxy as missing:
+        found.append(Finding(f"{missing.why}, so this machine serves no routes", missing.remedy, False))
     return found
 
 

@@ -21,6 +21,10 @@ class Port(NamedTuple):
 
 
 TUNNEL: Final = Port("udp", 4789, AGENT, "the pods' VXLAN tunnel")
+WEB_PORTS: Final = (
+    Port("tcp", 80, AGENT, "the proxy of routes"),
+    Port("tcp", 443, AGENT, "the proxy of routes"),
+)
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,65 @@
+"""What the doctor says of routes and network policies."""
+
+from orchestra.hosts.doctor import edge
+from orchestra.hosts.doctor.facts import Facts
+from orchestra.hosts.doctor.firewalls import firewalls_of
+from orchestra.pb import core, networking
+
+
+def problems(findings):
+    found = list(findings)
+    assert not any(each.is_fatal for each in found)
+    return [each.problem for each in found]
+
+
+def node(name, **conditions):
+    listed = [{"type": kind, "status": status} for kind, status in {"Ready": "True", **conditions}.items()]
+    return core.Node(metadata={"name": name}, status={"conditions": listed})
+
+
+def event(revision, about, reason, kind="Warning"):
+    names = {"name": about, "uid": about}
+    its = {"resourceVersion": str(revision)}
+    return core.Event(metadata=its, involvedObject=names, reason=reason, type=kind, message=f"{about} fails")
+
+
+def test_another_program_or_a_firewall_has_the_web_ports():
+    def closed(*rules):
+        chain = ["table inet mine {", "chain in {", "type filter hook input priority 0; policy drop;", *rules]
+        return [each.remedy for each in edge.web_port_findings(Facts(firewalls=firewalls_of(chain, [])))]
+
+    ports = {("tcp", 80): "nginx (pid 7)", ("tcp", 443): "haproxy (pid 8)"}
+    assert problems(edge.web_port_findings(Facts(ports=ports))) == [
+        "nginx (pid 7) has TCP port 80, which the proxy of routes needs"
+    ]
+    assert closed("tcp dport { 22, 80, 400-500 } accept") == []
+    assert closed("tcp dport 80 accept", "tcp dport 8443 accept") == [
+        "open it on this host: `nft insert rule inet mine in tcp dport 443 accept`"
+    ]
+
+
+def test_only_a_fault_of_a_proxy_that_lasts_is_reported():
+    events = [
+        event(10, "a", "ProxyWorks", "Normal"),
+        event(9, "a", "ProxyFailed"),
+        event(1, "gone", "ProxyFailed"),
+    ]
+    events += [event(2, name, "ProxyFailed") for name in "bc"]
+    assert problems(edge.proxy_findings([node(name) for name in "abc"], events)) == ["b fails (and c too)"]
+
+
+def test_an_ingress_without_an_address():
+    served, other = (
+        networking.Ingress(metadata={"namespace": "n", "name": each, "uid": each}) for each in "ab"
+    )
+    served.status.loadBalancer.ingress.add(ip="192.0.2.1")
+    events = [event(1, "a", "NotServed"), event(2, "b", "NotServed")]
+    assert problems(edge.ingress_findings([served, other], events)) == [
+        "no node serves the ingress n/b (b fails)"
+    ]
+
+
+def test_nodes_that_cannot_enforce_policies():
+    nodes = [node("a", PoliciesEnforced="True"), node("old"), node("away", Ready="Unknown")]
+    (problem,) = problems(edge.policy_findings(nodes))
+    assert problem.startswith("network policies are not enforced on old (old: the node's agent is too old")
