@@ -6,11 +6,13 @@ import shlex
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.aio.lifetime import run_until_stopped
+from orchestra.aio.waiting import first_of
 from orchestra.base import log as logging
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
@@ -33,6 +35,8 @@ from orchestra.client.contexts import load_config
 from orchestra.client.credentials import DEFAULT_SERVER
 from orchestra.client.waiting.readiness import pod_network_obstacle
 from orchestra.hosts.local.cluster import DEFAULT_PORT, MASTERS_MAX, LocalCluster
+from orchestra.hosts.local.names import Names
+from orchestra.hosts.local.own_haproxy import OwnHAProxy
 from orchestra.hosts.local.readiness import serving_nodes, wait_for_nodes
 from orchestra.hosts.local.running import deploy, keep_running
 from orchestra.hosts.local.shortcomings import find_shortcomings
@@ -42,6 +46,7 @@ from orchestra.objects.kinds import (
     SERVICE,
     ApiObject,
 )
+from orchestra.objects.pods.static_pods import PROXY, RELAY
 
 if TYPE_CHECKING:
     from orchestra.client import Client
@@ -189,13 +194,13 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
     )
     failed = False
     try:
-        async with cluster:
+        async with cluster, aclosing(OwnHAProxy(progress.say)) as haproxy:
             progress.say(
                 f"starting {_count(options.masters, 'master')} and {_count(options.agents, 'agent')}, "
                 f"logs in {cluster.data_dir}"
             )
-            watch = partial(_watch, session, cluster, progress) if options.watch else None
-            await keep_running(cluster, stop, partial(_bring_up, cluster, objects, progress), watch)
+            parts = session, cluster, progress, haproxy
+            await keep_running(cluster, stop, partial(_bring_up, *parts, objects), partial(_serve, *parts))
             progress.say("stopping")
     except OrchestraError as error:
         progress.clear()
@@ -205,7 +210,13 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
     return 1 if failed else 0
 
 
-async def _bring_up(cluster: LocalCluster, objects: Sequence[ApiObject], progress: _Progress) -> None:
+async def _bring_up(
+    session: Session,
+    cluster: LocalCluster,
+    progress: _Progress,
+    haproxy: OwnHAProxy,
+    objects: Sequence[ApiObject],
+) -> None:
     from orchestra.client import Client, Credentials
 
     async with Client(cluster.server, credentials=Credentials()) as client:
@@ -214,24 +225,37 @@ async def _bring_up(cluster: LocalCluster, objects: Sequence[ApiObject], progres
         # Before the applications start, because they may fail for these reasons.
         for text in await find_shortcomings(client, cluster.data_dir):
             progress.say(f"warning: {text}")
-        await deploy(client, cluster, objects, progress.show, progress.say)
+        names = Names(client, haproxy, progress.say, makes=session.options.localhost)
+        # The proxy starts after the applications, so that it takes no port of theirs on the machine.
+        await names.give(await deploy(client, cluster, objects, progress.show, progress.say))
+        by_name = await names.lines() if cluster.agents else []
         progress.clear()
-        await _print_state(client, cluster)
+        await _print_state(client, cluster, by_name)
 
 
-async def _watch(session: Session, cluster: LocalCluster, progress: _Progress) -> None:
+async def _serve(session: Session, cluster: LocalCluster, progress: _Progress, haproxy: OwnHAProxy) -> None:
+    """What `up` does while the cluster runs."""
+    from orchestra.client import Client, Credentials
+
+    async with Client(cluster.server, credentials=Credentials()) as client:
+        names = Names(client, haproxy, progress.say, makes=session.options.localhost)
+        watch = [_watch(session, cluster, progress, client, names)] if session.options.watch else []
+        await first_of(haproxy.run(client), *watch)
+
+
+async def _watch(
+    session: Session, cluster: LocalCluster, progress: _Progress, client: "Client", names: Names
+) -> None:
     from orchestra.cli.errors import sentences
     from orchestra.cli.images.shipping import shipping
     from orchestra.cli.verbs.push import workload_name
-    from orchestra.client import Client, Credentials
     from orchestra.hosts.local.watched_folder import App, Output, WatchedFolder
 
     options, folder = session.options, Path(session.options.watch).resolve()
     app = App(folder, workload_name(folder.name), options.include, options.app_port)
     output = Output(progress.say, session.write, lambda error: progress.say("\n".join(sentences(error))))
-    async with Client(cluster.server, credentials=Credentials()) as client:
-        ship = partial(shipping, session, progress.say, cluster.server, client)
-        await WatchedFolder(app, cluster, client, ship, output).run()
+    ship = partial(shipping, session, progress.say, cluster.server, client)
+    await WatchedFolder(app, cluster, client, ship, output).run(names)
 
 
 def _count(number: int, what: str) -> str:
@@ -249,14 +273,15 @@ async def _listeners(client: "Client", cluster: LocalCluster) -> str:
     return f"masters listen: {addresses}; {nodes}"
 
 
-async def _print_state(client: "Client", cluster: LocalCluster) -> None:
+async def _print_state(client: "Client", cluster: LocalCluster, by_name: Sequence[str]) -> None:
     from orchestra.cli.printing.tables import TableOptions, TablePrinter
     from orchestra.objects.network.dns_service import is_served_by_nodes
 
-    # The cluster's own DNS is none of the user's applications.
+    # The cluster's own DNS and proxy are none of the user's applications.
     services = [each for each in (await client.list(SERVICE)).items if not is_served_by_nodes(each)]
     for kind in (NODE, POD, SERVICE):
         found = services if kind is SERVICE else (await client.list(kind)).items
+        found = [each for each in found if not _is_of_proxy(each)]
         if found:
             options = TableOptions(wide=kind is not NODE, with_namespace=False)
             print("\n" + TablePrinter(kind, options).text(found, time.time_ns()), end="")
@@ -267,11 +292,15 @@ async def _print_state(client: "Client", cluster: LocalCluster) -> None:
         nodes = [cluster.address(name) for name in await serving_nodes(client, cluster, service)]
         for line in address_lines(service, nodes, has_cluster_ips=has_cluster_ips):
             print(line)
-    print("\n".join(how_to_reach(cluster.server, cluster.data_dir, os.environ)))
+    print("\n".join([*by_name, *how_to_reach(cluster.server, cluster.data_dir, os.environ)]))
     # It names the server unless no context or variable can lead elsewhere.
     first = cluster.server.partition(",")[0]
     flag = f" --server={first}" * (settle().server_named or first != DEFAULT_SERVER)
     print(f"for kubectl, helm and k9s: orchestra config kubeconfig{flag}", flush=True)
+
+
+def _is_of_proxy(obj: ApiObject) -> bool:
+    return bool(obj.metadata.namespace == "kube-system" and obj.metadata.name.startswith((PROXY, RELAY)))
 
 
 def how_to_reach(server: str, data_dir: Path, environment: Mapping[str, str]) -> list[str]:
@@ -334,6 +363,12 @@ COMMANDS = (
             NETWORK,
             IMAGES,
             REGISTRIES,
+            Flag(
+                "localhost",
+                "Give the web Services of -f and --watch names such as web.localhost.",
+                shape="bool",
+                default=True,
+            ),
             Flag("watch", "A folder to run, and to run anew when a file in it is saved."),
             Flag("app-port", "The port on which the watched program listens.", shape="int", default=8080),
             BASE,

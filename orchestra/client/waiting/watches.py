@@ -64,6 +64,9 @@ async def follow(
     namespace: str,
     enough: Callable[[Mapping[str, ApiObject]], bool],
     seconds: float | None,
+    *,
+    labels: str = "",
+    fields: str = "",
 ) -> None:
     """Watches a kind until `enough` returns true for its objects, which it gets by `namespace/name`.
 
@@ -74,7 +77,9 @@ async def follow(
         while True:
             objects: dict[str, ApiObject] = {}
             try:
-                async for event in client.watch(kind, namespace, bookmarks=True):
+                async for event in client.watch(
+                    kind, namespace, labels=labels, fields=fields, bookmarks=True
+                ):
                     if event.obj is None:
                         # A bookmark: all events of a revision were received.
                         if enough(objects):

@@ -24,10 +24,10 @@ _FRESH_S: Final = 24 * 3600
 # base-files has the texts of the licences to which the other packages refer.
 _PACKAGES: Final = ("haproxy", "base-files")
 _CONTENTS: Final = "licenses/packages.txt"
-# Where the wanted files of packages go.
+# Where the wanted files of packages go. A process gets the loader's name, which `top` and `ss` show.
 _PLACES: Final = {
     r"usr/sbin/haproxy": "libexec/haproxy",
-    r"usr/lib/[\w-]+-linux-\w+/ld-[\w.-]+": "lib/ld.so",
+    r"usr/lib/[\w-]+-linux-\w+/ld-[\w.-]+": "lib/haproxy",
     r"usr/lib/[\w-]+-linux-\w+/(lib[\w.+-]+\.so[\d.]*)": r"lib/\1",
     r"usr/share/doc/(\w[\w.+-]*)/copyright": r"licenses/\1",
     r"usr/share/common-licenses/(\w[\w.-]*\d|Artistic|BSD)": r"licenses/common/\1",
@@ -38,7 +38,7 @@ _SCRIPT: Final = b"""#!/bin/sh
 cd -P "${0%/*}/.." || exit
 own=$PWD
 cd "$OLDPWD" 2>/dev/null
-OPENSSL_CONF=/dev/null exec "$own/lib/ld.so" --inhibit-cache --library-path "$own/lib" --argv0 "$0" \\
+OPENSSL_CONF=/dev/null exec "$own/lib/haproxy" --inhibit-cache --library-path "$own/lib" --argv0 "$0" \\
     "$own/libexec/haproxy" "$@"
 """
 
@@ -86,6 +86,19 @@ async def newest_haproxy(arch: str, place: Workplace, archive: Archive) -> Packe
     path.parent.mkdir(parents=True, exist_ok=True)
     made.replace(path)
     return Packed(name, path)
+
+
+def unpack(packed: Packed, folder: Path) -> None:
+    """Writes the files of a packed HAProxy into a folder. Raises: OSError."""
+    with tarfile.open(packed.archive, "r|gz") as tar:
+        for entry in tar:
+            if file := tar.extractfile(entry):
+                (folder / entry.name).parent.mkdir(parents=True, exist_ok=True)
+                (folder / entry.name).write_bytes(file.read())
+                (folder / entry.name).chmod(entry.mode)
+    # The proxy may run as another user.
+    for each in (folder, *filter(Path.is_dir, folder.rglob("*"))):
+        each.chmod(0o755)
 
 
 def _path(arch: str, place: Workplace, archive: Archive) -> Path:

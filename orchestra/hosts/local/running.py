@@ -35,20 +35,23 @@ async def keep_running(cluster: LocalCluster, stop: asyncio.Event, bring_up: Ste
 
 async def deploy(
     client: "Client", cluster: LocalCluster, objects: Sequence[ApiObject], show: Show, say: Show
-) -> None:
+) -> list[ApiObject]:
     """Applies the objects, and waits until each is ready and each Service answers on its nodes.
 
-    `show` gets lines of progress, and `say` gets lines that should stay.
+    `show` gets lines of progress, and `say` gets lines that should stay. It returns the Services.
     """
     # This import is slow, and by now the cluster's processes are already running.
     from orchestra.client.waiting.jobs import wait_for_job
 
+    services = []
     for obj in objects:
         answer, outcome = await client.apply(obj)
         say(f"{kind_of(answer).singular}/{answer.metadata.name} {outcome}")
+        services += [answer] * (kind_of(answer) is SERVICE)
     for obj in objects:
         wait = wait_for_job if kind_of(obj) is JOB else wait_for_object
         await wait(client, obj, show, say)
         if kind_of(obj) is SERVICE and obj.spec.selector:
             kept = await client.get(SERVICE, obj.metadata.namespace, obj.metadata.name)
             await wait_for_node_ports(cluster, kept, await serving_nodes(client, cluster, kept))
+    return services

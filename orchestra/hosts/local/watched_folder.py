@@ -18,6 +18,7 @@ from orchestra.client import Client
 from orchestra.client.waiting.unready import unready_reason
 from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.names import Names
 from orchestra.images.building.build import Recipe, build_and_check
 from orchestra.images.building.folders import UNASKED
 from orchestra.images.building.images import Image
@@ -85,13 +86,14 @@ class WatchedFolder:
         self._open_shipper = open_shipper
         self._say, self._write, self._failed = output
         self._saved = asyncio.Event()
+        self._is_ready = asyncio.Event()
         self._image = ""
         self._address = ""
         self._state = ""
         # The tasks that pass on pods' output, by the pod's name and its count of restarts.
         self._outputs: dict[tuple[str, int], asyncio.Task[None]] = {}
 
-    async def run(self) -> None:
+    async def run(self, names: Names | None = None) -> None:
         """Runs until it is cancelled. It raises OrchestraError if it cannot begin or cannot watch."""
         ports = [{"name": "http", "port": 80, "targetPort": "http"}]
         spec = {"type": "NodePort", "selector": {"app": self._name}, "ports": ports}
@@ -103,6 +105,7 @@ class WatchedFolder:
             await first_of(
                 self._notice_saves(),
                 self._run_versions(),
+                self._announce(names, service),
                 follow(self._client, POD, _NAMESPACE, self._report, None),
             )
         finally:
@@ -110,6 +113,22 @@ class WatchedFolder:
                 task.cancel()
             if self._outputs:
                 await asyncio.wait(self._outputs.values())
+
+    async def _announce(self, names: Names | None, service: ApiObject) -> None:
+        """Says the program's name under localhost once it answers there. Endless."""
+        said: list[str] = []
+        while names and all(line.startswith("warning") for line in said):
+            await self._is_ready.wait()
+            self._is_ready.clear()
+            try:
+                lines = await names.lines(await names.give([service]))
+            except OrchestraError as error:
+                lines = [f"warning: cannot give {self._name} a name under localhost: {error}"]
+            if lines != said:
+                said = lines
+                for line in lines:
+                    self._say(line)
+        await asyncio.Event().wait()
 
     async def _notice_saves(self) -> None:
         included = [self._folder / each for each in self._include]
@@ -187,6 +206,7 @@ class WatchedFolder:
                     runs.add((pod.metadata.name, status.restartCount))
             why = unready_reason(pod)
             if not why:
+                self._is_ready.set()
                 state = f"{self._name} runs; its port {self._port} ($PORT) answers at  {self._address}"
             elif not _STARTING.search(why):
                 state = f"{self._name}: {why}"

@@ -9,6 +9,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from orchestra.base import haproxy as finding
 from orchestra.base.errors import OrchestraError
 from orchestra.base.systems import processor
 from orchestra.hosts.debian.archive import Archive
@@ -19,6 +20,7 @@ from orchestra.hosts.fleet.operation import Operation
 from orchestra.hosts.fleet.progress import Progress
 from orchestra.hosts.fleet.proxies import bring_haproxy
 from orchestra.hosts.fleet.ssh.shell import Ssh
+from orchestra.hosts.local.own_haproxy import OwnHAProxy
 from tests.integration.fleet.debian_mirror import Mirror
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs, needs_root
@@ -120,3 +122,19 @@ async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_t
         assert await haproxy(served, may_be_old=True) == first
     with pytest.raises(OrchestraError, match="brings none for armv6l"):
         await Bundles(cache=cache).haproxy("armv6l", may_be_old=True)
+
+
+async def test_up_downloads_haproxy_for_its_user_or_says_what_to_install(mirror, tmp_path, monkeypatch):
+    said, cache = [], tmp_path / "cache"
+    monkeypatch.setenv("XDG_CACHE_HOME", str(cache))
+    assert await OwnHAProxy(said.append, mirror.archive).provide()
+    assert (said, cache.exists()) == ([], False)
+
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(finding, "SYSTEM_FOLDERS", ())
+    failing = OwnHAProxy(said.append, Archive((tmp_path / "away").as_uri()))
+    assert [await failing.provide(), await failing.provide()] == [False, False]
+    assert sum("install the distribution's package haproxy" in line for line in said) == 1
+
+    assert await OwnHAProxy(said.append, mirror.archive).provide()
+    assert finding.find_haproxy().folder == str(cache / "orchestra/proxy")

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from urllib.parse import SplitResult, urlsplit
 
+import aiohttp
 import pytest
 
 from orchestra.hosts.local.cluster import free_port
@@ -18,10 +19,10 @@ from tests.integration.clusters import PATIENT
 from tests.integration.examples import EXAMPLES
 from tests.integration.netns_cluster import ORCHESTRA
 from tests.integration.network import as_nobody
-from tests.needs import needs_pod_network
+from tests.needs import needs, needs_pod_network
 from tests.waiting import until_heard
 
-pytestmark = needs_pod_network
+pytestmark = [needs_pod_network, needs("haproxy")]
 
 # Node ports at which not every node accepts TCP connections.
 OTHERS = {
@@ -43,6 +44,13 @@ async def up(folder: Path, *through: str) -> AsyncIterator[dict[str, list[SplitR
         said = "\n".join(lines)
         assert ("Cluster IPs and DNS do not work" in said) == ("public images" in said) == bool(through)
         found = [line.split() for line in lines if " answers at " in line]
+        # The other Services do not speak HTTP.
+        (named,) = [urlsplit(line.split()[-1]) for line in lines if "localhost" in line]
+        assert named.netloc == "guestbook.localhost" + ":8080" * bool(through)
+        async with aiohttp.request(
+            "GET", f"http://127.0.0.1:{named.port or 80}", headers={"Host": named.netloc}
+        ) as page:
+            assert "<h1>Guestbook</h1>" in await page.text()
         yield {words[0]: [urlsplit(url) for url in words[3:]] for words in found}
     finally:
         if process.returncode is None:

@@ -1,0 +1,112 @@
+"""Downloads HAProxy into the user's cache when a local cluster has a route, and the machine has none."""
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from orchestra.aio.waiting import first_of, in_thread
+from orchestra.base.errors import OrchestraError
+from orchestra.base.haproxy import LINK, NoHAProxy, find_haproxy, user_folder
+from orchestra.base.systems import processor
+from orchestra.client.waiting.watches import follow
+from orchestra.images.workplace import workplace
+from orchestra.objects.kinds import EVENT, POD
+from orchestra.objects.traffic.ends import PROXY_LABELS
+
+if TYPE_CHECKING:
+    from orchestra.client import Client
+    from orchestra.hosts.debian.archive import Archive
+
+# Unused ones are removed at once, so this only bounds those that proxies still run from.
+_KEPT_MAX = 16
+
+
+class OwnHAProxy:
+    """The HAProxy of one run of `orchestra up`. The agents look for it by themselves until they find it."""
+
+    def __init__(self, say: Callable[[str], None], archive: "Archive | None" = None) -> None:
+        self._say, self._archive = say, archive
+        self._providing: asyncio.Task[bool] | None = None
+
+    async def provide(self) -> bool:
+        """Returns whether the machine has HAProxy, after one try to download it. A failure is said once."""
+        self._providing = self._providing or asyncio.create_task(self._provide())
+        return await asyncio.shield(self._providing)
+
+    async def run(self, client: "Client") -> None:
+        """Provides HAProxy as soon as a node asks for it, and renews a downloaded one that runs. Endless."""
+        if await self._is_ours_to_provide():
+            proxies = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
+            await first_of(
+                follow(client, EVENT, "", bool, None, fields="reason=ProxyFailed"),
+                follow(client, POD, "kube-system", bool, None, labels=proxies),
+            )
+            if await self.provide() and await self._is_ours_to_provide():
+                try:
+                    await self._install()
+                except OrchestraError as error:
+                    self._say(f"warning: cannot look for security fixes of HAProxy: {error}")
+        await asyncio.Event().wait()
+
+    async def aclose(self) -> None:
+        """Ends a download."""
+        if self._providing and self._providing.cancel():
+            await asyncio.wait([self._providing])
+
+    async def _is_ours_to_provide(self) -> bool:
+        try:
+            return (await in_thread(find_haproxy)).folder == user_folder()
+        except NoHAProxy:
+            return True
+
+    async def _provide(self) -> bool:
+        try:
+            await in_thread(find_haproxy)
+        except NoHAProxy as missing:
+            self._say(f"a route needs a proxy: {missing.why}")
+            try:
+                await self._install()
+                await in_thread(find_haproxy)
+            except OrchestraError as error:
+                why = f"the one in {user_folder()} does not run" if isinstance(error, NoHAProxy) else error
+                self._say(
+                    f"warning: Ingresses and Gateways are not served, because HAProxy cannot be downloaded: "
+                    f"{why}.\n  To mend that, {missing.remedy}. The cluster finds it without a restart."
+                )
+                return False
+            self._say(f"HAProxy is in {user_folder()}")
+        return True
+
+    async def _install(self) -> None:
+        from orchestra.hosts.debian.archive import Archive
+        from orchestra.hosts.debian.haproxy import PREFIX, newest_haproxy, unpack
+
+        folder = Path(user_folder())
+        try:
+            with workplace(self._say) as place:
+                packed = await newest_haproxy(processor(), place, self._archive or Archive())
+                if not (folder / packed.name).is_dir():
+                    made = place.new_path()
+                    await in_thread(unpack, packed, made)
+                    place.keep(made, folder / packed.name, _KEPT_MAX)
+                    folder.chmod(0o755)
+                link = place.new_path()
+                link.symlink_to(packed.name)
+                link.replace(folder / LINK)
+                for old in folder.glob(f"{PREFIX}*"):
+                    if old.name != packed.name and not _runs(old.name):
+                        old.rename(place.new_path())
+        except OSError as error:
+            raise OrchestraError(f"cannot write to {folder}: {error.strerror or error}") from error
+
+
+def _runs(name: str) -> bool:
+    """Whether a process runs from the folder of this name."""
+    for process in filter(str.isdecimal, os.listdir("/proc")):
+        with contextlib.suppress(OSError):
+            if f"/{name}/".encode() in Path("/proc", process, "cmdline").read_bytes():
+                return True
+    return False
