@@ -16,6 +16,7 @@ SOCKETS: Final = "/run/relay"
 VERSION: Final = "orchestra.dev/haproxy-version"
 # No distribution gives this id to an account, so the proxy shares no files or processes with one.
 USER: Final = 65525
+_DIGEST_CHARS: Final = 15
 _GRACE_S: Final = 30
 _NODE_CRITICAL: Final = 2_000_001_000
 
@@ -63,8 +64,15 @@ def manifest(name: str, command: Sequence[str], folder: str, setting: Setting) -
             spec.volumes.add(name=volume).volumeSource.hostPath.path = path
             container.volumeMounts.add(name=volume, mountPath=target, readOnly=target != SOCKETS)
     digest = hashlib.md5(pod.SerializeToString(deterministic=True), usedforsecurity=False).hexdigest()
-    meta.uid = meta.annotations[HASH] = PROXY_UID + digest[len(PROXY_UID) :]
+    meta.uid = meta.annotations[HASH] = PROXY_UID + digest[:_DIGEST_CHARS]
     return pod
+
+
+def instance(pod: core.Pod, suffix: str) -> core.Pod:
+    """Returns a manifest with a uid of its own, so that nothing late of an earlier pod is taken for its."""
+    found = core.Pod(metadata=pod.metadata, spec=pod.spec)
+    found.metadata.uid = found.metadata.annotations[HASH] = pod.metadata.uid + suffix
+    return found
 
 
 def version_of(pod: core.Pod) -> tuple[int, int]:

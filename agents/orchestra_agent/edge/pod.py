@@ -83,7 +83,7 @@ class ProxyPod:
     def is_outdated(self) -> bool:
         """Whether the pod has another manifest than a new one would get. That alone does not replace it."""
         worker = self.worker
-        return bool(worker and self._manifest and worker.uid != self._manifest[2].metadata.uid)
+        return bool(worker and self._manifest and not worker.uid.startswith(self._manifest[2].metadata.uid))
 
     @property
     def program(self) -> Program | None:
@@ -118,7 +118,7 @@ class ProxyPod:
         """Takes a step towards a pod that runs. Returns whether HAProxy takes changes. Raises: OSError."""
         wanted, worker = self.use(program, setting), self.worker
         if worker is None:
-            self._start(wanted)
+            self._start(manifest.instance(wanted, os.urandom(6).hex()))
             return False
         state = worker.state
         if (
@@ -137,8 +137,11 @@ class ProxyPod:
     async def stop(self, *, at_once: bool = False) -> None:
         """Ends the pod. Unless `at_once`, HAProxy first answers the requests that it has."""
         self._server, self._applied, self.refused = None, None, {}
-        if (worker := self.worker) is not None and (at_once or not worker.state.deleted):
-            grace_ns = 0 if at_once else worker.state.plan.grace_ns
+        if (worker := self.worker) is None:
+            return
+        state = worker.state
+        if not state.deleted or (at_once and state.grace_ns and state.stage is Stage.STOPPING):
+            grace_ns = 0 if at_once else state.plan.grace_ns
             await self._registry.tell(worker, events.Delete(grace_ns, undrained=True))
 
     async def prepare(self, program: Program, wanted: Wanted) -> None:
@@ -158,7 +161,7 @@ class ProxyPod:
             sockets.chmod(0o700)
             os.chown(sockets, user, user)
         await self.apply(wanted)
-        self._answered, self._begun_at = ("", 0), asyncio.get_running_loop().time()
+        self._begun_at = asyncio.get_running_loop().time()
 
     async def apply(self, wanted: Wanted) -> frozenset[Address]:
         """Has HAProxy serve `wanted`. Returns the endpoints that have left. Raises: ProxyError, OSError."""

@@ -113,8 +113,7 @@ class PodRegistry:
     def add(self, worker: PodWorker) -> PodWorker:
         """Adds a pod and starts its worker."""
         self._workers[worker.uid] = self._open[worker.uid] = worker
-        # A static pod may come back under its uid while the task of its last worker is still ending.
-        again = f"/{next(self._serials)}" if worker.uid in self._names or is_static(worker.pod) else ""
+        again = f"/{next(self._serials)}" if worker.uid in self._names else ""
         name = self._names[worker.uid] = f"pod/{worker.uid}{again}"
         self._supervisor.start(name, worker.run, queue_length=lambda: len(worker.mailbox))
         return worker
