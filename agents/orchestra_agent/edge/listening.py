@@ -122,7 +122,8 @@ def _read(notes: Path) -> Choice:
             for front, found in noted["listening"].items()
             if found
         }
-        return Choice(listening, dict(noted["unserved"]), dict(noted["moved"]))
+        moved = {front: why for front, why in noted["moved"].items() if front in listening}
+        return Choice(listening, dict(noted["unserved"]), moved)
     return Choice()
 
 

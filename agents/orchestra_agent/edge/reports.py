@@ -20,7 +20,7 @@ def port_events(node: str, before: Choice, now: Choice) -> Iterator[RecordEvent]
             yield RecordEvent("Warning", "ProxyPortTaken", f"the proxy of node {node} {why}", "")
     for front, ((_, port), *_) in now.listening.items():
         why = now.moved.get(front, "")
-        if why and why != before.moved.get(front):
+        if why and (why != before.moved.get(front) or port != before.listening[front][0][1]):
             message = f"the proxy of node {node} {why}. It serves port {port} instead"
             yield RecordEvent("Normal", "ProxyPortMoved", message, "")
         elif not why and (front in before.unserved or front in before.moved):

@@ -22,6 +22,7 @@ from orchestra.pb import core
 from orchestra_agent.edge.manifest import USER
 from orchestra_agent.main import stop_leftovers
 from orchestra_agent.reset import reset
+from orchestra_agent.services.sockets import bind_error
 from scripts.load import Caller, Load, ask
 from tests.integration.clusters import PATIENT, patient_client
 from tests.integration.netns_cluster import ORCHESTRA
@@ -174,6 +175,12 @@ async def test_a_request_passes_a_proxy_with_few_privileges(node: Node) -> None:
     assert not (worker / "root/etc/shadow").exists()
 
 
+async def test_an_agent_without_routes_loads_none_of_their_code() -> None:
+    script = "import sys, orchestra_agent.main; print(*sys.modules)"
+    loaded = await asyncio.to_thread(subprocess.check_output, [sys.executable, "-c", script], text=True)
+    assert [name for name in loaded.split() if ".edge" in name or "routes_v1" in name] == []
+
+
 async def test_no_request_fails_over_a_rollout_and_a_restart_of_the_agent(node: Node) -> None:
     before = container_of(await node.proxy())
     async with Load([(ADDRESS, 80)], clients=2, keep_alive=True) as load:
@@ -202,6 +209,17 @@ async def test_a_killed_proxy_is_back_each_time(node: Node) -> None:
         os.kill(int(haproxies()[victim].name), signal.SIGKILL)
         await node.proxy(but=before)
         assert await ask(ADDRESS, 80)
+
+
+async def test_a_route_that_comes_back_at_once_gets_a_new_proxy(node: Node) -> None:
+    before = container_of(await node.proxy())
+    # Its open request keeps the old proxy from ending.
+    with socket.create_connection((ADDRESS, 80)) as slow:
+        slow.send(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\n")
+        await node.client.delete("ingresses", "default", "web")
+        await until(lambda: bind_error(ADDRESS, 80, "TCP"), lambda error: not error)
+        await node.deploy("first")
+    assert (await node.proxy(but=before)).status.containerStatuses[0].restartCount == 0
 
 
 async def test_the_proxy_ends_with_the_last_route_and_waits_for_a_taken_port(node: Node) -> None:
