@@ -18,7 +18,7 @@ from typing import Final
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.edge.haproxy.wanted import Address
 from orchestra_agent.services.netstat import program_on_port
-from orchestra_agent.services.sockets import bind_error
+from orchestra_agent.services.sockets import bind_error, hold_name
 
 EVERYWHERE: Final = ("0.0.0.0", "::")
 _LOCALHOST: Final = ("127.0.0.1", "::1")
@@ -209,16 +209,7 @@ def _holder(host: str, port: int) -> str:
 
 
 def _claim(name: str) -> socket.socket | None:
-    """Returns a socket that holds a name on this machine, or None if another process holds it."""
-    claim = socket.socket(socket.AF_UNIX)
-    try:
-        claim.bind(f"\0orchestra-localhost-{name}")
-    except OSError as error:
-        claim.close()
-        if error.errno != errno.EADDRINUSE:
-            raise
-        return None
-    return claim
+    return hold_name(f"orchestra-localhost-{name}")
 
 
 @contextlib.contextmanager

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.services.sockets import bind_error
+from orchestra_agent.services.sockets import bind_error, hold_name
 
 # Below Kubernetes' node ports (30000-32767) and Linux' ephemeral ports (32768-60999).
 PORT_RANGE_DEFAULT = (20_000, 29_999)
@@ -117,15 +117,7 @@ class PortReservations:
 
     def hold(self, port: int) -> bool:
         """Reserves a port. False if it is reserved already."""
-        if port in self._held:
-            return False
-        lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        try:
-            lock.bind(f"\0orchestra-port-{port}")
-        except OSError as error:
-            lock.close()
-            if error.errno != errno.EADDRINUSE:
-                raise
+        if port in self._held or (lock := hold_name(f"orchestra-port-{port}")) is None:
             return False
         self._held[port] = lock
         return True

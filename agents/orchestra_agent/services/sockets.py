@@ -53,6 +53,19 @@ def bind_error(host: str, port: int, protocol: str) -> int:
     return 0
 
 
+def hold_name(name: str) -> socket.socket | None:
+    """Returns an abstract Unix socket that holds a name on this machine, or None if another one does."""
+    lock = socket.socket(socket.AF_UNIX)
+    try:
+        lock.bind(f"\0{name}")
+    except OSError as error:
+        lock.close()
+        if error.errno != errno.EADDRINUSE:
+            raise
+        return None
+    return lock
+
+
 class SocketProvider(Protocol):
     """Makes listening sockets."""
 
