@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import load
 from orchestra.aio.supervisor import Supervisor
+from orchestra.base.errors import DeadlineExceeded, Unavailable
+from orchestra.base.log import get_logger
 from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.control.controllers.contract import ControllerContext
 from orchestra.objects.kinds import INGRESS, Kind
@@ -17,6 +19,9 @@ if TYPE_CHECKING:
 
 # Its definition alone wakes its part, which then creates the first object.
 _GATEWAY_CLASSES: Final = f"gatewayclasses.{gateways.GROUP}"
+log = get_logger("edge")
+
+_RETRY_SECONDS: Final = 0.2
 # The module of each part, and the resources whose first object wakes it. The module has a coroutine function
 # `run(edge, caught_up)`, which works until it is cancelled and is called again after a crash. It calls
 # `caught_up()` once the table has the routes of all objects that existed at its start.
@@ -49,9 +54,7 @@ class EdgeWaker:
     async def run(self) -> None:
         """Works until it is cancelled."""
         objects = self._context.objects
-        await objects.defined.catch_up()
-        for cache in tuple(self._caches.values()):
-            await cache.wait_revision(objects.store.revision)
+        await self._catch_up()
         async with Supervisor("edge", rng=objects.rng) as tasks:
             asleep = dict(PARTS)
             for caught_up in await self._wake(asleep, tasks):
@@ -64,6 +67,20 @@ class EdgeWaker:
                 await self._changed.wait()
                 await self._wake(asleep, tasks)
             await tasks.failed()
+
+    async def _catch_up(self) -> None:
+        """Returns once the caches have every kind and every object that an earlier leader has known."""
+        objects = self._context.objects
+        while True:
+            try:
+                await objects.defined.catch_up()
+                for cache in tuple(self._caches.values()):
+                    await cache.wait_revision(objects.store.revision)
+            except (Unavailable, DeadlineExceeded) as error:
+                log.info("cannot tell yet whether the cluster has routes", why=error)
+                await asyncio.sleep(_RETRY_SECONDS)
+            else:
+                return
 
     async def _wake(self, asleep: dict[str, tuple[str, ...]], tasks: Supervisor) -> list[asyncio.Event]:
         """Starts the parts that have objects. Returns an event for each, set when it has caught up."""

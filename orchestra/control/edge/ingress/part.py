@@ -16,8 +16,6 @@ async def run(edge: Edge, caught_up: Callable[[], None]) -> None:
     context = edge.context
     fronts, status = FrontsReconciler(edge), StatusReconciler(edge)
     routing = RoutingReconciler(edge, fronts, status)
-    for informer in routing.informers:
-        await informer.wait_revision(context.objects.store.revision)
     with ExitStack() as subscriptions:
         for unsubscribe in (*fronts.subscribe(), *status.subscribe(), *routing.subscribe()):
             subscriptions.callback(unsubscribe)
