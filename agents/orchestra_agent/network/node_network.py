@@ -135,12 +135,21 @@ class NodeNetwork:
         `stored` is that agent's `Topology.dump`, `policies` is for `PolicyGate.open`, and `has_pods` says
         whether some of its pods still run.
         """
-        if not self._unable and not has_pods:
-            await in_thread(nftables.delete_policy_tables, self._names)
-        await self.policies.open(policies, [] if self._unable else nftables.policy_tables(self._names))
+        await self.policies.open(policies, [] if self._unable else self._inherited_tables())
         self._takes_over = has_pods
         self.topology.handle(wire.Orders.FromString(stored))
         await self.configure()
+
+    def _inherited_tables(self) -> list[str]:
+        """Returns the previous agent's tables for policies, after deleting them if they guard no pod."""
+        try:
+            if not self._takes_over:
+                nftables.delete_policy_tables(self._names)
+            return nftables.policy_tables(self._names)
+        except OSError as error:
+            # The setup of the pod network fails too, and tells the user why.
+            log.debug("cannot look for the tables of network policies", why=error)
+            return []
 
     def start(self, supervisor: Supervisor, synced: asyncio.Event) -> None:
         """Starts the network's background tasks. `synced` is set once a master has sent all Services."""

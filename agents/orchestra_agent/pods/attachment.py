@@ -7,6 +7,7 @@ from typing import TypeVar
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.isolation import why_own_network
 from orchestra.objects.pods.static_pods import is_proxy
+from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
 from orchestra.pb import core
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.netlink import SOCK_DIAG, Netlink
@@ -114,7 +115,7 @@ class Attachment:
         self._state.was_selected = self._is_selected
         if self._state.was_selected and not self.can_be_own:
             why = "a NetworkPolicy selects it, and the node has no pod network to enforce that in"
-            return events.PodFailed("NetworkPolicyNotEnforced", f"Pod was rejected: {why}")
+            return events.PodFailed(POLICY_NOT_ENFORCED, f"Pod was rejected: {why}")
         try:
             if layout is None or not self.can_be_own:
                 self._state.addresses = ()

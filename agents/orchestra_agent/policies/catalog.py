@@ -175,8 +175,11 @@ def _members(group: wire.Group) -> set[_Member]:
 def _policy(sent: wire.Policy, piece: bytes) -> Policy:
     rules = {
         direction: tuple(map(_rule, found.rules))
-        for direction, found in ((INGRESS, sent.ingress), (EGRESS, sent.egress))
-        if sent.HasField("ingress" if direction == INGRESS else "egress")
+        for direction, found, is_set in (
+            (INGRESS, sent.ingress, sent.HasField("ingress")),
+            (EGRESS, sent.egress, sent.HasField("egress")),
+        )
+        if is_set
     }
     return Policy(sent.namespace, sent.name, selector_from(sent.pod_selector), rules, piece)
 

@@ -10,6 +10,7 @@ from typing import Final
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import first_of, in_thread
 from orchestra.base.log import get_logger
+from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
 from orchestra.objects.traffic.drops import DROPPED, drop_message
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -36,7 +37,6 @@ _READ_DROPS_S: Final = 2.0
 # The search for forbidden connections waits this long for further changes. Afterwards it rests ten times as
 # long as it took, and at least a second.
 _SEARCH_WAIT_S, _SEARCH_REST_S, _SEARCH_REST_FACTOR = 0.2, 1.0, 10
-_NOT_ENFORCED: Final = "NetworkPolicyNotEnforced"
 
 
 class Enforcer:
@@ -119,7 +119,7 @@ class Enforcer:
         if (entry := self.roster.selected(uid)) is not None:
             self._is_waiting = False
             await self.sync()
-            if why := self.error or self._refusal(entry):
+            if why := self.error or self._refusal(entry) or "the node has no pod network" * (not self._layout):
                 raise OSError(f"the pod's network policies cannot be installed: {why}")
 
     # -- the table ---------------------------------------------------------------------------------
@@ -195,7 +195,8 @@ class Enforcer:
         """Records an event for each pod whose policies have ceased to work as they are written."""
         for entry, _ in self.roster.subjects():
             warning = ""
-            if entry.number == 0:
+            # The leader warns of the pods on a node without a pod network.
+            if entry.number == 0 and self._layout is not None:
                 warning = (
                     "a NetworkPolicy selects the pod, but cannot isolate it: "
                     "the pod has started in its node's network. Replace the pod"
@@ -203,7 +204,7 @@ class Enforcer:
             elif why := self._refusal(entry):
                 warning = f"the pod's network policies allow nothing, because they cannot be installed: {why}"
             if warning and warning != entry.warning:
-                self._record(entry.pod, RecordEvent("Warning", _NOT_ENFORCED, warning, ""))
+                self._record(entry.pod, RecordEvent("Warning", POLICY_NOT_ENFORCED, warning, ""))
             entry.warning = warning
 
     # -- tasks -------------------------------------------------------------------------------------

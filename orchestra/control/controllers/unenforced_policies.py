@@ -7,14 +7,13 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
 from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, ApiObject
-from orchestra.objects.pods.network import why_no_policies
+from orchestra.objects.pods.network import POLICY_NOT_ENFORCED, why_no_policies
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.pb import core
 from orchestra.store.informer import BY_NODE
 
-REASON: Final = "PolicyNotEnforced"
 # Events expire after an hour, so the warnings are repeated.
 _REPEAT_NS: Final = 1800 * NS_PER_SECOND
 
@@ -87,4 +86,4 @@ class UnenforcedPoliciesReconciler:
                 if obj is not None and obj.metadata.uid not in warned:
                     warned.add(obj.metadata.uid)
                     message = f'NetworkPolicy "{name}" is not enforced for {where}: {why}'
-                    self._recorder.record(obj, "Warning", REASON, message)
+                    self._recorder.record(obj, "Warning", POLICY_NOT_ENFORCED, message)

@@ -23,6 +23,8 @@ NO_RANGE: Final = "no master has given the node a range of pod addresses"
 NOT_ROOT: Final = "the agent does not run as root"
 # This condition of a node is True while it can enforce network policies. Agents of version 0.4.0 lack it.
 POLICIES_ENFORCED: Final = "PoliciesEnforced"
+# The reason of an event about a pod whose network policies are not enforced, and of its refusal by a node.
+POLICY_NOT_ENFORCED: Final = "PolicyNotEnforced"
 # The label that names a node's zone, for Services with a trafficDistribution.
 ZONE_LABEL: Final = "topology.kubernetes.io/zone"
 

@@ -7,7 +7,7 @@ from typing import Final
 from orchestra.objects.traffic.ends import DNS_PORT, End, Role
 
 # The events' reason. Their count is the number of packets.
-DROPPED: Final = "NetworkPolicyDropped"
+DROPPED: Final = "PolicyDropped"
 _NAMES_SHOWN: Final = 3
 _PROTOCOLS: Final = {1: "ICMP", 6: "TCP", 17: "UDP", 58: "ICMPv6", 132: "SCTP"}
 _PEER: Final = re.compile(r"(?<=^Dropped packets )(from|to) ([0-9a-f.:]{2,45})(?=,)")

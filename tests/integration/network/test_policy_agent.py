@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import signal
 import socket
 import sys
@@ -9,6 +10,7 @@ import threading
 
 import pytest
 
+from orchestra_agent.network import nftables
 from tests.conformance.netexec import dial, pods_in
 from tests.conformance.networking import becomes, netexec, service
 from tests.conformance.place import container
@@ -22,6 +24,11 @@ OUTSIDE = "10.77.0.1"
 SEND = """
 import socket, sys
 for _ in range(3): socket.socket(type=socket.SOCK_DGRAM).sendto(b"?", (sys.argv[1], int(sys.argv[2])))
+"""
+# It stands for a kernel that lacks something which only the table for policies needs.
+FAILING_NFT = """#!/bin/sh
+[ -e {broken} ] && grep -q orchestra-policies /proc/self/fd/0 && echo "Error: no such feature" >&2 && exit 1
+exec {nft} "$@"
 """
 DROPPED = (
     "Dropped packets to the DNS server of node b (GATEWAY), port 53/UDP: "
@@ -139,7 +146,7 @@ def test_policies_hold_from_a_pods_first_process_to_the_reset(tmp_path):
         gateway = pods["quiet"].rpartition(".")[0] + ".1"
         hosts.orchestra("m", "exec", "quiet", "--", sys.executable, "-ISc", SEND, gateway, "53")
         until(
-            lambda: events(hosts, "NetworkPolicyDropped"),
+            lambda: events(hosts, "PolicyDropped"),
             lambda found: found.get(DROPPED.replace("GATEWAY", gateway)) == 3,
         )
 
@@ -182,26 +189,34 @@ def test_policies_hold_from_a_pods_first_process_to_the_reset(tmp_path):
         assert hosts.sh("a", "nft list tables") == ""
 
 
-def test_a_node_without_a_pod_network_refuses_a_selected_pod_and_says_why(tmp_path):
-    with Hosts(tmp_path, "a") as hosts:
+def test_a_node_that_cannot_enforce_starts_no_selected_pod_and_says_why(tmp_path):
+    broken, nft = tmp_path / "broken", tmp_path / "nft"
+    broken.touch()
+    nft.write_text(FAILING_NFT.format(broken=broken, nft=nftables.program()))
+    nft.chmod(0o755)
+    with Hosts(tmp_path, "ab") as hosts:
+
+        def status(name):
+            return hosts.get("m", "pod", name)["status"]
+
+        def condition(node):
+            conditions = hosts.get("m", "node", node)["status"]["conditions"]
+            (found,) = [each for each in conditions if each["type"] == "PoliciesEnforced"]
+            return f"{found['status']} {found['reason']}: {found['message']}"
+
         hosts.master()
         hosts.agent("a", "--network=host")
-        hosts.until_reasons("HostNetwork")
-        hosts.apply(netexec("early", "a", listens=(8090,)))
-        (tmp_path / "more.json").write_text(
-            json.dumps(
-                {"apiVersion": "v1", "kind": "List", "items": [policy("web", "web"), netexec("late", "a")]}
-            )
-        )
-        hosts.orchestra("m", "apply", "-f", str(tmp_path / "more.json"))
-        status = until(
-            lambda: hosts.get("m", "pod", "late")["status"], lambda found: found["phase"] == "Failed"
-        )
-        assert status["reason"] == "NetworkPolicyNotEnforced"
-        until(
-            lambda: events(hosts, status["reason"]),
-            lambda found: any("cannot isolate it" in each for each in found),
-        )
-        conditions = hosts.get("m", "node", "a")["status"]["conditions"]
-        (condition,) = [each for each in conditions if each["type"] == "PoliciesEnforced"]
-        assert (condition["status"], "--network=host" in condition["message"]) == ("False", True)
+        words = ("agent", "--name=b", f"--master={hosts.server}", "--data-dir=b", "--stop-pods")
+        hosts.start("b", *words, through=("env", f"PATH={tmp_path}:{os.environ['PATH']}"))
+        until(lambda: condition("b"), lambda found: found.startswith("True"))
+        assert "--network=host" in until(lambda: condition("a"), lambda found: found.startswith("False"))
+        items = [policy("web", "web"), netexec("a", "a"), netexec("b", "b")]
+        (tmp_path / "all.json").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
+        hosts.orchestra("m", "apply", "-f", str(tmp_path / "all.json"))
+        becomes(lambda: status("a").get("reason"), "PolicyNotEnforced")
+        why = "the pod's network policies cannot be installed: nft: no such feature"
+        until(lambda: events(hosts, "FailedCreatePodSandBox"), lambda found: why in found)
+        assert status("b")["phase"] == "Pending"
+        until(lambda: condition("b"), lambda found: found.startswith("False RulesFailed"))
+        broken.unlink()
+        until(lambda: condition("b"), lambda found: found.startswith("True"))

@@ -227,6 +227,31 @@ def test_a_pod_with_an_image_does_not_reach_the_laptops_localhost(laptop: Laptop
     assert laptop.sh("other", script) == ""
 
 
+def test_a_policy_brings_an_own_program_into_the_pod_network_and_holds_there(laptop: Laptop) -> None:
+    def create(*manifests: dict[str, Any]) -> None:
+        (laptop.folder / "more.json").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": manifests}))
+        laptop.orchestra("create", "-f", str(laptop.folder / "more.json"))
+
+    def policy(name: str, **spec: Any) -> dict[str, Any]:
+        made = manifest("NetworkPolicy", name, podSelector={"matchLabels": {"app": name}}, **spec)
+        return made | {"apiVersion": "networking.k8s.io/v1"}
+
+    # On most machines, so many elements do not fit an ordinary user's socket at once.
+    blocks = [{"ipBlock": {"cidr": f"fd77:{at:x}::/48"}} for at in range(9000)]
+    rules = [{"from": [{"podSelector": {"matchLabels": {"app": "other"}}}, *blocks]}]
+    server = {"command": ["sh", "-c", "echo closed > index.html; exec python3 -m http.server 8080"]}
+    create(policy("closed", ingress=rules), pod("closed", "n1", server), policy("own"))
+    try:
+        ask = f"timeout 1 wget -qO- http://{until(lambda: laptop.pods()['closed']['podIP'])}:8080; true"
+        until(lambda: laptop.sh("other", ask), lambda found: found == "closed")
+        assert [laptop.sh(name, ask) for name in ("web-1", "web-2")] == ["", ""]
+        until(lambda: laptop.orchestra("describe", "pod", "closed"), lambda found: "from pod default/web-2 (" in found)
+        until(lambda: laptop.orchestra("describe", "pod", "own"), lambda found: "cannot isolate it" in found)
+        print(laptop.orchestra("describe", "pod", "closed"))
+    finally:
+        laptop.orchestra("delete", "-f", str(laptop.folder / "more.json"))
+
+
 def test_own_programs_stay_in_the_laptops_network_and_reach_images(laptop: Laptop, local_port: int) -> None:
     laptop.orchestra("push", str(EXAMPLES / "app"), "app:1")
     laptop.orchestra("run", "pushed", "--image=app:1", f"--env=PORT={free_port()}")

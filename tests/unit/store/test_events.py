@@ -35,6 +35,17 @@ async def _events(objects: ObjectStore) -> list[core.Event]:
     return (await objects.list(EVENT)).items
 
 
+async def test_drops_count_their_packets_and_hide_no_other_event(
+    objects: ObjectStore, recorder: EventRecorder
+) -> None:
+    web = await objects.create(pod("web"))
+    for _ in range(2 * BURST):
+        recorder.record(web, "Warning", "PolicyDropped", "Dropped packets", times=3)
+    recorder.record(web, "Normal", "Started", "Started container c")
+    await _flushed(recorder)
+    assert {each.reason: each.count for each in await _events(objects)} == {"PolicyDropped": 3 * BURST, "Started": 1}
+
+
 async def test_an_event_has_kubernetes_fields(
     objects: ObjectStore, recorder: EventRecorder, clock: ManualClock
 ) -> None:
