@@ -53,6 +53,8 @@ def dependencies() -> list[str]:
         # Later releases have no wheel for Macs with Intel's processors, and compiling them takes Rust.
         "cryptography>=48,<49; sys_platform == 'darwin' and platform_machine == 'x86_64'",
         "joserfc>=1.6,<2",
+        # Only masters use it. It would hold cryptography back on other systems, through pyOpenSSL.
+        "acme>=5,<6; sys_platform == 'linux'",
         "dnslib>=0.9.26,<0.10",
         "h11>=0.16,<1",
         "aiohttp>=3.12,<4",

@@ -16,7 +16,7 @@ DEBIAN = {
     "network": {"ip": "iproute2", "nft": "nftables", "iptables": "iptables"},
     "rootless": {"newuidmap": "uidmap", "slirp4netns": "slirp4netns"},
     "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
-    "edge": {"haproxy": "haproxy", "pebble": "pebble"},
+    "edge": {"haproxy": "haproxy"},
     "terminal": {"tmux": "tmux"},
     "systemd": {"systemd-analyze": "systemd"},
     "http": {"nginx": "nginx-light", "wrk": "wrk"},
@@ -71,6 +71,8 @@ GO_PROGRAMS = {
     "s3": (JUDGES, "./s3"),
     "elector": (JUDGES / "controllers", "./elector"),
     "greeter": (JUDGES / "controllers", "./greeter"),
+    # Debian's is too old to suggest times of renewal.
+    "pebble-2.10": (JUDGES / "pebble", "github.com/letsencrypt/pebble/v2/cmd/pebble"),
     "etcd-benchmark": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/v3/tools/benchmark"),
     "etcd-3.6": (ROOT / "scripts/benchmarks/etcd", "go.etcd.io/etcd/server/v3"),
     "rest-load": (ROOT / "scripts/benchmarks/rest_load", "."),

@@ -67,7 +67,11 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "token": ("verbs.credentials", _ACCESS, "Create, list and revoke join strings for new machines"),
     "user": ("verbs.credentials", _ACCESS, "Create, list and revoke the credentials of people"),
     "revoke": ("verbs.credentials", _ACCESS, "Shut a lost or stolen machine out"),
-    "certificate": ("verbs.certificate", _ACCESS, "Approve or deny certificate signing requests"),
+    "certificate": (
+        "verbs.certificate",
+        _ACCESS,
+        "List HTTPS certificates, print their root, or decide on requests",
+    ),
     "auth": ("verbs.auth", _ACCESS, "Show who you are, and what you may do"),
     "cluster": ("verbs.cluster", _ACCESS, "Close an open cluster, and replace its keys"),
     "doctor": ("verbs.doctor", _TROUBLE, "Find faults of this machine and of the cluster, with remedies"),

@@ -33,6 +33,13 @@ class MastersCalls:
             lambda endpoint: endpoint.cluster.CheckExtensions, request, write=False, timeout=timeout
         )
 
+    async def home_root(self, *, timeout: float | None = None) -> bytes:
+        """The root of the cluster's authority for names at home, as PEM. The first call makes it."""
+        answer = await self._connection.unary(
+            lambda endpoint: endpoint.cluster.HomeRoot, api.HomeRootRequest(), write=False, timeout=timeout
+        )
+        return bytes(answer.certificate)
+
     async def members(self, *, timeout: float | None = None) -> api.MembersResponse:
         """The masters, and which one leads.
 

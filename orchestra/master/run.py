@@ -204,6 +204,7 @@ def _controller_settings(settings: MasterSettings) -> ControllerSettings:
         node_eviction_grace_ms=settings.node_eviction_grace_ms,
         node_lease_ms=settings.node_lease_ms,
         default_objects=True,
+        acme=settings.acme,
     )
 
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from orchestra.master.backups.settings import BackupSettings
+from orchestra.objects.network.https import AcmeSettings
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.objects.nodes.windows import Window
 from orchestra.objects.pods.fencing import LEASE_MS
@@ -71,6 +72,7 @@ class MasterSettings:
     caller_limits: CallerLimits = field(default_factory=CallerLimits)
     audit: AuditSettings = field(default_factory=AuditSettings)
     backups: BackupSettings | None = None
+    acme: AcmeSettings | None = None
 
     def api_address(self, port: int) -> str:
         """The API address for other machines, "" if it is not known. port: the API server's."""

@@ -109,6 +109,13 @@ class ClusterService:
         checks = await load("orchestra.api.requests.extension_checks")
         return api.CheckExtensionsResponse(faults=await checks.ExtensionChecks(self._objects).faults())
 
+    async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
+        authority = await load("orchestra.control.edge.certificates.authority")
+        # The master reads and makes the Secret in its own name: the caller gets only the public part.
+        return api.HomeRootResponse(
+            certificate=(await authority.home_authority(self._objects.guarded(()))).root
+        )
+
     @property
     def _members(self) -> Members:
         if self._masters is None:

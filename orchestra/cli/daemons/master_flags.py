@@ -6,7 +6,7 @@ from typing import Any
 
 from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import UsageError
-from orchestra.cli.daemons import backup_flags, maintenance_flags, network_flags, security_flags
+from orchestra.cli.daemons import acme_flags, backup_flags, maintenance_flags, network_flags, security_flags
 from orchestra.cli.daemons.etcd_flags import FLAGS as ETCD_FLAGS
 from orchestra.cli.daemons.etcd_flags import etcd_of
 from orchestra.cli.daemons.flag_sources import CONFIG
@@ -94,6 +94,7 @@ FLAGS = (
         default=PROGRESS_SECONDS,
     ),
     *network_flags.FLAGS,
+    *acme_flags.FLAGS,
     METRICS_LISTEN,
     *backup_flags.FLAGS,
     *maintenance_flags.FLAGS,
@@ -151,6 +152,7 @@ def settings_of(options: Any, given: set[str]) -> MasterSettings:
         etcd=etcd,
         etcd_access=etcd_access,
         ranges=network_flags.asked_ranges(options),
+        acme=acme_flags.acme_of(options),
         backups=backup_flags.backups_of(options),
     )
     return security_flags.with_security(settings, options, join)

@@ -1,4 +1,4 @@
-"""`orchestra certificate approve` and `deny` decide on CertificateSigningRequests."""
+"""`orchestra certificate`, whose `approve` and `deny` decide on CertificateSigningRequests."""
 
 import time
 from functools import partial
@@ -10,6 +10,7 @@ from orchestra.cli.printing.words import object_name
 from orchestra.cli.resources.changes import Changes
 from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
+from orchestra.cli.verbs import site_certificates
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, ApiObject, kind_of
 from orchestra.objects.strategies.certificate_signing_request import (
     APPROVED,
@@ -50,9 +51,13 @@ async def _decide(verb: str, decision: str, session: Session) -> int:
 COMMANDS = (
     Command(
         "certificate",
-        "Approve or deny certificate signing requests.",
+        "Show the certificates of Ingresses and Gateways, and approve or deny certificate signing requests.",
         "SUBCOMMAND [options]",
         examples="""
+        # See how the HTTPS certificates stand, and get the root for names at home
+        orchestra certificate list -A
+        orchestra certificate root > orchestra.crt
+
         # See which user and groups a request names, then let them in
         orchestra describe csr ada
         orchestra certificate approve ada
@@ -67,6 +72,7 @@ COMMANDS = (
                 partial(_decide, verb, decision),
             )
             for verb, decision in (("approve", APPROVED), ("deny", DENIED))
-        ),
+        )
+        + site_certificates.COMMANDS,
     ),
 )

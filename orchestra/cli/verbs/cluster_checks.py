@@ -12,9 +12,11 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.errors import is_unreached
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.member import members_at, members_seen
+from orchestra.cli.verbs.site_certificates import askers
 from orchestra.client import Client
 from orchestra.client.waiting.routes import why_unreached
 from orchestra.hosts.doctor import cluster, edge, masters
+from orchestra.hosts.doctor.certificates import certificate_findings
 from orchestra.hosts.doctor.facts import Offset
 from orchestra.hosts.doctor.findings import Finding
 from orchestra.hosts.doctor.volumes import volume_findings
@@ -117,6 +119,8 @@ class ClusterChecks:
             self.findings += cluster.pod_findings(pods.items)
         if volumes := await self._ask("the volumes", client.list(PERSISTENT_VOLUME)):
             self.findings += volume_findings(volumes.items)
+        if sites := await self._ask("the certificates", askers(client, "", self.skipped.append)):
+            self.findings += certificate_findings(sites, self._session.now_ns() // NS_PER_SECOND)
         if extensions := await self._ask("webhooks and APIServices", client.check_extensions()):
             self.findings += (Finding(each.problem, each.remedy, each.fatal) for each in extensions.faults)
         # Masters of 0.4.0 know neither Ingresses nor policies.

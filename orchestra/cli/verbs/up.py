@@ -17,7 +17,7 @@ from orchestra.base import log as logging
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.config import DEFAULT_NAMESPACE, settle
-from orchestra.cli.daemons import network_flags
+from orchestra.cli.daemons import acme_flags, network_flags
 from orchestra.cli.flags import (
     FILENAME,
     IMAGES,
@@ -181,6 +181,7 @@ async def _up(session: Session, objects: Sequence[ApiObject], stop: asyncio.Even
             f"--node-eviction-grace={options.node_eviction_grace:g}s",
             *["--insecure"] * options.insecure,
             *network_flags.passed_on(options),
+            *acme_flags.passed_on(options),
         ],
         agent_flags=[
             f"--network={options.network}",
@@ -357,6 +358,7 @@ COMMANDS = (
                 "The capacity of each node: cpu=4,memory=8Gi,pods=110 (default: that of the machine).",
             ),
             *network_flags.FLAGS,
+            *acme_flags.FLAGS,
             NODE_EVICTION_GRACE,
             Flag("fix", "As root: install nft, which the pod network needs, if it is missing.", shape="bool"),
             INSECURE,

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from orchestra.objects.network.https import AcmeSettings
 from orchestra.objects.pods.fencing import LEASE_MS
 
 
@@ -21,3 +22,5 @@ class ControllerSettings:
     workers: int = 8
     # Keep the default roles and ServiceAccounts. Only a master that has callers needs them.
     default_objects: bool = False
+    # The authority for the certificates of public names. With None, none is ever called.
+    acme: AcmeSettings | None = None

@@ -67,12 +67,16 @@ class Edge:
         """Returns once all that was put into the table is merged and queued for the nodes."""
         await self._is_flushed.wait()
 
+    async def completed(self) -> None:
+        """Returns once the table has the routes of all objects that existed at the start of the term."""
+        await self._feed.completed.wait()
+
     async def applied(self) -> None:
         """Returns once each connected proxy node has applied all that was put into the table so far.
 
         An agent that hangs holds this up until its session ends, so give it a time-out.
         """
-        await self._feed.completed.wait()
+        await self.completed()
         await self.flushed()
         for outbox in [self._feed.outbox(node) for node in self.proxies.chosen]:
             if outbox is not None:

@@ -193,6 +193,15 @@ class Table:
         asked = self._fronts.get(name)
         return asked[min(asked)] if asked else None
 
+    def fronts(self) -> list[routes.Front]:
+        """The fronts that are served."""
+        return [asked[min(asked)] for asked in self._fronts.values() if asked]
+
+    def sources_of(self, host: str) -> list[tuple[str, int, str]]:
+        """The front, the creation and the name of each source that asks for exactly this host."""
+        keys = (HostKey(front, host, one_label) for front in self._fronts for one_label in (False, True))
+        return [(key.front, age[0], age[2]) for key in keys for age in self._hosts.get(key, ())]
+
     def losses(self, source: str) -> list[Loss]:
         """What a source has lost to others, as of the last take()."""
         return [loss for losses in self._losses.get(source, {}).values() for loss in losses]

@@ -28,6 +28,7 @@ _RETRY_SECONDS: Final = 0.2
 PARTS: Final[Mapping[str, tuple[str, ...]]] = {
     "orchestra.control.edge.ingress.part": (INGRESS.resource,),
     "orchestra.control.edge.gateways.part": (_GATEWAY_CLASSES,),
+    "orchestra.control.edge.certificates.part": (INGRESS.resource, f"gateways.{gateways.GROUP}"),
 }
 
 

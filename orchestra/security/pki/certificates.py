@@ -40,13 +40,14 @@ class Subject(NamedTuple):
 
 def authority_certificate(public_key: bytes, signer: bytes) -> bytes:
     """An authority's certificate. signer: its own private key, or that of the authority before it."""
-    return _signed(_builder(_authority_name(public_key), load_public(public_key), is_authority=True), signer)
+    builder = base_certificate(_authority_name(public_key), load_public(public_key), is_authority=True)
+    return _signed(builder, signer)
 
 
 def reproducible_authority(key: bytes) -> bytes:
     """An authority's own certificate, which has the same bytes whenever it is made."""
     public_key = load_private(key).public_key()
-    builder = _builder(_authority_name(point_of(public_key)), public_key, is_authority=True, serial=1)
+    builder = base_certificate(_authority_name(point_of(public_key)), public_key, is_authority=True, serial=1)
     return _signed(builder, key, is_reproducible=True)
 
 
@@ -68,7 +69,7 @@ def issue(name: str, public_key: bytes, signer: bytes, hosts: Iterable[str] = ()
 
     Raises: BadRequest for a key that is none.
     """
-    builder = _builder(_name(name), load_public(public_key), is_authority=False)
+    builder = base_certificate(_name(name), load_public(public_key), is_authority=False)
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
     if names := list(filter(None, map(alternative_name, dict.fromkeys(hosts)))):
         usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
@@ -80,7 +81,7 @@ def self_signed(name: str, key: bytes, host: str) -> bytes:
     """A server's certificate that nobody vouches for. key: its private key."""
     private = load_private(key)
     return (
-        _builder(_name(name), private.public_key(), is_authority=False)
+        base_certificate(_name(name), private.public_key(), is_authority=False)
         .add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
         .issuer_name(_name(name))
         .sign(private, hashes.SHA256())
@@ -94,7 +95,7 @@ def issue_requested(
     """A client's certificate that ends at a Unix time. It takes no extension from a request."""
     organizations = (x509.NameAttribute(NameOID.ORGANIZATION_NAME, group) for group in groups)
     subject, end = x509.Name([*organizations, *_name(name)]), datetime.fromtimestamp(ends_seconds, UTC)
-    builder = _builder(subject, key, is_authority=False, end=end)
+    builder = base_certificate(subject, key, is_authority=False, end=end)
     usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
     return _signed(builder.add_extension(usage, critical=False), signer)
 
@@ -150,14 +151,16 @@ def alternative_name(host: str) -> x509.GeneralName | None:
         return x509.DNSName(host) if _HOST_NAME.fullmatch(host) else None
 
 
-def _builder(
+def base_certificate(
     name: x509.Name,
     key: CertificatePublicKeyTypes,
     *,
     is_authority: bool,
+    begin: datetime = _BEGIN,
     end: datetime = _END,
     serial: int = 0,
 ) -> x509.CertificateBuilder:
+    """What every certificate has, but for its issuer."""
     usage = x509.KeyUsage(
         digital_signature=True,
         content_commitment=False,
@@ -174,7 +177,7 @@ def _builder(
         .subject_name(name)
         .public_key(key)
         .serial_number(serial or x509.random_serial_number())
-        .not_valid_before(_BEGIN)
+        .not_valid_before(begin)
         .not_valid_after(end)
         .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
         .add_extension(usage, critical=True)

@@ -116,6 +116,11 @@ class ObjectStore(PodWriter):
             webhooks=self.webhooks,
         )
 
+    @property
+    def guarded_store(self) -> GuardedStore:
+        """The store under the same guards, for keys that hold no objects."""
+        return self._guarded_store
+
     async def check_guards(self) -> None:
         """Checks the guards without writing. Raises: Unavailable if one does not hold."""
         await self._guarded_store.commit((), ())

@@ -223,3 +223,16 @@ async def test_a_namespaces_admin_reviews_only_within_it(master):
     for user, resource in (("bob", "/version"), ("bob", ""), ("", "pods")):
         with pytest.raises(BadRequest):
             await admin.review_access(user, "get", resource, "default", local=True)
+
+
+async def test_every_user_gets_the_root_for_names_at_home_but_not_its_key(master):
+    ada = master.client(await master.user("ada", "view"))
+    root = await ada.home_root()
+    assert root.count(b"-----BEGIN ") == root.count(b"-----BEGIN CERTIFICATE") == 1
+    assert await master.good("certificate root") == root.decode()
+    assert "forbidden" in (await master.run("certificate permit example.org --as ada"))[2]
+    assert await master.run("certificate list --as ada") == (
+        0,
+        "",
+        "No Ingress or Gateway in default namespace asks for a certificate.\n",
+    )

@@ -83,6 +83,7 @@ async def test_a_user_without_roles_learns_only_about_itself(master):
         "Authorities",
         "Version",
         "Kinds",
+        "HomeRoot",
         "ServerReflectionInfo",
         "Txn",
     }

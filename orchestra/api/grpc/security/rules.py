@@ -86,6 +86,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, Describe]]] = {
         "PromoteMember": _for_admins("update", "members", "member"),
         "MoveLeader": _for_admins("update", "members", "member"),
         "Snapshot": needs("get", "snapshots"),
+        "HomeRoot": any_user,
         "CheckExtensions": lambda request: [Attributes("list", it.group, it.plural) for it in _EXTENSIONS],
     },
     "backups.v1.Backups": {

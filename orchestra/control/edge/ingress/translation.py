@@ -9,7 +9,7 @@ from orchestra.control.edge.table import HostKey, HostPart, Ranked, Routes, Tier
 from orchestra.control.edge.tls_secrets import Checked
 from orchestra.objects.cel.patterns import PatternError, compiled
 from orchestra.objects.copying import copy_of
-from orchestra.objects.network.https import is_in_domain
+from orchestra.objects.network.https import asked_issuer, is_in_domain
 from orchestra.objects.network.ingress_annotations import Settings, settings_of
 from orchestra.pb import core, networking
 from orchestra.pb import routes_v1_pb2 as routes
@@ -267,7 +267,9 @@ class _Translator:
         for tls in self._spec.tls:
             checked = self._facts.certificates[tls.secretName]
             if isinstance(checked, str):
-                self._warn("InvalidCertificate", f"{checked}. HTTPS uses the default certificate")
+                # The controller of certificates says itself how the Secrets stand that it is asked for.
+                if not asked_issuer(self._its.annotations):
+                    self._warn("InvalidCertificate", f"{checked}. HTTPS uses the default certificate")
                 continue
             if not tls.hosts and tls.secretName:
                 unlisted.append(checked)

@@ -144,11 +144,11 @@ class Agent:
 class Leader:
     """One master, which wins each election. Its agents connect in each term."""
 
-    def __init__(self):
+    def __init__(self, acme=None):
         self.store = MemoryStore()
         self.objects = ObjectStore(self.store, clock=SystemClock(), rng=random.Random(1))
         self.election, self.hub, self.agents = Election(self.store), None, []
-        settings = ControllerSettings(default_objects=True)
+        settings = ControllerSettings(default_objects=True, acme=acme)
         self.runner = LeaderRunner(self.election, self.objects, self, "m1", SystemClock(), settings)
 
     def serve_agents(self, hub):
@@ -200,8 +200,8 @@ class Leader:
 
 
 @contextlib.asynccontextmanager
-async def leading(pool="") -> AsyncIterator[Leader]:
-    leader = Leader()
+async def leading(pool="", acme=None) -> AsyncIterator[Leader]:
+    leader = Leader(acme)
     ranges = ClusterRanges(
         parse_pod_cidrs(["10.42.0.0/16"]), parse_service_cidrs(["10.43.0.0/16"]), "cluster.local", pool
     )

@@ -1,0 +1,71 @@
+"""The flags for certificates from an ACME authority, which `orchestra master` and `orchestra up` share."""
+
+import os
+import re
+import ssl
+from pathlib import Path
+from typing import Any, Final
+
+from orchestra.base.errors import UsageError
+from orchestra.cli.flags import Flag
+from orchestra.objects.network.https import AcmeSettings
+
+LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
+_VARIABLE: Final = "ORCHESTRA_ACME_DIRECTORY"
+
+
+def _check_directory(text: str) -> None:
+    if text != "off" and not re.fullmatch(r"https://[\w.:\[\]-]{1,100}(/[!-~]{0,140})?", text, re.ASCII):
+        raise UsageError(f"--acme-directory takes off, or a URL such as {LETS_ENCRYPT}")
+
+
+FLAGS = (
+    Flag(
+        "acme-directory",
+        "The ACME authority for public names, or off. Asking it for a certificate accepts its terms "
+        f"(default: ${_VARIABLE}, else Let's Encrypt).",
+        check=_check_directory,
+    ),
+    Flag("acme-ca-file", "The certificate authorities of --acme-directory (PEM; default: the public ones)."),
+    Flag("acme-email", "An address at which the ACME authority can reach you (default: none)."),
+    Flag("acme-eab-file", "A file with KEY_ID:HMAC_KEY, for an authority that needs an external account."),
+    Flag("acme-unlimited", "Do not keep to Let's Encrypt's limits of orders and certificates.", shape="bool"),
+)
+
+
+def _binding(path: str) -> tuple[str, str]:
+    try:
+        with open(path, encoding="ascii", errors="replace") as file:
+            found = re.fullmatch(r"([!-~]+):([\w-]+=*)", file.read(4096).strip(), re.ASCII)
+    except OSError as error:
+        raise UsageError(f"--acme-eab-file: cannot read {path}: {error.strerror}") from None
+    if found is None:
+        raise UsageError(
+            f"--acme-eab-file: {path} must hold one line KEY_ID:HMAC_KEY, with the key in base64url"
+        )
+    return found[1], found[2]
+
+
+def acme_of(options: Any) -> AcmeSettings | None:
+    """The settings that these flags describe, or None if ACME is off. Raises: UsageError."""
+    directory = options.acme_directory or os.environ.get(_VARIABLE) or LETS_ENCRYPT
+    _check_directory(directory)
+    if options.acme_email and not re.fullmatch(r"[^@\s,]+@[^@\s,]+", options.acme_email):
+        raise UsageError("--acme-email takes one address, such as ada@example.org")
+    ca_file = options.acme_ca_file and str(Path(options.acme_ca_file).absolute())
+    try:
+        if ca_file:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(ca_file)
+    except OSError as error:
+        why = "it has no certificate in PEM" if isinstance(error, ssl.SSLError) else error.strerror
+        raise UsageError(f"--acme-ca-file: cannot use {ca_file}: {why}") from None
+    binding = _binding(options.acme_eab_file) if options.acme_eab_file else ("", "")
+    settings = AcmeSettings(directory, ca_file, options.acme_email, *binding, not options.acme_unlimited)
+    return None if directory == "off" else settings
+
+
+def passed_on(options: Any) -> list[str]:
+    """The flags that were given, for a master's command line. Raises: UsageError."""
+    acme_of(options)
+    given = {flag.name: value for flag in FLAGS if (value := getattr(options, flag.attribute))}
+    return [f"--{name}={Path(it).absolute() if name.endswith('-file') else it}" for name, it in given.items()]

@@ -1,0 +1,129 @@
+"""The records of the ledger, and Let's Encrypt's rate limits over them.
+
+Source: https://letsencrypt.org/docs/rate-limits/. The authority refills its limits gradually. Here each is a
+count within a sliding window, which never allows more. All times are Unix times, in seconds.
+"""
+
+import hashlib
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
+
+HOUR: Final = 3600
+DAY: Final = 24 * HOUR
+WEEK: Final = 7 * DAY
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """One entry of the ledger. Its key says which fields it uses."""
+
+    # When it was written, and when it may be forgotten.
+    since: int = 0
+    keep: int = 0
+    # Of a limit: when each unit was used.
+    uses: tuple[int, ...] = ()
+    # Of a wait: its end. Of a certificate: its renewal. Of a set of hosts: from when an order is a renewal.
+    until: int = 0
+    # Of a wait: how many attempts in a row have failed, and whether the authority has demanded it.
+    failures: int = 0
+    is_demanded: bool = False
+    # Of a wait: the error. Of an order: its URL. Of a host that several namespaces name: its holder.
+    text: str = ""
+    # Of an order: its hosts. Of a host's wait: the addresses that it had.
+    names: tuple[str, ...] = ()
+    # Of an order: the certificate's key, encrypted for the account's key.
+    key: str = ""
+
+    def moved(self, seconds: int) -> "Record":
+        """The same record with all its times moved, for a clock that was set back."""
+        return replace(
+            self,
+            since=self.since + seconds,
+            keep=self.keep + seconds,
+            uses=tuple(each + seconds for each in self.uses),
+            until=self.until and self.until + seconds,
+        )
+
+
+Records = Mapping[str, Record]
+# None removes a record.
+Changes = dict[str, Record | None]
+NOTHING: Final = Record()
+
+
+class Limit(NamedTuple):
+    """A limit of `most` uses within `seconds`."""
+
+    key: str
+    most: int
+    seconds: int
+    # What is limited, for a message.
+    what: str
+
+
+def set_name(hosts: Iterable[str]) -> str:
+    """A short name for exactly these hosts."""
+    return hashlib.sha256(" ".join(sorted(hosts)).encode()).hexdigest()[:32]
+
+
+def validations(host: str) -> Limit:
+    """The limit of failed validations."""
+    return Limit(f"validations/{host}", 5, HOUR, f"failed validations of {host} in an hour")
+
+
+def duplicates(hosts: Iterable[str]) -> Limit:
+    """The limit of certificates for exactly the same hosts."""
+    return Limit(f"duplicates/{set_name(hosts)}", 5, WEEK, "certificates for the same hosts in a week")
+
+
+def is_renewal(records: Records, hosts: Iterable[str], now: int) -> bool:
+    """Whether the last certificate for these hosts has had a third of its life.
+
+    Let's Encrypt counts a renewal only as a duplicate, and has refilled that limit by then.
+    """
+    return 0 < records.get(duplicates(hosts).key, NOTHING).until <= now
+
+
+def of_orders(namespace: str) -> list[Limit]:
+    """The limits of orders. The second is our own, so that one namespace cannot use up the first."""
+    return [
+        Limit("orders", 300, 3 * HOUR, "orders in three hours"),
+        Limit(f"orders/{namespace}", 100, 3 * HOUR, "orders of one namespace in three hours"),
+    ]
+
+
+def of_domains(hosts: Iterable[str]) -> list[Limit]:
+    """The limits of registered domains. A host's last two labels stand for its own, which is never less."""
+    domains = sorted({".".join(host.split(".")[-2:]) for host in hosts})
+    return [
+        Limit(f"domains/{each}", 50, WEEK, f"new certificates below {each} in a week") for each in domains
+    ]
+
+
+def free_at(records: Records, limit: Limit) -> int:
+    """From when the limit allows one more use."""
+    uses = records.get(limit.key, NOTHING).uses
+    return uses[-limit.most] + limit.seconds + 1 if len(uses) >= limit.most else 0
+
+
+def used(records: Records, limits: Sequence[Limit], now: int) -> Changes:
+    """Uses each limit once."""
+    changes: Changes = {}
+    for limit in limits:
+        before = records.get(limit.key, NOTHING)
+        uses = (*before.uses, now)[-limit.most :]
+        changes[limit.key] = replace(before, since=now, keep=max(before.keep, now + limit.seconds), uses=uses)
+    return changes
+
+
+def returned(records: Records, limits: Sequence[Limit], at: int) -> Changes:
+    """Takes back the use at a time, for what has turned out not to happen."""
+    changes: Changes = {}
+    for limit in limits:
+        before = records.get(limit.key, NOTHING)
+        if at in before.uses:
+            index = before.uses.index(at)
+            uses = before.uses[:index] + before.uses[index + 1 :]
+            changes[limit.key] = replace(before, uses=uses) if uses or before.until else None
+    return changes

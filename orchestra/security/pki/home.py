@@ -1,0 +1,85 @@
+"""The cluster's authority for web sites with names at home, and the certificates that it issues.
+
+People put its root into their browsers. So the root has name constraints: whatever its key signs for a name
+outside its domains, for an address, or for another purpose than a TLS server, clients refuse.
+"""
+
+import ipaddress
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from orchestra.base.errors import BadRequest
+from orchestra.security.pki.certificates import base_certificate
+from orchestra.security.pki.keys import key_id, load_private, public_key_of
+
+# Apple's systems refuse more than 825 days, also from a root that the user has added.
+LIFE_SECONDS: Final = 90 * 86400
+# A certificate begins this much earlier, for clients whose clocks are behind.
+BACKDATE_SECONDS: Final = 86400
+_COMMON_NAME_MAX: Final = 64
+_FOR_SERVERS: Final = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+_ALL_ADDRESSES: Final = [x509.IPAddress(ipaddress.ip_network(each)) for each in ("0.0.0.0/0", "::/0")]
+
+
+def _name(common_name: str) -> x509.Name:
+    parts = ((NameOID.ORGANIZATION_NAME, "Orchestra"), (NameOID.COMMON_NAME, common_name))
+    return x509.Name(x509.NameAttribute(oid, text) for oid, text in parts if len(text) <= _COMMON_NAME_MAX)
+
+
+def _root_name(key: bytes) -> x509.Name:
+    return _name(f"Orchestra home authority {key_id(public_key_of(key))[:8]}")
+
+
+def _signed(builder: x509.CertificateBuilder, key: bytes) -> bytes:
+    signer = load_private(key)
+    return (
+        builder.issuer_name(_root_name(key))
+        .add_extension(_FOR_SERVERS, critical=False)
+        .add_extension(
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False
+        )
+        .sign(signer, hashes.SHA256())
+        .public_bytes(serialization.Encoding.PEM)
+    )
+
+
+def root_certificate(key: bytes, domains: Iterable[str]) -> bytes:
+    """The root for a key, as PEM. It never expires.
+
+    All roots of one key have one name, so a client with an earlier one still accepts that one's domains.
+    Raises: BadRequest for a key that is none.
+    """
+    builder = base_certificate(_root_name(key), load_private(key).public_key(), is_authority=True)
+    constraints = x509.NameConstraints(list(map(x509.DNSName, dict.fromkeys(domains))), _ALL_ADDRESSES)
+    return _signed(builder.add_extension(constraints, critical=True), key)
+
+
+def permitted_domains(root: bytes, key: bytes) -> list[str]:
+    """The domains of a root. Raises: BadRequest unless `root_certificate` has made it of this key."""
+    try:
+        certificate = x509.load_pem_x509_certificate(root)
+        permitted = certificate.extensions.get_extension_for_class(x509.NameConstraints).value
+        if certificate.subject == _root_name(key):
+            return [str(each.value) for each in permitted.permitted_subtrees or ()]
+    except (ValueError, x509.ExtensionNotFound, x509.InvalidVersion, x509.DuplicateExtension):
+        pass
+    raise BadRequest("tls.crt is not the root that Orchestra has made of tls.key")
+
+
+def site_certificate(hosts: Sequence[str], site_key: bytes, key: bytes, now: int) -> bytes:
+    """A server's certificate for DNS names, as PEM. `key` is the authority's, and `now` a Unix time."""
+    begins = max(now - BACKDATE_SECONDS, 0)
+    builder = base_certificate(
+        _name(hosts[0]),
+        load_private(site_key).public_key(),
+        is_authority=False,
+        begin=datetime.fromtimestamp(begins, UTC),
+        end=datetime.fromtimestamp(begins + LIFE_SECONDS, UTC),
+    )
+    names = x509.SubjectAlternativeName(map(x509.DNSName, hosts))
+    return _signed(builder.add_extension(names, critical=False), key)

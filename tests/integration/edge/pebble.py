@@ -1,0 +1,102 @@
+"""Pebble, Let's Encrypt's test authority, on loopback. Its DNS leads every name to one address."""
+
+import contextlib
+import json
+import socket
+import ssl
+import subprocess
+import urllib.request
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from dnslib import QTYPE, RR, A
+from dnslib.server import DNSLogger, DNSServer
+
+from orchestra.security.pki import home
+from orchestra.security.pki.keys import new_key
+from tests.integration.judges import program
+from tests.waiting import until
+
+BINDING = "ada", "c2VjcmV0LXNlY3JldC1zZWNyZXQtc2VjcmV0LXNlY3JldC0x"
+
+
+def free_ports(count: int) -> list[int]:
+    with contextlib.ExitStack() as stack:
+        return [
+            stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)
+        ]
+
+
+class Pebble:
+    """address: of every name but those that begin with `lost`. flags: those that make a master use it."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder, self.address = folder, "127.0.0.1"
+        self.port, self.management_port, self.http_port = free_ports(3)
+        self.directory, self.ca_file = f"https://localhost:{self.port}/dir", str(folder / "ca.crt")
+        self.flags = [
+            f"--acme-directory={self.directory}",
+            f"--acme-ca-file={self.ca_file}",
+            f"--acme-eab-file={folder / 'binding'}",
+            "--acme-email=ada@example.org",
+        ]
+
+    def resolve(self, request, handler):
+        reply = request.reply()
+        if request.q.qtype == QTYPE.A and not str(request.q.qname).startswith("lost"):
+            reply.add_answer(RR(request.q.qname, rdata=A(self.address)))
+        return reply
+
+    def said(self, text: str) -> int:
+        """How often its log has a text."""
+        return (self.folder / "log").read_text().count(text)
+
+    def manage(self, path: str, body: object = None) -> str:
+        """Calls its management interface."""
+        https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.ca_file))
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
+        data = None if body is None else json.dumps(body).encode()
+        with opener.open(f"https://localhost:{self.management_port}{path}", data) as answer:
+            return answer.read().decode()
+
+
+@contextlib.asynccontextmanager
+async def running(folder: Path, now: int, life_seconds: int = 90 * 86400) -> AsyncIterator[Pebble]:
+    """It refuses a fifth of all nonces, and takes only accounts with BINDING."""
+    path = program("pebble-2.10")
+    pebble, key, own_key = Pebble(folder), new_key(), new_key()
+    config = {
+        "listenAddress": f"127.0.0.1:{pebble.port}",
+        "managementListenAddress": f"127.0.0.1:{pebble.management_port}",
+        "certificate": "tls.crt",
+        "privateKey": "tls.key",
+        "httpPort": pebble.http_port,
+        "keyAlgorithm": "ecdsa",
+        "externalAccountBindingRequired": True,
+        "externalAccountMACKeys": dict([BINDING]),
+        "domainBlocklist": ["blocked.example.org"],
+        "profiles": {"default": {"validityPeriod": life_seconds}},
+    }
+    for name, content in {
+        "ca.crt": home.root_certificate(key, ["localhost"]),
+        "tls.crt": home.site_certificate(["localhost"], own_key, key, now),
+        "tls.key": own_key,
+        "binding": ":".join(BINDING).encode(),
+        "config": json.dumps({"pebble": config}).encode(),
+    }.items():
+        (folder / name).write_bytes(content)
+    dns = DNSServer(pebble, "127.0.0.1", 0, tcp=True, logger=DNSLogger(logf=lambda line: None))
+    dns.start_thread()
+    words = [path, "-strict", "-config=config", f"-dnsserver=127.0.0.1:{dns.server.server_address[1]}"]
+    variables = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "20"}
+    with (
+        (folder / "log").open("w") as log,
+        subprocess.Popen(words, cwd=folder, env=variables, stdout=log, stderr=log) as process,
+    ):
+        try:
+            await until(lambda: pebble.manage("/roots/0"), retry_on=(OSError,))
+            yield pebble
+        finally:
+            process.kill()
+            dns.stop()
+            dns.server.server_close()

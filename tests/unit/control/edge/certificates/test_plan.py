@@ -1,0 +1,232 @@
+"""The planner of ACME orders over months of virtual time, against an authority that counts as Let's Encrypt does."""
+
+from collections import Counter
+from itertools import pairwise
+
+import pytest
+from hypothesis import Phase, given, settings
+from hypothesis import strategies as st
+
+from orchestra.control.edge.certificates import plan
+from orchestra.control.edge.certificates.limits import DAY, HOUR, WEEK
+from orchestra.control.edge.certificates.plan import Held, Wanted
+
+START = 1_800_000_000
+A, B = "a.example.org", "b.example.org"
+
+
+class World:
+    """Secrets, a ledger and an authority. broken: hosts whose validation fails. ahead: of our clock."""
+
+    def __init__(self, life=90 * DAY):
+        self.now, self.life, self.ahead = START, life, 0
+        self.records, self.held, self.broken, self.addresses = {}, {}, set(), ["192.0.2.1"]
+        self.orders, self.issued, self.failed = [], [], []
+
+    def write(self, changes):
+        merged = self.records | changes
+        self.records = {key: each for key, each in merged.items() if each and each.keep >= self.now}
+
+    def wanted(self, hosts, secret="tls", namespace="a"):
+        return Wanted(namespace, secret, frozenset(hosts), "https://ca", self.held.get(secret))
+
+    def step(self, hosts, secret="tls", namespace="a", dies=False):
+        """Plans, and makes the attempt if one is due. dies: the leader does, before the Secret is written."""
+        wanted = self.wanted(hosts, secret, namespace)
+        decided = plan.plan(wanted, self.records, self.now)
+        if not decided.order:
+            return decided
+        if getattr(self.records.get(wanted.order_key), "names", ()) != decided.order:
+            self.write(plan.begun(wanted, decided.order, "key", self.records, self.now))
+            self.orders.append(self.now)
+            if bad := self.broken & set(decided.order):
+                self.failed += [(self.now, host) for host in bad]
+                blamed = dict.fromkeys(bad, ("refused", self.addresses))
+                self.write(plan.given_up(wanted, blamed, self.records, self.now))
+                return decided
+            self.issued.append((self.now, decided.order))
+        if not dies:
+            begins = self.now - self.ahead
+            held = Held(
+                frozenset(decided.order), "https://ca", begins, begins + self.life, f"k.{len(self.issued)}"
+            )
+            self.held[secret] = held
+            self.write(plan.timed(self.records, held, None, self.ahead, self.now))
+            self.write(plan.issued(wanted, held, self.records, self.now))
+        return decided
+
+    def run(self, hosts, seconds, each_time=lambda: None):
+        end = self.now + seconds
+        while self.now < end:
+            decided = self.step(hosts)
+            assert decided.order or decided.at > self.now
+            self.now = min(decided.at, end) or self.now
+            each_time()
+
+
+def most_within(times, seconds):
+    return max((sum(at <= other <= at + seconds for other in times) for at in times), default=0)
+
+
+@pytest.mark.parametrize("life", [60, DAY, 160 * HOUR, 90 * DAY])
+def test_a_certificate_of_any_life_is_renewed_shortly_before_two_thirds(life):
+    world = World(life)
+    world.run([A], 20 * life)
+    times = [at for at, _ in world.issued]
+    gaps = [later - earlier for earlier, later in pairwise(times)]
+    assert len(gaps) >= 29
+    assert all(0.6 * life <= gap <= life * 2 / 3 for gap in gaps)
+    assert len(set(gaps)) > 1
+
+
+@pytest.mark.parametrize("ahead", [400 * DAY, -400 * DAY])
+def test_a_wrong_clock_neither_hurries_nor_delays_renewals(ahead):
+    world = World()
+    world.ahead = ahead
+    world.run([A], 200 * DAY)
+    assert len(world.issued) == 4
+
+
+def test_a_certificate_that_has_expired_in_a_long_sleep_is_renewed_once():
+    world = World()
+    world.run([A], DAY)
+    world.now += 300 * DAY
+    world.run([A], DAY)
+    assert [at - START for at, _ in world.issued] == [0, 301 * DAY]
+
+
+def test_the_authority_may_move_a_renewal_but_not_past_the_end():
+    held = Held(frozenset([A]), "https://ca", 0, 9000, "k.1")
+    assert 7000 <= plan.renewal_time(held, (7000, 7500)) < 7500
+    assert plan.renewal_time(held, (100, 200)) == 200
+    assert plan.renewal_time(held, (0, 9000)) >= 4500
+    assert plan.renewal_time(held, (20000, 30000)) == 8100
+    noted = plan.timed({}, held, (7000, 7500), 0, 10)
+    assert plan.timed(noted, held, (7000, 7500), 0, 5000) == {}
+
+
+def test_a_secret_that_is_deleted_in_a_loop_gets_five_certificates_a_week():
+    world = World()
+    world.run([A], 4 * WEEK, world.held.clear)
+    assert len(world.issued) == 20
+    assert most_within([at for at, _ in world.issued], WEEK) == 5
+    world.step([A])
+    world.now -= HOUR
+    assert world.step([A]).problems == ["the limit of 5 certificates for the same hosts in a week is reached"]
+
+
+def test_a_host_that_never_works_is_tried_once_a_day_in_the_end():
+    world = World()
+    world.broken = {A}
+    world.run([A], 100 * DAY)
+    times = [at - START for at, _ in world.failed]
+    assert times[:4] == [0, 30, 150, 630]
+    assert times[-1] - times[-2] == DAY
+    assert len(times) < 110
+
+
+def test_a_host_without_an_address_is_tried_less_often_but_still_tried():
+    world = World()
+    world.broken, world.addresses = {A}, []
+    world.run([A], HOUR)
+    assert len(world.failed) == 3
+    world.broken = set()
+    world.run([A], 2 * HOUR)
+    assert len(world.issued) == 1
+
+
+def test_a_bad_new_host_keeps_the_old_ones_neither_from_a_certificate_nor_from_renewals():
+    world = World()
+    world.broken = {B}
+    world.run([A, B], 100 * DAY)
+    assert [hosts for _, hosts in world.issued] == [(A,), (A,)]
+    assert world.issued[0][0] == START
+    assert world.step([A, B]).problems == ["refused"]
+    world.broken = set()
+    world.run([A, B], DAY + 1)
+    assert world.held["tls"].hosts == {A, B}
+
+
+def test_a_host_that_breaks_stays_in_the_certificate_until_shortly_before_its_end():
+    world = World()
+    world.run([A, B], DAY)
+    world.broken = {B}
+    world.run([A, B], 85 * DAY)
+    assert world.issued == [(START, (A, B)), (START + 81 * DAY, (A,))]
+
+
+def test_a_removed_host_and_another_directory_each_give_a_new_certificate():
+    world = World()
+    world.run([A, B], DAY)
+    world.run([A], DAY)
+    assert world.held["tls"].hosts == {A}
+    assert plan.plan(world.wanted([A])._replace(issuer="https://other"), {}, world.now).order == (A,)
+
+
+def test_an_order_is_resumed_and_counted_once():
+    world = World()
+    for _ in range(20):
+        assert world.step([A], dies=True).order == (A,)
+    world.run([A], DAY)
+    assert (len(world.orders), len(world.issued), len(world.held)) == (1, 1, 1)
+
+
+def test_new_names_of_a_domain_wait_but_renewals_and_other_domains_do_not():
+    world = World(life=3 * DAY)
+    for number in range(60):
+        last = world.step([f"n{number}.example.org"], f"s{number}")
+    assert len(world.issued) == 50
+    assert last.at == START + WEEK + 1
+    assert world.step(["example.net"], "other").order
+    assert plan.plan(
+        world.wanted(["x.example.org"])._replace(is_limited=False), world.records, world.now
+    ).order
+    world.now += 2 * DAY
+    assert all(world.step([f"n{number}.example.org"], f"s{number}").order for number in range(50))
+
+
+def test_one_namespace_cannot_use_up_the_orders_of_all():
+    world, counts = World(), Counter()
+    for namespace in "abcd":
+        for number in range(120):
+            name = f"{namespace}{number}"
+            counts[namespace] += bool(world.step([f"{name}.org"], name, namespace).order)
+    assert counts == {"a": 100, "b": 100, "c": 100, "d": 0}
+
+
+def test_only_our_own_waits_can_be_ended():
+    world = World()
+    key = plan.order_wait(world.wanted([A]))
+    world.write(plan.delayed(key, "broken", 0, world.records, START))
+    assert world.step([A]) == plan.Plan(at=START + 5, problems=["broken"])
+    world.write(plan.hurried([key], world.records, START))
+    assert plan.plan(world.wanted([A]), world.records, START).order
+    world.write(plan.delayed(key, "busy", 2 * DAY, world.records, START))
+    world.write(plan.hurried([key], world.records, START))
+    assert world.step([A]).at == START + 2 * DAY + 1
+
+
+_ACTS = st.tuples(
+    st.sampled_from([0, 0, 0, 40, 600, HOUR, DAY]),
+    st.sets(st.sampled_from([A, B]), min_size=1),
+    st.sampled_from(["tls", "other"]),
+    st.sampled_from(["", "delete", "delete", "hurry", "hurry", "die", "break"]),
+)
+
+
+@settings(max_examples=40, phases=[Phase.generate])
+@given(st.lists(_ACTS, min_size=40, max_size=80))
+def test_no_user_and_no_death_of_a_leader_exceeds_the_limits(acts):
+    world = World()
+    for seconds, hosts, secret, act in acts:
+        world.now += seconds
+        if act == "delete":
+            world.held.clear()
+        elif act == "hurry":
+            world.write(plan.hurried(list(map(plan.host_wait, hosts)), world.records, world.now))
+        elif act == "break":
+            world.broken ^= {B}
+        world.step(hosts, secret, dies=act == "die")
+    assert most_within([at for at, _ in world.failed], HOUR) <= 5
+    for hosts in {hosts for _, hosts in world.issued}:
+        assert most_within([at for at, each in world.issued if each == hosts], WEEK) <= 5
