@@ -137,11 +137,11 @@ class ClusterChecks:
         classes = served_names([*(await client.list(INGRESS_CLASS)).items])
         ingresses = [each for each in (await client.list(INGRESS, "")).items if class_of(each) in classes]
         self.has_routes = bool(ingresses)
-        lists = await self._session.gather(
-            client.list(EVENT, "", fields=f"reason={reason}") for reason in edge.REASONS
-        )
-        events = [event for each in lists for event in each.items]
-        self.findings += [*edge.ingress_findings(ingresses, events), *edge.proxy_findings(nodes, events)]
+        if not all(map(addresses_of, ingresses)):
+            events = await client.list(EVENT, "", fields="involvedObject.kind=Ingress")
+            self.findings += edge.ingress_findings(ingresses, events.items)
+        events = await client.list(EVENT, "", fields="involvedObject.kind=Node")
+        self.findings += edge.proxy_findings(nodes, events.items)
         if served := next(filter(addresses_of, ingresses), None):
             address, ports = (
                 addresses_of(served)[0],

@@ -36,8 +36,9 @@ def advice(ingress: networking.Ingress, route: Route, outcome: Outcome) -> Itera
         yield f"  Browsers look for that name on their own computer, and not at {outcome.addresses[0]}."
     if issuer == https.CLUSTER:
         yield "  The cluster signs its certificate. `orchestra certificate root` prints the root to trust."
-    elif issuer == https.ACME and outcome.why_not:
+    elif issuer == https.ACME:
         yield "  The cluster asks an ACME authority for its certificate, and accepts its terms of service."
+    if issuer == https.ACME and outcome.why_not:
         yield (
             "  That authority cannot reach a cluster on this computer: add --certificate=cluster."
             if is_local

@@ -16,8 +16,6 @@ from orchestra.pb import core, networking
 
 # The reason of each warning of a node about its proxy, and the reason of the event that ends it.
 _ENDED_BY: Final = {"ProxyFailed": "ProxyWorks", "ProxyPortTaken": "ProxyPortServed"}
-# The reasons of the events that the findings here are made of.
-REASONS: Final = ("NotServed", "Served", *_ENDED_BY, *_ENDED_BY.values())
 
 
 def web_port_findings(facts: Facts) -> Iterator[Finding]:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 # Where browsers look for NAME.localhost. One node of the cluster listens there.
 _LOOPBACK: Final = "127.0.0.1"
-_DOWNLOAD_S, _ANSWER_S = 60.0, 15.0
+_DOWNLOAD_S, _ANSWER_S = 60.0, 10.0
 _SHOWN_MAX: Final = 20
 
 
@@ -124,7 +124,7 @@ class Names:
             plain = route._replace(has_tls=False)
             outcome = await wait_for_route(self._client, ingress, plain, _ANSWER_S, _LOOPBACK)
             if route.has_tls and not outcome.why_not and outcome.status in (301, 302, 307, 308):
-                outcome = await wait_for_route(self._client, ingress, route, _ANSWER_S / 3, _LOOPBACK)
+                outcome = await wait_for_route(self._client, ingress, route, _ANSWER_S / 2, _LOOPBACK)
             else:
                 route = plain
         except ApiError as error:
