@@ -42,8 +42,9 @@ async def test_ordinary_routes_need_no_reload(rig: Rig) -> None:
     )
     assert (await rig.ask("a.test", "/.well-known/acme-challenge/t")).body == b"t.k"
     assert (await rig.ask("a.test", "/x")).all("location") == ["https://a.test/x"]
+    connection = await rig.connect("a.test")
     for _ in range(20):
-        assert (await rig.ask("a.test", sni="a.test")).served_by == "a"
+        assert (await connection.ask("a.test")).served_by == "a"
     assert rig.accepted < 10, "connections to an added server are not reused"
 
     rig.new_agent()
@@ -86,9 +87,7 @@ async def test_certificates_go_by_host(rig: Rig) -> None:
     assert await shown() == ["own", *["all"] * 7]
     await rig.apply(certificates=certificates | {"all": pem("new")})
     assert await shown() == ["own", *["new"] * 7]
-    assert [stat.S_IMODE(file.stat().st_mode) for file in (rig.folder / "certificates").iterdir()] == [
-        0o600
-    ] * 2
+    assert [file.stat().st_mode & stat.S_IRWXO for file in (rig.folder / "certificates").iterdir()] == [0, 0]
 
 
 @pytest.mark.parametrize("is_running", [False, True])

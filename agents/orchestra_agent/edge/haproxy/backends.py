@@ -5,6 +5,7 @@ A backend's name is a digest of its contents, so that all rules which do the sam
 
 import base64
 import re
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from orchestra.pb import routes_v1_pb2 as routes
@@ -62,9 +63,6 @@ def forwarding(rule: routes.Rule, backend: routes.Backend) -> Backend:
     if rule.timeout_ms:
         is_limited = 0 < rule.timeout_ms < LONGEST_TIMEOUT_MS
         lines.append(f"timeout server {rule.timeout_ms if is_limited else LONGEST_TIMEOUT_MS}")
-    if backend.protocol != routes.Backend.HTTP:
-        # On a shared HTTP/2 connection, one slow client would hold up the streams of others.
-        lines.append("http-reuse safe")
     service = backend.namespace, backend.service, backend.port
     return Backend(section(lines + _grpc_errors(rule)), service, backend.protocol)
 
@@ -151,16 +149,17 @@ def _changeable(name: str) -> str:
 
 
 NOT_FOUND: Final = Backend(section(["http-request deny deny_status 404"]))
-# Every configuration has these, so that a first redirect to HTTPS or a first ACME answer needs no reload.
-ALWAYS: Final = (
-    NOT_FOUND,
-    invalid(routes.Rule()),
-    answering(routes.Rule(answer=routes.Answer(status=200, text="any")))[0],
-    *(
-        redirecting(routes.Rule(redirect=routes.Redirect(status=status, scheme="https")), routes.Front())
-        for status in (301, 302, 308)
-    ),
-)
-_SOME_GRPC: Final = routes.Backend(service="any", protocol=routes.Backend.H2C)
 # The least number of spare backends with these rules.
-SPARES: Final = {"": 64, forwarding(routes.Rule(grpc=True), _SOME_GRPC).rules: 4}
+SPARES: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True))): 8}
+
+
+def always(fronts: Iterable[routes.Front]) -> list[Backend]:
+    """The backends of every configuration, so that a first redirect or ACME answer needs no reload."""
+    to_https = [routes.Rule(redirect=routes.Redirect(status=each, scheme="https")) for each in (301, 302, 308)]
+    moved = [front for front in fronts if front.moved_ports and not front.tls]
+    return [
+        NOT_FOUND,
+        invalid(routes.Rule()),
+        answering(routes.Rule(answer=routes.Answer(status=200, text="any")))[0],
+        *(redirecting(rule, front) for front in (routes.Front(), *moved) for rule in to_https),
+    ]

@@ -30,7 +30,7 @@ MASTER_SOCKET: Final = "unix@../sockets/master"
 # The entry of the map that says which files a running HAProxy agrees with.
 STAMP_KEY: Final = "/stamp"
 OLD_WORKERS_MAX: Final = 16
-_NAME: Final = "req.fhdr(host),field(1,:/),rtrim(.),lower"
+_NAME: Final = "var(txn.host),field(1,:/),rtrim(.),lower"
 _LOG_FORMAT: Final = (
     "%tr %ci %ST %ts %{+Q}[var(txn.host)] %{+Q}[var(txn.path)] endpoint=%si:%sp retries=%rc ms=%Ta"
 )
@@ -83,10 +83,10 @@ def head(version: Version) -> str:
     defaults = [
         "mode http",
         "balance roundrobin",
-        "http-reuse always",
+        # A client's first request gets a new connection, because it would not try again after a failure.
+        "http-reuse safe",
         "retries 3",
         "option redispatch 1",
-        "retry-on conn-failure empty-response",
         "option abortonclose",
         "option idle-close-on-response",
         "option clitcpka",
@@ -154,7 +154,6 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
             *[f"http-request set-header x-forwarded-port {moved}{if_called_at(moved)}"] * bool(moved),
             f"http-request set-header x-forwarded-proto {'https' if frontend.tls else 'http'}",
             "http-request del-header forwarded",
-            "http-request disable-l7-retry unless METH_GET",
             lookups[EXACT].removesuffix(" if !found"),
             "http-request allow if decided !unusual !{ stopping }",
             *(lookup for level, lookup in lookups.items() if level != EXACT),

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from orchestra.base.addresses import host_port
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.edge.haproxy import certificates
-from orchestra_agent.edge.haproxy.backends import ALWAYS, Backend, section
+from orchestra_agent.edge.haproxy.backends import Backend, always, section
 from orchestra_agent.edge.haproxy.hosts import (
     ALL_NAMES,
     EXACT,
@@ -77,6 +77,7 @@ class Plan:
     entries: dict[str, str] = field(default_factory=dict)
     # By their files.
     pems: dict[str, Pem] = field(default_factory=dict)
+    # What HAProxy has to check before it gets the configuration.
     snippets: set[str] = field(default_factory=set)
     refused: dict[str, str] = field(default_factory=dict)
 
@@ -93,13 +94,16 @@ class Planner:
         """`rejected` has HAProxy's reason for each snippet and each certificate's digest that it refuses."""
         plan = Plan()
         backends = self._add_hosts(wanted, rejected, plan)
+        for backend in always(listener.front for listener in wanted.listeners.values()):
+            backends[backend.key] = backend
+            plan.snippets.discard(backend.rules)
         self._add_pools(wanted, backends, plan)
         self._add_fronts(wanted, rejected, plan)
         return plan
 
     def _add_hosts(self, wanted: Wanted, rejected: Mapping[str, str], plan: Plan) -> dict[str, Backend]:
         earlier, self._hosts = self._hosts, {}
-        backends = {backend.key: backend for backend in ALWAYS}
+        backends: dict[str, Backend] = {}
         for key, host in wanted.hosts.items():
             if (listener := wanted.listeners.get(key[0])) is None:
                 continue
@@ -178,7 +182,7 @@ def _pool(backend: Backend, endpoints: frozenset[Address] | None, sources: tuple
         arguments += _PROTOCOLS.get(backend.protocol, "")
         for source in sources:
             if (":" in source) == (ip.version == 6) and not ip.is_loopback:
-                arguments += f" source {host_port(source, 0)}".removesuffix(":0" if ip.version == 4 else "")
+                arguments += f" source {host_port(source, 0)}"
         # The arguments are part of the name, because a running server cannot change them.
         name = re.sub(r"[^\w.:]", "", arguments.partition(" ")[0])
         servers[f"{name}-{hashlib.sha256(arguments.encode()).hexdigest()[:6]}"] = arguments

@@ -4,9 +4,10 @@ import asyncio
 import os
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra_agent.edge.haproxy.backends import ALWAYS, SPARES
+from orchestra_agent.edge.haproxy.backends import SPARES
 from orchestra_agent.edge.haproxy.checks import Checker
 from orchestra_agent.edge.haproxy.files import CONFIGURATION, MASTER_SOCKET, Version
 from orchestra_agent.edge.haproxy.folder import Folder
@@ -18,6 +19,9 @@ from orchestra_agent.edge.haproxy.wanted import Address, Wanted
 __all__ = ["HAProxy", "ProxyError"]
 
 log = get_logger("proxy")
+
+# Beyond it they are forgotten, and those still wanted are found again.
+_REJECTED_MAX: Final = 5000
 
 
 class HAProxy:
@@ -59,6 +63,8 @@ class HAProxy:
         wanted = Wanted(*tables, wanted.sources)
         async with self._lock:
             await self._load()
+            if len(self._rejected) > _REJECTED_MAX:
+                self._rejected.clear()
             plan = await self._checked_plan(wanted, certificates_too=False)
             if not await self._change(plan):
                 plan = await self._checked_plan(wanted, certificates_too=True)
@@ -94,7 +100,7 @@ class HAProxy:
         """A plan without what HAProxy rejects. Leaving out one certificate can bring in another."""
         while True:
             plan = await asyncio.to_thread(self._planner.plan, wanted, self._rejected)
-            snippets = plan.snippets - self._accepted - _OWN_SNIPPETS
+            snippets = plan.snippets - self._accepted - SPARES.keys()
             pems = [
                 pem for pem in plan.pems.values() if certificates_too and pem.digest not in self._accepted
             ]
@@ -149,23 +155,10 @@ class HAProxy:
         return running is not None
 
 
-_OWN_SNIPPETS = {backend.rules for backend in ALWAYS} | SPARES.keys()
-
-
 def command_line(program: Sequence[str], current: Path) -> list[str]:
     """The command line of a HAProxy whose files are in the folder `current`."""
     master = f"{MASTER_SOCKET},mode,600"
-    return [
-        *program,
-        "-W",
-        "-db",
-        "-C",
-        str(current),
-        "-S",
-        master,
-        "-f",
-        CONFIGURATION,
-    ]
+    return [*program, "-W", "-db", "-C", str(current), "-S", master, "-f", CONFIGURATION]
 
 
 def _new_stamp() -> str:

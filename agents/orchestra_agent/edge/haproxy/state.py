@@ -18,8 +18,8 @@ from orchestra_agent.edge.haproxy.plan import Frontend, Plan
 # A reload frees them. Each takes about 5 kB.
 _DISABLED_SERVERS_MAX: Final = 2000
 _COMMAND_BYTES_MAX: Final = 30_000
-# Servers that are added at run time inherit nothing.
-SERVER_OPTIONS: Final = "weight 1 pool-max-conn -1 pool-purge-delay 5s"
+# Servers that are added at run time inherit nothing. Idle connections end before applications end them.
+SERVER_OPTIONS: Final = "weight 1 pool-max-conn -1 pool-purge-delay 1s"
 
 
 class Slot(NamedTuple):
