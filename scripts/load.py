@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import ssl
 import time
 from collections import Counter
 from collections.abc import Mapping
@@ -52,11 +53,22 @@ class Tally:
 class Caller:
     """A client of one server. network: a descriptor of the network namespace from which it calls.
 
-    keep_alive: it uses a connection until an answer says `Connection: close`.
+    keep_alive: it uses a connection until an answer says `Connection: close`. name: the host that it asks
+    for, if that is not the server's address. tls: with it the client speaks HTTPS.
     """
 
-    def __init__(self, host: str, port: int, *, keep_alive: bool = False, network: int | None = None) -> None:
-        self.server = host_port(host, port)
+    def __init__(
+        self,
+        host: str,
+        port: int,
+        *,
+        keep_alive: bool = False,
+        network: int | None = None,
+        name: str = "",
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        self.server = name or host_port(host, port)
+        self._tls = tls
         self._address = (host, port)
         self._keep_alive = keep_alive
         self._network = network
@@ -92,7 +104,9 @@ class Caller:
         except BaseException:
             made.close()
             raise
-        return await asyncio.open_connection(sock=made)
+        return await asyncio.open_connection(
+            sock=made, ssl=self._tls, server_hostname=self.server if self._tls else None
+        )
 
     def close(self) -> None:
         """Ends its connection, if it has one."""
@@ -121,7 +135,7 @@ async def ask(host: str, port: int, path: str = "/") -> str:
 class Load:
     """Runs clients in the background: `async with Load([(host, port)]) as load: …`.
 
-    keep_alive, network: see Caller. tally: one that it shares with other loads.
+    keep_alive, network, name, tls: see Caller. tally: one that it shares with other loads.
     """
 
     def __init__(
@@ -132,11 +146,16 @@ class Load:
         *,
         keep_alive: bool = False,
         network: int | None = None,
+        name: str = "",
+        tls: ssl.SSLContext | None = None,
         tally: Tally | None = None,
     ) -> None:
         self.tally = tally or Tally()
         self._clients = [
-            [Caller(*target, keep_alive=keep_alive, network=network) for target in targets]
+            [
+                Caller(*target, keep_alive=keep_alive, network=network, name=name, tls=tls)
+                for target in targets
+            ]
             for _ in range(clients)
         ]
         self._pause_seconds = pause_seconds

@@ -37,9 +37,9 @@ def _web(version: int) -> apps.Deployment:
 
 
 @asynccontextmanager
-async def _application() -> AsyncIterator[tuple[Tour, list[int]]]:
+async def application(*, keep: bool = True) -> AsyncIterator[tuple[Tour, list[int]]]:
     """Three nodes with the Deployment, and the network of a client pod on each."""
-    async with cluster_of(3) as (cluster, client), AsyncExitStack() as stack:
+    async with cluster_of(3, keep=keep) as (cluster, client), AsyncExitStack() as stack:
         await need_pod_network(client)
         tour, networks = Tour(cluster, client, cluster.data_dir), []
         for node in cluster.agents:
@@ -60,7 +60,7 @@ async def _settle(tour: Tour, replicas: int) -> None:
     await follow(tour.client, POD, "default", lambda pods: len(pods) == count, WAIT_SECONDS)
 
 
-async def _change(tour: Tour) -> None:
+async def change(tour: Tour) -> None:
     """Upgrades, rolls back, scales 3 → 10 → 2, drains a node, and returns to three pods."""
     await tour.client.apply(_web(2))
     await _settle(tour, 3)
@@ -84,7 +84,7 @@ async def _scale(tour: Tour, replicas: int) -> None:
 async def rolling_failed_requests() -> list[Figure]:
     """The machine calls every node port and the cluster IP; a pod on each node calls the cluster IP."""
     kept, new, cycles = Tally(), Tally(), 0
-    async with _application() as (tour, networks), AsyncExitStack() as loads:
+    async with application() as (tour, networks), AsyncExitStack() as loads:
         web = await tour.client.create(service("web", app="web", type="NodePort"))
         node_ports, cluster_ip = await wait_for_node_ports(tour.cluster, web), (web.spec.clusterIP, PORT)
         callers = [(each, None) for each in (*node_ports, cluster_ip)] + [
@@ -96,11 +96,11 @@ async def rolling_failed_requests() -> list[Figure]:
                 load = Load([target], clients, 0.001, keep_alive=tally is kept, network=network, tally=tally)
                 await loads.enter_async_context(load)
         while min(kept.asked, new.asked) < REQUESTS:
-            await _change(tour)
+            await change(tour)
             cycles += 1
     expect(len(kept.answers) == len(new.answers) == 2, "not both versions have answered")
     return [
-        _figure("rolling_failed_requests", tally, keep_alive=keep_alive, cycles=cycles)
+        failures("rolling_failed_requests", tally, keep_alive=keep_alive, cycles=cycles)
         for keep_alive, tally in (("yes", kept), ("no", new))
     ]
 
@@ -108,7 +108,7 @@ async def rolling_failed_requests() -> list[Figure]:
 async def new_service_failed_requests() -> list[Figure]:
     """Creates Services for running pods. As soon as the master has answered, each node gets two requests."""
     tallies = {"cluster_ip": Tally(), "node_port": Tally()}
-    async with _application() as (tour, networks):
+    async with application() as (tour, networks):
         nodes = [tour.cluster.address(name) for name in tour.cluster.agents]
         for number in range(NEW_SERVICES):
             spec = (await tour.client.create(service(f"new-{number}", app="web", type="NodePort"))).spec
@@ -119,10 +119,11 @@ async def new_service_failed_requests() -> list[Figure]:
                 ),
                 *(tallies["node_port"].count(Caller(node, spec.ports[0].nodePort)) for node in nodes),
             )
-    return [_figure("new_service_failed_requests", tally, to=to) for to, tally in tallies.items()]
+    return [failures("new_service_failed_requests", tally, to=to) for to, tally in tallies.items()]
 
 
-def _figure(name: str, tally: Tally, **notes: float | str) -> Figure:
+def failures(name: str, tally: Tally, **notes: float | str) -> Figure:
+    """Returns the number of failed requests as a figure, and prints the first few."""
     for failure in tally.failures[:5]:
         print(f"failed: {failure}", file=sys.stderr)
     notes.update(requests=tally.asked, over_900_ms=tally.slow)
