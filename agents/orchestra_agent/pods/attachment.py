@@ -6,8 +6,8 @@ from typing import TypeVar
 
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.isolation import why_own_network
-from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
+from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.kernel import netns
 from orchestra_agent.kernel.netlink import SOCK_DIAG, Netlink

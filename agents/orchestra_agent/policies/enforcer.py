@@ -119,7 +119,11 @@ class Enforcer:
         if (entry := self.roster.selected(uid)) is not None:
             self._is_waiting = False
             await self.sync()
-            if why := self.error or self._refusal(entry) or "the node has no pod network" * (not self._layout):
+            if (
+                why := self.error
+                or self._refusal(entry)
+                or "the node has no pod network" * (not self._layout)
+            ):
                 raise OSError(f"the pod's network policies cannot be installed: {why}")
 
     # -- the table ---------------------------------------------------------------------------------

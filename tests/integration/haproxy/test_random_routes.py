@@ -49,10 +49,16 @@ def expected(hosts: list[routes.Host], paths: dict[str, str], request: Request) 
             path = routes.Match(type=found.path.type, value=paths[found.path.value])
             is_prefix = path.type == routes.Match.PREFIX
             if (
-                ((request.path + "/").startswith(path.value + "/") if is_prefix else matches(path, request.path))
+                (
+                    (request.path + "/").startswith(path.value + "/")
+                    if is_prefix
+                    else matches(path, request.path)
+                )
                 and found.method in ("", request.method)
                 and all(matches(match, request.headers.get(match.name)) for match in found.headers)
-                and all(matches(match, request.parameters.get(match.name)) for match in found.query_parameters)
+                and all(
+                    matches(match, request.parameters.get(match.name)) for match in found.query_parameters
+                )
             ):
                 return {reference.service for reference in found.backends} or {found.answer.text}
         if each.ends_search:
@@ -69,14 +75,18 @@ class Maker:
         self.paths: dict[str, str] = {}
 
     def path(self, longest: int) -> str:
-        return "".join(f"/{self.random.choice(self.segments)}" for _ in range(self.random.randint(0, longest)))
+        return "".join(
+            f"/{self.random.choice(self.segments)}" for _ in range(self.random.randint(0, longest))
+        )
 
     def matches(self, names: list[str]) -> list[routes.Match]:
         if not self.has_conditions or self.random.random() < 0.7:
             return []
         name, value = self.random.choice(names), self.random.choice(self.values)
         kind = self.random.choice([EXACT, EXACT, PATTERN])
-        return [routes.Match(type=kind, name=name, value=f"{re.escape(value)}|1" if kind == PATTERN else value)]
+        return [
+            routes.Match(type=kind, name=name, value=f"{re.escape(value)}|1" if kind == PATTERN else value)
+        ]
 
     def rule(self) -> routes.Rule:
         kind = self.random.choice([routes.Match.PREFIX] * 3 + [EXACT] + [PATTERN] * self.has_conditions)

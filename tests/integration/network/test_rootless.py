@@ -229,7 +229,9 @@ def test_a_pod_with_an_image_does_not_reach_the_laptops_localhost(laptop: Laptop
 
 def test_a_policy_brings_an_own_program_into_the_pod_network_and_holds_there(laptop: Laptop) -> None:
     def create(*manifests: dict[str, Any]) -> None:
-        (laptop.folder / "more.json").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": manifests}))
+        (laptop.folder / "more.json").write_text(
+            json.dumps({"apiVersion": "v1", "kind": "List", "items": manifests})
+        )
         laptop.orchestra("create", "-f", str(laptop.folder / "more.json"))
 
     def policy(name: str, **spec: Any) -> dict[str, Any]:
@@ -245,7 +247,10 @@ def test_a_policy_brings_an_own_program_into_the_pod_network_and_holds_there(lap
         ask = f"timeout 1 wget -qO- http://{until(lambda: laptop.pods()['closed']['podIP'])}:8080; true"
         until(lambda: laptop.sh("other", ask), lambda found: found == "closed")
         assert [laptop.sh(name, ask) for name in ("web-1", "web-2")] == ["", ""]
-        until(lambda: laptop.orchestra("describe", "pod", "closed"), lambda found: "from pod default/web-2 (" in found)
+        until(
+            lambda: laptop.orchestra("describe", "pod", "closed"),
+            lambda found: "from pod default/web-2 (" in found,
+        )
         until(lambda: laptop.orchestra("describe", "pod", "own"), lambda found: "cannot isolate it" in found)
         print(laptop.orchestra("describe", "pod", "closed"))
     finally:

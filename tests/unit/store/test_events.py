@@ -43,7 +43,10 @@ async def test_drops_count_their_packets_and_hide_no_other_event(
         recorder.record(web, "Warning", "PolicyDropped", "Dropped packets", times=3)
     recorder.record(web, "Normal", "Started", "Started container c")
     await _flushed(recorder)
-    assert {each.reason: each.count for each in await _events(objects)} == {"PolicyDropped": 3 * BURST, "Started": 1}
+    assert {each.reason: each.count for each in await _events(objects)} == {
+        "PolicyDropped": 3 * BURST,
+        "Started": 1,
+    }
 
 
 async def test_an_event_has_kubernetes_fields(

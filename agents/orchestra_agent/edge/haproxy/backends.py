@@ -155,7 +155,9 @@ SPARES: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True))): 8}
 
 def always(fronts: Iterable[routes.Front]) -> list[Backend]:
     """The backends of every configuration, so that a first redirect or ACME answer needs no reload."""
-    to_https = [routes.Rule(redirect=routes.Redirect(status=each, scheme="https")) for each in (301, 302, 308)]
+    to_https = [
+        routes.Rule(redirect=routes.Redirect(status=each, scheme="https")) for each in (301, 302, 308)
+    ]
     moved = [front for front in fronts if front.moved_ports and not front.tls]
     return [
         NOT_FOUND,

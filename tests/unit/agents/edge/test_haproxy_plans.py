@@ -19,7 +19,9 @@ def planned(*hosts: routes.Host, **endpoints: list[str]) -> Plan:
     wanted = Wanted(
         {PLAIN.name: Listener(PLAIN, (("0.0.0.0", 80),))},
         {host_key(each): each for each in hosts},
-        endpoints={("default", name, 80): frozenset((ip, 80) for ip in ips) for name, ips in endpoints.items()},
+        endpoints={
+            ("default", name, 80): frozenset((ip, 80) for ip in ips) for name, ips in endpoints.items()
+        },
         sources=("10.0.0.254", "fd00::fe"),
     )
     return Planner().plan(wanted, {})
@@ -45,7 +47,9 @@ def test_weights_get_their_share_of_the_random_numbers(weights: tuple[int, ...])
 
 def test_the_commands_for_a_new_route_do_not_grow_with_the_others() -> None:
     _, change = advance(fresh(planned(*many(300))), planned(*many(301), s300=["10.0.0.1"]))
-    commands = [" ".join(each.text.split()[:2]) for each in change.preparing + change.switching + change.clearing]
+    commands = [
+        " ".join(each.text.split()[:2]) for each in change.preparing + change.switching + change.clearing
+    ]
     assert commands == ["add server", "enable server", "add map"]
 
 
@@ -60,7 +64,9 @@ def test_reloads_get_rarer_as_routes_are_added() -> None:
 
 def test_hosts_with_the_same_conditions_share_them_and_need_no_reload() -> None:
     def canary(name: str) -> routes.Host:
-        return host(f"{name}.test", rule("", f"{name}2", headers=[{"name": "canary", "value": "1"}]), rule("", name))
+        return host(
+            f"{name}.test", rule("", f"{name}2", headers=[{"name": "canary", "value": "1"}]), rule("", name)
+        )
 
     assert advance(fresh(planned(canary("a"))), planned(canary("a"), canary("b"))) is not None
 
@@ -95,7 +101,10 @@ def test_between_any_two_commands_a_request_has_its_old_route_or_its_new_one() -
             entries.pop(key, None)
             entries.update({key: each for each in value})
             for each in keys:
-                assert looked_up(entries, each) in (looked_up(state.entries, each), looked_up(after.entries, each))
+                assert looked_up(entries, each) in (
+                    looked_up(state.entries, each),
+                    looked_up(after.entries, each),
+                )
         assert entries == after.entries
         state = after
 

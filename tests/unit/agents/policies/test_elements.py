@@ -22,7 +22,9 @@ def order(removed=False, **piece):
 
 
 def compiled(name, peer, *ports):
-    return compile_policy(policy(name, {"ingress": [{"from": [peer], "ports": [{"port": each} for each in ports]}]}))
+    return compile_policy(
+        policy(name, {"ingress": [{"from": [peer], "ports": [{"port": each} for each in ports]}]})
+    )
 
 
 class Node:
@@ -108,7 +110,9 @@ def test_blocks_that_overlap_too_often_cost_only_their_own_namespace(node, monke
     node.add_policy("a/block", {"ipBlock": {"cidr": "192.0.2.0/24"}}, 443)
     node.add_pod("b", 4)
     for number in range(20):
-        node.add_policy(f"b/p{number}", {"ipBlock": {"cidr": "0.0.0.0/0", "except": [f"10.{number}.0.0/24"]}}, 443)
+        node.add_policy(
+            f"b/p{number}", {"ipBlock": {"cidr": "0.0.0.0/0", "except": [f"10.{number}.0.0/24"]}}, 443
+        )
     node.cost()
     assert list(node.model.refusals) == [4]
     assert [node.model.allows(number, INGRESS, "192.0.2.7", 6, 443) for number in (2, 4)] == [True, False]

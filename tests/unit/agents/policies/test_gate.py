@@ -20,7 +20,9 @@ def selecting(app):
     return {"object": {"policy": wire.Piece(policy=compiled.policy).SerializeToString()}}
 
 
-@pytest.mark.parametrize(("stored", "was_selected"), [(None, False), (b"", True)], ids=["damaged", "not saved"])
+@pytest.mark.parametrize(
+    ("stored", "was_selected"), [(None, False), (b"", True)], ids=["damaged", "not saved"]
+)
 async def test_a_pod_waits_for_a_master_if_its_policies_are_lost(stored, was_selected):
     gate = PolicyGate()
     await gate.open(stored, [])
