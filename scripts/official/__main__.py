@@ -7,6 +7,7 @@ import argparse
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -27,10 +28,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--skip", default="", metavar="REGEX", help="leave out the specs whose names match")
     parser.add_argument(
         "--network-policies",
-        dest="labels",
-        action="store_const",
-        const="Feature:NetworkPolicy",
-        default="Conformance",
+        action="store_true",
         help="run the specs of [Feature:NetworkPolicy] in place of the conformance specs",
     )
     parser.add_argument("--procs", type=int, default=12, help="specs at a time (default: %(default)s)")
@@ -47,6 +45,18 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--logs", type=Path, help="the folder for logs and reports (default: a new one)")
     parser.add_argument("command", nargs="*", help="after --: runs beside the cluster in place of the suite")
     return parser.parse_args()
+
+
+def _policy_labels() -> str:
+    """Returns the filter for the specs of policies. It leaves out those whose servers cannot run here."""
+    try:
+        socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_SCTP).close()
+    except OSError as error:
+        print(
+            f"conformance: the specs with SCTP are left out, because this kernel opens no such socket: {error}"
+        )
+        return "Feature:NetworkPolicy && !Feature:SCTPConnectivity"
+    return "Feature:NetworkPolicy"
 
 
 def _run_part(
@@ -66,7 +76,7 @@ def _run_part(
         command = [
             *ginkgo,
             f"--procs={procs}",
-            f"--label-filter={options.labels} && {labels}",
+            f"--label-filter={labels}",
             *chosen,
             SUITE / "e2e.test",
         ]
@@ -94,9 +104,10 @@ def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
 
 def _run_suite(options: argparse.Namespace, logs: Path) -> int:
     logs.mkdir(exist_ok=True)
+    labels = _policy_labels() if options.network_policies else "Conformance"
     # Some specs have no time-out of their own, and must not keep the serial ones from running.
-    specs = _run_part("parallel", "!Serial", options.procs, options, logs)
-    specs += _run_part("serial", "Serial", 1, options, logs)
+    specs = _run_part("parallel", f"{labels} && !Serial", options.procs, options, logs)
+    specs += _run_part("serial", f"{labels} && Serial", 1, options, logs)
     shutil.rmtree(logs / "failed", ignore_errors=True)
     for spec in (each for each in specs if each.failure):
         (logs / "failed").mkdir(exist_ok=True)

@@ -23,7 +23,10 @@ _NONE = "<none>"
 
 
 async def askers(client: Client, namespace: str, skipped: Callable[[str], None]) -> list[ApiObject]:
-    """The Ingresses and the Gateways of a namespace, or with "" of all. `skipped` hears of what is forbidden."""
+    """Lists the Ingresses and Gateways of a namespace, or with "" of all.
+
+    `skipped` is called for each kind that the user may not list.
+    """
     found = list((await client.list(INGRESS, namespace)).items)
     try:
         await client.kind(resource := f"gateways.{gateways.GROUP}")

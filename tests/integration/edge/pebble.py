@@ -91,7 +91,7 @@ async def running(folder: Path, now: int, life_seconds: int = 90 * 86400) -> Asy
     variables = {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "20"}
     with (
         (folder / "log").open("w") as log,
-        subprocess.Popen(words, cwd=folder, env=variables, stdout=log, stderr=log) as process,
+        subprocess.Popen(words, cwd=folder, env=variables, stdout=log, stderr=log) as process,  # noqa: ASYNC220
     ):
         try:
             await until(lambda: pebble.manage("/roots/0"), retry_on=(OSError,))

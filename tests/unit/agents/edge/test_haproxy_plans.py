@@ -99,7 +99,8 @@ def test_between_any_two_commands_a_request_has_its_old_route_or_its_new_one() -
             verb, _, _, key, *value = command.text.split()
             assert (key in entries) == (verb != "add")
             entries.pop(key, None)
-            entries.update({key: each for each in value})
+            if value:
+                entries[key] = value[0]
             for each in keys:
                 assert looked_up(entries, each) in (
                     looked_up(state.entries, each),
