@@ -9,7 +9,7 @@ _WAIT_S: Final = 2.0
 
 
 class Progress:
-    """Counts the changes that the proxy has to follow, and those that it has followed."""
+    """Counts the changes that the proxy has to follow, and how many it has followed."""
 
     def __init__(self) -> None:
         self.asked = self._done = 0

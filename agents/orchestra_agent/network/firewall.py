@@ -34,7 +34,7 @@ class Firewall:
         self._changed = changed
         # A sentence that says which packets are dropped, or "".
         self.problem = ""
-        # The ports of the node's proxy. With None, those that an earlier agent has opened stay open.
+        # The ports of the node's proxy. With None, the ports of an earlier agent stay open.
         self._ports: frozenset[int] | None = None
         self._is_due = asyncio.Event()
         self._is_due.set()

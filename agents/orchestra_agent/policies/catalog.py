@@ -94,7 +94,7 @@ class Catalog:
         return Subject(found, frozenset(named_ports(pod).items())) if found else None
 
     def take_peers(self, *, everything: bool) -> dict[str, frozenset[Peer]]:
-        """Returns what each address belongs to, for all of them or for those that changed since last time."""
+        """Returns what each address belongs to, for all addresses or only for the changed ones."""
         changed, self._changed_addresses = self._changed_addresses, set()
         return {
             each: frozenset(self._peers.get(each, ())) for each in (self._peers if everything else changed)

@@ -82,7 +82,7 @@ class Classes:
         self._sorted = [(*span, self.numbers[found]) for span, found in pieces.items()]
 
     def take_news(self) -> tuple[dict[Class, int], set[int]]:
-        """Returns the classes that are new since the last call, and the numbers of those that have gone."""
+        """Returns the classes that are new since the last call, and the numbers of the removed ones."""
         gone = set()
         for each in self._left:
             if not self._uses[each]:

@@ -29,7 +29,7 @@ class Wanted(NamedTuple):
 
     # All pods that a policy selects, by their numbers.
     pods: Mapping[int, Subject]
-    # What each address belongs to. It needs only those that have changed.
+    # What each address belongs to. It needs only the changed addresses.
     peers: Mapping[str, Class]
     # The ranges of all rules, each with a namespace that has it.
     ranges: Mapping[str, str]

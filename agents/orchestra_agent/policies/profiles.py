@@ -52,7 +52,7 @@ class Profile:
                     self.refusal = f"the ipBlocks of the node's policies overlap over {OVERLAPS_MAX:,} times"
 
     def update(self, born: Mapping[Class, int], gone: Collection[int]) -> None:
-        """Takes the classes that are new, and the numbers of those that have gone."""
+        """Takes the classes that are new, and the numbers of the removed ones."""
         if self.refusal or not self.is_isolated:
             return
         self._steps = 0

@@ -13,7 +13,7 @@ _WHOLE_SECONDS = 300
 
 
 class _Redirects(urllib.request.HTTPRedirectHandler):
-    """Follows redirects, except those that would leave HTTPS or HTTP."""
+    """Follows redirects, unless one would leave HTTPS or HTTP."""
 
     max_redirections = 10
 

@@ -221,7 +221,7 @@ async def _get(session: Session, kind: Kind, namespace: str, name: str) -> ApiOb
 
 
 async def _ingresses(session: Session, namespace: str) -> Sequence[networking.Ingress]:
-    """Returns the Ingresses of all namespaces, or else those that the user may list."""
+    """Returns the Ingresses of all namespaces, or else as many as the user may list."""
     try:
         return (await session.client.list(INGRESS, "")).items
     except Forbidden:

@@ -86,7 +86,7 @@ def _choose(nodes: Mapping[str, _Node]) -> list[str]:
 class Proxies:
     """Follows the Nodes and the reports.
 
-    chosen_changed: called with the nodes that were added and those that were dropped. serving_changed: called
+    chosen_changed: called with the added nodes and the dropped ones. serving_changed: called
     when serving() may have a new answer. refusals_changed: called with a name for which refusal() may.
     """
 

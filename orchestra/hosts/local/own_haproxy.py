@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from orchestra.client import Client
     from orchestra.hosts.debian.archive import Archive
 
-# Unused ones are removed at once, so this only bounds those that proxies still run from.
+# Unused ones are removed at once, so this only bounds the ones in use.
 _KEPT_MAX = 16
 
 

@@ -77,7 +77,7 @@ class Standing(NamedTuple):
 
     # It is "" for a mistake in the object that belongs to no Secret.
     secret: str
-    # The hosts that the Secret's certificate is for, or without one those that are asked for.
+    # The hosts that the Secret's certificate is for, or without one the wanted hosts.
     hosts: tuple[str, ...] = ()
     # CLUSTER, the URL of an ACME directory, or "" for a Secret that Orchestra has not made.
     issuer: str = ""

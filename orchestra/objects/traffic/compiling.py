@@ -141,7 +141,7 @@ def _group(made: Compiled, definition: Definition, names_digest: str = "") -> st
 
 
 def _ports(ports: Iterable[networking.NetworkPolicyPort]) -> tuple[list[wire.PortRange], frozenset[PortName]]:
-    """Returns the ports that have numbers, merged, and those that have names."""
+    """Returns the numbered ports, merged, and the named ones."""
     spans: dict[str, list[Span]] = {}
     names = set()
     for port in ports:

@@ -28,7 +28,7 @@ def free_ports(count: int) -> list[int]:
 
 
 class Pebble:
-    """address: of every name but those that begin with `lost`. flags: those that make a master use it."""
+    """Every name has `address`, unless it begins with `lost`. `flags` make a master use this authority."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.address = folder, "127.0.0.1"
