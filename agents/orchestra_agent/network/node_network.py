@@ -135,8 +135,8 @@ class NodeNetwork:
         `stored` is that agent's `Topology.dump`, `policies` is for `PolicyGate.open`, and `has_pods` says
         whether some of its pods still run.
         """
-        await self.policies.open(policies, [] if self._unable else self._inherited_tables())
         self._takes_over = has_pods
+        await self.policies.open(policies, [] if self._unable else self._inherited_tables())
         self.topology.handle(wire.Orders.FromString(stored))
         await self.configure()
 
