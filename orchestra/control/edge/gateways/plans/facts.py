@@ -142,7 +142,7 @@ class Facts:
         return self._cluster.namespace_labels(name)
 
     def certificate(self, namespace: str, name: str) -> "Checked | str | None":
-        """See `Cluster.certificate`."""
+        """Returns what `Cluster.certificate` does, and notes that the plan has read this Secret."""
         self.read["Secret", namespace, name] = None
         return self._cluster.certificate(namespace, name)
 

@@ -189,7 +189,10 @@ def _timeout_ms(timeouts: Json) -> int:
 
 
 def _apply_filters(given: Json, target: routes.Rule | routes.Backend, has_prefix: bool) -> None:
-    """Raises: Unresolved for a filter that may guard the backend, and else _Unsupported."""
+    """Puts the filters of a rule or of a backend into its message.
+
+    Raises: Unresolved for a filter that may guard the backend, and else _Unsupported.
+    """
     unsupported = []
     for each in given.get("filters", ()):
         kind = each["type"]
