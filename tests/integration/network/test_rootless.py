@@ -32,6 +32,7 @@ from tests.waiting import until_blocking
 pytestmark = [needs_root, needs("ip", "nft", "newuidmap", "slirp4netns", "haproxy")]
 # An address of this file's own network namespace that stands for the internet.
 OUTSIDE = "192.0.2.80"
+OWN_URL = "http://own.localhost:8080"
 WELCOME = "Welcome to nginx!"
 _FETCH = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1], timeout=5).read().decode())"
 
@@ -41,7 +42,11 @@ def until(look: Any, holds: Any = bool) -> Any:
 
 
 def fetch(url: str) -> str:
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=5) as answer:
+    """Looks for a name under localhost on this machine, as browsers do."""
+    request = urllib.request.Request(
+        re.sub(r"//[\w.]+\.localhost", "//127.0.0.1", url), headers={"Host": url.split("/")[2]}
+    )
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=5) as answer:
         return answer.read().decode()
 
 
@@ -176,7 +181,8 @@ def laptop(tmp_path_factory: pytest.TempPathFactory, hub: images.Registry) -> It
         yield found
     (data,) = found.folder.glob("orchestra-up-*")
     assert f"{data} stays, because volumes have data: delete it with `unshare" in found.said
-    until(lambda: processes("slirp4netns") + processes("rootless.keeper"), lambda left: not left)
+    helpers = ("slirp4netns", "rootless.keeper", "haproxy.cfg")
+    until(lambda: [pid for each in helpers for pid in processes(each)], lambda left: not left)
 
 
 @pytest.fixture(scope="module")
@@ -198,8 +204,11 @@ def local_port() -> Iterator[int]:
 def test_nginx_answers_where_up_says_and_at_its_host_port(laptop: Laptop) -> None:
     assert "images" not in laptop.said
     urls = re.findall(r"http://\S+", laptop.said)
+    urls.remove(OWN_URL)
+    assert fetch(OWN_URL) == "own\n"
+    assert "http://web.localhost:8080" in urls
     urls.append(f"http://{laptop.pods()['web-2']['hostIP']}:8088")
-    assert [fetch(url) for url in urls] == [WELCOME] * 3
+    assert [fetch(url) for url in urls] == [WELCOME] * 4
 
 
 def test_images_have_their_users_and_owners(laptop: Laptop) -> None:
@@ -289,14 +298,14 @@ def test_an_ingress_leads_from_localhost_to_both_networks(laptop: Laptop) -> Non
     (file := laptop.folder / "ingresses.yaml").write_text(f"{json.dumps(web)}\n---\n{json.dumps(own)}")
     laptop.orchestra("apply", "-f", str(file))
     try:
-        until(lambda: ask("own.localhost:8080"), lambda answer: answer == ("own\n", None))
-        assert ask("web.localhost:8080")[1] == "https://web.localhost:8443/"
+        until(lambda: ask("web.localhost:8080")[1], lambda found: found == "https://web.localhost:8443/")
+        assert ask("own.localhost:8080") == ("own\n", None)
         # So a client asks that a router has sent here from port 80.
         assert ask("web.localhost")[1] == "https://web.localhost/"
         assert ask("web.localhost:8443", 8443) == (WELCOME, None)
     finally:
         laptop.orchestra("delete", "-f", str(file))
-    until(lambda: processes("haproxy.cfg"), lambda left: not left)
+    until(lambda: ask("web.localhost:8080"), lambda answer: answer == (WELCOME, None))
 
 
 def test_port_forward(laptop: Laptop) -> None:
@@ -327,7 +336,7 @@ def test_pods_outlive_agents_and_the_processes_of_their_network(laptop: Laptop, 
             os.kill(pid, signal.SIGKILL)
         until(lambda: laptop.sh("other", script), lambda said: said == f"{WELCOME}laptop")
     for url in re.findall(r"http://\S+", laptop.said):
-        assert until(lambda url=url: fetch(url)) == WELCOME
+        assert until(lambda url=url: fetch(url)) == ("own\n" if url == OWN_URL else WELCOME)
     after = laptop.pods()
     assert before == {name: after[name]["containerStatuses"][0]["containerID"] for name in before}
 

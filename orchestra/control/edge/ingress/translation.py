@@ -9,6 +9,7 @@ from orchestra.control.edge.table import HostKey, HostPart, Ranked, Routes, Tier
 from orchestra.control.edge.tls_secrets import Checked
 from orchestra.objects.cel.patterns import PatternError, compiled
 from orchestra.objects.copying import copy_of
+from orchestra.objects.network.exposing import is_made_by_up
 from orchestra.objects.network.https import asked_issuer, is_in_domain
 from orchestra.objects.network.ingress_annotations import Settings, settings_of
 from orchestra.pb import core, networking
@@ -92,6 +93,8 @@ def translate(ingress: networking.Ingress, facts: Facts) -> Translation:
 
 class _Translator:
     def __init__(self, ingress: networking.Ingress, facts: Facts) -> None:
+        # The names that `orchestra up` guesses give way to a user's own, although those are younger.
+        self._tier = Tier.DEFAULT if is_made_by_up(ingress) else Tier.ROUTE
         self._its, self._spec, self._facts = ingress.metadata, ingress.spec, facts
         self._source = source_of(self._its.namespace, self._its.name)
         self._settings: Settings = settings_of(self._its.annotations)
@@ -133,7 +136,7 @@ class _Translator:
             found = (
                 self._path_rule(path) or self._closing(path) for path in given.ingressRuleValue.http.paths
             )
-            rules.setdefault(given.host, []).extend((rule, Tier.ROUTE) for rule in found if rule is not None)
+            rules.setdefault(given.host, []).extend((rule, self._tier) for rule in found if rule is not None)
         hosts = frozenset(rules)
         if self._spec.HasField("defaultBackend"):
             rule = self._rule(routes.Match(), self._spec.defaultBackend)

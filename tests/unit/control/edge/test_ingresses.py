@@ -12,6 +12,7 @@ from orchestra.control.edge import proxies
 from orchestra.objects.kinds import ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NODE, SECRET, SERVICE
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.names import PROXY_LABEL
+from orchestra.objects.network.exposing import UP_LABELS
 from orchestra.objects.network.ingress_classes import DEFAULT_ANNOTATION, DISABLED_ANNOTATION
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, meta, networking
@@ -125,6 +126,14 @@ async def test_the_older_namespace_keeps_its_path_and_its_certificate(leader):
     await leader.objects.delete(INGRESS, "default", "web")
     await is_answered(agent, "https://a.org/a", "other:80")
     assert "default/tls" not in agent.certificates
+
+
+async def test_a_name_that_up_has_made_gives_way_to_a_younger_ingress(leader):
+    guessed = ingress("guessed", "web.localhost/ web")
+    guessed.metadata.labels.update(UP_LABELS)
+    await leader.create(service("other"), guessed, ingress("own", "web.localhost/ other"))
+    assert leader.agents[0].decide("http://web.localhost/") == "other:80"
+    assert await leader.events("own") == await leader.events("guessed") == []
 
 
 async def test_a_certificate_makes_only_its_own_namespace_redirect(leader):
