@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from statistics import median
 
 from orchestra.client import Client
+from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.pb import networking
 from scripts.benchmarks.figures import Figure, latency
 from scripts.benchmarks.idle import own_processes
@@ -66,8 +67,8 @@ async def _isolate(client: Client, server: str) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _cluster(*, has_policies: bool) -> AsyncIterator[tuple[Client, str, list[int]]]:
-    """Runs a client and a server. Yields the cluster's client, the server's URL and the agent's processes."""
+async def _cluster(*, has_policies: bool) -> AsyncIterator[tuple[Client, str, LocalCluster]]:
+    """Runs a client and a server. Yields the API's client, the server's URL and the cluster."""
     async with contextlib.AsyncExitStack() as stack:
         # In one network, the packets of each cluster would pass the other's rules too.
         with own_network():
@@ -79,7 +80,7 @@ async def _cluster(*, has_policies: bool) -> AsyncIterator[tuple[Client, str, li
         address = (await client.create(service("server", app="server"))).spec.clusterIP
         if has_policies:
             await _isolate(client, server)
-        yield client, f"http://{address}:{PORT}/", own_processes(cluster, "n1")
+        yield client, f"http://{address}:{PORT}/", cluster
 
 
 async def policy_costs() -> list[Figure]:
@@ -87,7 +88,7 @@ async def policy_costs() -> list[Figure]:
     install("http")
     async with (
         _cluster(has_policies=False) as (plain, plain_url, _),
-        _cluster(has_policies=True) as (guarded, guarded_url, agent),
+        _cluster(has_policies=True) as (guarded, guarded_url, cluster),
     ):
         figures = []
         for keep_alive, flags in (("yes", ()), ("no", NO_KEEP_ALIVE)):
@@ -100,5 +101,5 @@ async def policy_costs() -> list[Figure]:
             slower += await start_times(guarded, STARTS_EACH)
             usual += await start_times(plain, STARTS_EACH)
         starts = latency("policy_pod_start_ms", slower, anchor="without_ms", anchor_value=median(usual))
-        starts.notes["agent_mb"] = round(sum(map(resident_mb, agent)), 1)
+        starts.notes["agent_mb"] = round(sum(map(resident_mb, own_processes(cluster, "n1"))), 1)
     return [*figures, starts]

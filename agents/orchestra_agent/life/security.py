@@ -103,6 +103,8 @@ def security_of(
         of_image=of_image,
         hides_accounts=of_image and any(map(_hides_accounts, container.volumeMounts)),
         is_ambient=is_proxy(pod),
+        # The proxy would preempt a backend with a small request at each answer, and be a third slower.
+        is_batch=is_proxy(pod),
     )
 
 

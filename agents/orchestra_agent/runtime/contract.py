@@ -81,6 +81,8 @@ class Security:
     hides_accounts: bool = False
     # Whether a user other than root has the capabilities too, in every program that it runs.
     is_ambient: bool = False
+    # Whether its threads wait for their turn when they wake, and preempt no other program: see sched(7).
+    is_batch: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,8 @@ _FILE_BYTES_MAX = 16 << 20
 def restrict(security: Mapping[str, Any], profile: bytes) -> None:
     """Becomes the user and drops other privileges. profile: a compiled seccomp filter. Raises: OSError."""
     mask = security["capabilities"]
+    if security.get("is_batch"):
+        os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
     # Once it has the container's user, other processes there could read its descriptors until exec closes
     # them.
     sys.forbid_tracing()
