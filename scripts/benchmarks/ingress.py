@@ -183,9 +183,10 @@ async def ingress_failed_requests() -> list[Figure]:
         for node, route in itertools.product(map(tour.cluster.address, tour.cluster.agents), routes):
             await _until_served(_caller(node, _PORTS, route, authority))
             target, tls = (node, _PORTS[_scheme(route)]), authority.trust if route.is_https else None
-            for tally, clients in ((kept, 1), (new, 3)):
+            # A handshake of TLS costs this process as much as many requests, so those are rarer.
+            for tally, clients, pause in ((kept, 2, 0.001), (new, 1, 0.2) if tls else (new, 8, 0.001)):
                 load = Load(
-                    [target], clients, 0.001, keep_alive=tally is kept, name=route.host, tls=tls, tally=tally
+                    [target], clients, pause, keep_alive=tally is kept, name=route.host, tls=tls, tally=tally
                 )
                 await stack.enter_async_context(load)
         changes = await stack.enter_async_context(_changing(tour.client, routes, authority))

@@ -90,16 +90,16 @@ async def policy_costs() -> list[Figure]:
         _cluster(has_policies=False) as (plain, plain_url, _),
         _cluster(has_policies=True) as (guarded, guarded_url, cluster),
     ):
-        figures = []
-        for keep_alive, flags in (("yes", ()), ("no", NO_KEEP_ALIVE)):
-            words = (f"-c{CONNECTIONS}", *flags)
-            ways = from_pod(guarded, *words, guarded_url), from_pod(plain, *words, plain_url)
-            rates = await in_turns(*ways, rounds=2 * ROUNDS)
-            figures.append(ratio("policy_throughput_ratio", rates, "without_per_s", keep_alive=keep_alive))
         slower, usual = [], []
         for _round in range(START_ROUNDS):
             slower += await start_times(guarded, STARTS_EACH)
             usual += await start_times(plain, STARTS_EACH)
         starts = latency("policy_pod_start_ms", slower, anchor="without_ms", anchor_value=median(usual))
         starts.notes["agent_mb"] = round(sum(map(resident_mb, own_processes(cluster, "n1"))), 1)
+        figures = []
+        for keep_alive, flags in (("yes", ()), ("no", NO_KEEP_ALIVE)):
+            words = (f"-c{CONNECTIONS}", *flags)
+            ways = from_pod(guarded, *words, guarded_url), from_pod(plain, *words, plain_url)
+            rates = await in_turns(*ways, rounds=2 * ROUNDS)
+            figures.append(ratio("policy_throughput_ratio", rates, "without_per_s", keep_alive=keep_alive))
     return [*figures, starts]
