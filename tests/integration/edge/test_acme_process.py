@@ -1,5 +1,6 @@
 """The process that calls an ACME authority, against servers that answer badly."""
 
+import asyncio
 import ssl
 import time
 
@@ -16,9 +17,10 @@ async def answer(request: web.Request) -> web.StreamResponse:
         case "/endless":
             response = web.StreamResponse()
             await response.prepare(request)
-            while not request.transport.is_closing():
+            while True:
                 await response.write(b" " * 65536)
-            return response
+                # A write to a lost TLS connection neither waits nor fails, so the loop must get a turn.
+                await asyncio.sleep(0)
         case "/busy":
             dates = {"Date": "Wed, 01 Jan 2020 00:00:00 GMT", "Retry-After": "Wed, 01 Jan 2020 01:00:00 GMT"}
             problem = {"type": "urn:ietf:params:acme:error:rateLimited", "detail": "come\nlater"}
