@@ -125,21 +125,9 @@ async def test_missing_program_is_reported(server: str) -> None:
 async def test_run_prints_only_the_output_of_the_pod(server: str) -> None:
     for more, said in (((), 'pod "once" deleted from default namespace\n'), (("--quiet",), "")):
         out, err = io.StringIO(), io.StringIO()
-        line = [
-            "run",
-            "once",
-            "--server",
-            server,
-            "--attach",
-            "--rm",
-            *more,
-            "--restart=Never",
-            "--",
-            "echo",
-            "42",
-        ]
-        assert await main.run(line, out=out, err=err) == 0
-        assert (out.getvalue(), err.getvalue()) == ("42\n", said)
+        line = ["run", "once", "--server", server, "--attach", "--rm", *more, "--restart=Never"]
+        code = await main.run([*line, "--", "echo", "42"], out=out, err=err)
+        assert (code, out.getvalue(), err.getvalue()) == (0, "42\n", said)
 
 
 async def test_port_is_forwarded_until_interrupted(server: str) -> None:

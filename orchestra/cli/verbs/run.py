@@ -1,5 +1,9 @@
 """`orchestra run` creates a pod from flags."""
 
+import asyncio
+import contextlib
+from typing import Final
+
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, MANAGED_FIELDS, OUTPUT, QUIET, Flag
@@ -8,8 +12,11 @@ from orchestra.cli.resources.changes import Changes
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.attaching import attach_when_running
 from orchestra.cli.verbs.overrides import OVERRIDES, overridden
+from orchestra.client.waiting.watches import gone
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
+
+_GONE_SECONDS: Final = 5
 
 
 async def _run(session: Session) -> int:
@@ -73,9 +80,15 @@ async def _run_attached(session: Session, pod: core.Pod) -> int:
         if options.rm:
             await session.client.delete(POD, metadata.namespace, metadata.name, uid=metadata.uid)
             session.hint(f'pod "{metadata.name}" deleted from {metadata.namespace} namespace')
-    if not code or pod.spec.restartPolicy != "Never":
+    if code is None or pod.spec.restartPolicy != "Never":
         return 0
-    session.warn(f"pod {metadata.namespace}/{metadata.name} terminated (exit code {code})")
+    if options.rm:
+        # The next command may want the name. A finalizer or a second container must not hold this one up.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_GONE_SECONDS):
+                await gone(session.client, pod)
+    if code:
+        session.warn(f"pod {metadata.namespace}/{metadata.name} terminated (exit code {code})")
     return code
 
 
