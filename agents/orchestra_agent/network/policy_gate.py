@@ -97,8 +97,8 @@ class PolicyGate:
     def remove_pod(self, uid: str) -> None:
         """Forgets a pod whose processes have ended."""
         self._pods.pop(uid, None)
-        if self._enforcer is not None and self._enforcer.roster.remove_pod(uid):
-            self._enforcer.mark()
+        if self._enforcer is not None:
+            self._enforcer.remove_pod(uid)
 
     def selects(self, uid: str) -> bool:
         """Whether a policy selects a pod."""
@@ -134,5 +134,4 @@ class PolicyGate:
             if address:
                 # A pod whose address is in none of the node's ranges is about to fail.
                 number = (number_of(self._layout, address) if self._layout else 0) or None
-            if self._enforcer.roster.set_pod(pod, number):
-                self._enforcer.mark()
+            self._enforcer.set_pod(pod, number)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from orchestra.objects.selectors import Selector, selector_from
@@ -73,6 +74,8 @@ class Catalog:
         # Policies often share their selector, which is then matched once.
         self._by_selector: dict[tuple[str, Selector], set[Policy]] = {}
         self._index = SelectorIndex[tuple[str, Selector]]()
+        # Pods with the same policies share one set, which compares with itself at no cost.
+        self._selected = lru_cache(256)(self._select)
         self._groups: dict[str, set[_Member]] = {}
         self._peers: dict[str, set[Peer]] = {}
         self._changed_addresses: set[str] = set()
@@ -90,8 +93,11 @@ class Catalog:
         """Returns the policies of a pod, or None if none selects it."""
         labels = dict(pod.metadata.labels)
         keys = self._index.candidates(pod.metadata.namespace, labels)
-        found = frozenset().union(*(self._by_selector[key] for key in keys if key[1].matches(labels)))
+        found = self._selected(frozenset(key for key in keys if key[1].matches(labels)))
         return Subject(found, frozenset(named_ports(pod).items())) if found else None
+
+    def _select(self, keys: frozenset[tuple[str, Selector]]) -> frozenset[Policy]:
+        return frozenset().union(*(self._by_selector[key] for key in keys))
 
     def take_peers(self, *, everything: bool) -> dict[str, frozenset[Peer]]:
         """Returns what each address belongs to, for all addresses or only for the changed ones."""
@@ -139,6 +145,7 @@ class Catalog:
 
     def _set_policy(self, name: _Name, new: Policy | None) -> None:
         self.version += 1
+        self._selected.cache_clear()
         if (old := self._policies.pop(name, None)) is not None:
             key = old.namespace, old.selector
             self._by_selector[key].remove(old)

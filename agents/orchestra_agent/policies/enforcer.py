@@ -70,7 +70,7 @@ class Enforcer:
         self._is_waiting = bool(inherited)
         # Whether the policies have come from a master, and not from the disk.
         self._is_current = True
-        self._has_changes = True
+        self._has_changes = self._may_narrow = True
         self._has_old_tables = False
         # Whether another program has changed the table, and whether it may have without a notification.
         self._is_touched = self._is_doubted = False
@@ -96,11 +96,23 @@ class Enforcer:
             self._save(self._catalog.dump)
         else:
             self._is_unsaved.set()
-        self.mark()
+        self._mark()
 
-    def mark(self) -> None:
-        """Has the table updated soon."""
+    def set_pod(self, pod: core.Pod, number: int | None) -> None:
+        """Adds or replaces a pod. See `Entry` for its number."""
+        was_placed = self.roster.is_placed(pod.metadata.uid)
+        if self.roster.set_pod(pod, number) and (was_placed or number is not None):
+            self._mark(may_narrow=was_placed)
+
+    def remove_pod(self, uid: str) -> None:
+        """Forgets a pod whose processes have ended."""
+        if self.roster.remove_pod(uid):
+            self._mark(may_narrow=False)
+
+    def _mark(self, *, may_narrow: bool = True) -> None:
+        """Has the table updated soon. A pod that begins or has ended has no connections to search."""
         self._has_changes = True
+        self._may_narrow |= may_narrow
         self._wake.set()
 
     async def use(self, layout: Layout | None) -> None:
@@ -108,7 +120,7 @@ class Enforcer:
         async with self._working:
             if layout is None or self._layout is None or layout.families != self._layout.families:
                 self._installer = None
-                self.mark()
+                self._mark()
             self._layout = layout
             if layout is None and self._sets is not None:
                 self._sets.close()
@@ -162,13 +174,13 @@ class Enforcer:
         return ""
 
     async def _update(self, current: Installer, *, everything: bool) -> None:
-        self._has_changes = False
+        may_narrow, self._has_changes, self._may_narrow = self._may_narrow, False, False
         try:
             is_narrowed = await in_thread(current.update, self.roster.take_wanted(everything=everything))
         except BaseException:
             self._installer = None
             raise
-        if is_narrowed:
+        if is_narrowed and may_narrow:
             self._is_narrowed.set()
         if current.model.isolates:
             self._isolates.set()

@@ -41,6 +41,10 @@ class Roster:
         entry.pod, entry.number, entry.subject, entry.is_pinned = pod, number, subject, False
         return before != (number, subject) and any((before[1], subject))
 
+    def is_placed(self, uid: str) -> bool:
+        """Whether a pod has its number."""
+        return uid in self._entries and self._entries[uid].number is not None
+
     def remove_pod(self, uid: str) -> bool:
         """Removes a pod. Returns whether that makes a difference to what is enforced."""
         entry = self._entries.pop(uid, None)
