@@ -166,15 +166,17 @@ class KernelServices:
             self._is_committing = False
 
     def _notified(self, notification: bytes) -> None:
-        table = self._layout.names.table.encode() if self._layout is not None else None
-        is_touch = table is not None and table in notification and not self._is_committing
+        is_ours = self._layout is not None and self._layout.names.table.encode() in notification
+        is_touch = is_ours and not self._is_committing
         self._is_touched |= is_touch
         # One datagram may be about several tables, and a large commit of our own loses notifications.
         if is_touch or (
             nftables.is_foreign_change(notification) and (notification or not self._is_committing)
         ):
             self.on_foreign_change()
-        self._wake.set()
+        # A look at the tables just after a transaction blocks for some milliseconds, until its socket closes.
+        if is_ours or not notification:
+            self._wake.set()
 
     def _frontends(self, owner: Owner, layout: Layout) -> Mapping[Frontend, Target]:
         if owner in self._ports:
