@@ -171,6 +171,7 @@ async def test_a_request_passes_a_proxy_with_few_privileges(node: Node) -> None:
     assert (await node.proxy()).metadata.name == "orchestra-proxy-n1"
     worker = haproxies()[-1]
     assert "CapEff:\t0000000000000400\n" in (worker / "status").read_text()
+    assert os.sched_getscheduler(int(worker.name)) == os.SCHED_BATCH
     assert os.listdir(f"{worker}/root{node.folder}") == ["proxy"]
     assert not (worker / "root/etc/shadow").exists()
 
