@@ -2,6 +2,7 @@
 
 import ssl
 from collections import Counter
+from urllib.parse import quote
 
 import grpc
 import pytest
@@ -172,8 +173,37 @@ async def test_a_pattern_that_backtracks_ends(rig: Rig) -> None:
     await rig.apply(
         host("", rule("/(a+)+b", "a", PATTERN), rule("/.*.*.*.*.*.*[bc]x", "a", PATTERN), rule("", "b"))
     )
-    assert (await rig.ask("a.test", "/" + "a" * 20_000 + "xb!")).served_by == "b"
-    assert (await rig.ask("a.test", "/" + "a" * 20_000 + "b")).served_by == "a"
+    assert (await rig.ask("a.test", "/" + "a" * 4000 + "xb!")).served_by == "b"
+    assert (await rig.ask("a.test", "/" + "a" * 4000 + "b")).served_by == "a"
+
+
+async def test_a_long_path_meets_no_pattern(rig: Rig) -> None:
+    await rig.services("a", "b")
+    slow = [rule(rf"/.*/[^.]+\.php{number}?", "a", PATTERN) for number in range(40)]
+    await rig.apply(host("a.test", rule("/plain", "b"), *slow), host("b.test", rule("", "b", method="GET")))
+    long = "/.php" + "/a" * 11_000
+    asked = [("a.test", long), ("a.test", "/plain" + long), ("b.test", long), ("a.test", "/a/b.php")]
+    assert [(await rig.ask(*each)).served_by for each in asked] == [414, "b", "b", "a"]
+
+
+async def test_the_longest_paths_are_told_apart_and_longer_ones_are_refused(rig: Rig) -> None:
+    await rig.services("a", "b", "c")
+    name, path = ".".join(["h" * 63] * 4)[:253], "/x" + "é" * 873
+    rules = [rule(f"{path}/b", "b"), rule(f"{path}/c", "c"), rule(path, "a")]
+    refused = await rig.apply(host(name, rule("/" + "é" * 1023, "a", source="long"), *rules))
+    assert list(refused) == ["long"]
+    served = [(await rig.ask(name, quote(path) + end)).served_by for end in ("", "/", "/b", "/c/x")]
+    assert served == ["a", "a", "b", "c"]
+
+
+async def test_a_backend_that_leads_back_to_the_proxy_ends_in_an_error(rig: Rig) -> None:
+    await rig.services("a")
+    rig.set_endpoints("proxy", ("127.0.0.1", rig.ports[PLAIN.name]))
+    once = rule("/once", "proxy", filters={"host": "a.test"})
+    await rig.apply(host("a.test", rule("", "a")), host("loop.test", once, rule("", "proxy")))
+    assert (await rig.ask("loop.test")).served_by == 508
+    assert (await rig.ask("loop.test", "/once")).served_by == "a"
+    assert not (await rig.ask("a.test")).received.all("x-orchestra-hop")
 
 
 async def test_backends_with_tls_ipv6_and_names(rig: Rig, tmp_path) -> None:

@@ -118,6 +118,12 @@ def answering(rule: routes.Rule) -> tuple[Backend, str]:
     return Backend(section([*lines, returning])), suffix
 
 
+def refusing(status: int, why: str) -> str:
+    """A rule that answers with an error for which HAProxy has no page. Its condition may follow."""
+    page = word(f"{status}: {why}\n")
+    return f"http-request return status {status} content-type text/plain string {page}"
+
+
 def _host(name: str) -> str:
     if not _HOST.fullmatch(name):
         raise Unservable(f"{shown(name)} is no host name")

@@ -15,6 +15,7 @@ from orchestra_agent.edge.haproxy.backends import (
     LONGEST_TIMEOUT_MS,
     NOT_FOUND,
     if_called_at,
+    refusing,
     section,
 )
 from orchestra_agent.edge.haproxy.hosts import ALL_NAMES, DEFINITIONS, EXACT, ONE_LABEL, SHARES, level_mark
@@ -30,6 +31,9 @@ MASTER_SOCKET: Final = "unix@../sockets/master"
 # The entry of the map that says which files a running HAProxy agrees with.
 STAMP_KEY: Final = "/stamp"
 OLD_WORKERS_MAX: Final = 16
+# A backend that leads back to a proxy would use up all connections. So a request that comes from a proxy gets
+# one more of these headers at each passage.
+_HOP, _HOPS_MAX = "x-orchestra-hop", 10
 _NAME: Final = "var(txn.host),field(1,:/),rtrim(.),lower"
 _LOG_FORMAT: Final = (
     "%tr %ci %ST %ts %{+Q}[var(txn.host)] %{+Q}[var(txn.path)] endpoint=%si:%sp retries=%rc ms=%Ta"
@@ -147,6 +151,9 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
             "tcp-request session set-var(sess.client) src,concat()",
             "http-request set-var(txn.host) req.fhdr(host)",
             "http-request set-var(txn.path) path",
+            f"http-request add-header {_HOP} 1 if {{ req.fhdr(x-real-ip) -m found }}",
+            refusing(508, "the route's backend leads back to the proxy")
+            + f" if {{ req.hdr_cnt({_HOP}) gt {_HOPS_MAX} }}",
             "http-request set-header x-forwarded-for %[var(sess.client)]",
             "http-request set-header x-real-ip %[var(sess.client)]",
             "http-request set-header x-forwarded-host %[var(txn.host)]",

@@ -29,6 +29,9 @@ ALL_NAMES: Final = 1000
 DEFINITIONS: Final = -1
 # The random numbers for weights have four digits, after a leading 1.
 SHARES: Final = 10_000
+# PCRE does not count all its steps, so a pattern's time can grow with the square of a path's length. HAProxy
+# aborts when one request holds it for two seconds.
+_MATCHED_BYTES_MAX: Final = 4096
 NAME: Final = re.compile(r"(\*\.)?[-a-z0-9_]{1,253}(\.[-a-z0-9_]{1,253}){0,126}|")
 
 # (front's id, level, lines of the frontend). A step without lines only asks for the level's look-up.
@@ -54,6 +57,7 @@ class _Rule(NamedTuple):
     # The lines that define its ACLs, by their names.
     acls: dict[str, str]
     target: str
+    is_pattern: bool = False
 
 
 def front_id(name: str) -> str:
@@ -85,7 +89,12 @@ def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str
     direct, chained = _decide(rules)
     chain = f"/c{level}.{digest([list(rule.acls) for rule in chained])}"
     own_chain, lines = f"{chain}:{digest(start)}", []
-    for number, (_, _, acls, target) in enumerate(chained):
+    if any(rule.is_pattern for rule in chained):
+        lines.append(
+            backends.refusing(414, "the path is too long for this host's patterns")
+            + f" if {{ var(txn.to) -m beg {chain} }} {{ var(txn.path),length gt {_MATCHED_BYTES_MAX} }}"
+        )
+    for number, (_, _, acls, target, _) in enumerate(chained):
         plan.entries[f"{own_chain}:{number}."] = target
         plan.steps.update((place, DEFINITIONS, acl) for acl in acls.values())
         lines.append(
@@ -166,7 +175,7 @@ def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str]
         raise Unservable(f"HAProxy rejects a rule: {rejected[snippet]}")
     plan.snippets |= snippets
     plan.backends |= {backend.key: backend for backend in weights}
-    return _Rule(key, is_conditional, acls, _target(weights, plan.entries) + text)
+    return _Rule(key, is_conditional, acls, _target(weights, plan.entries) + text, is_pattern)
 
 
 def _target(weights: Mapping[Backend, int], entries: dict[str, str]) -> str:

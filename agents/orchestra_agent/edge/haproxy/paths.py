@@ -20,6 +20,8 @@ from orchestra_agent.edge.haproxy.texts import (
     word,
 )
 
+# HAProxy's maps confuse keys that share more than 2,047 bytes. A key also has the host and the front.
+_PATH_BYTES_MAX: Final = 1750
 _KEPT_ENCODED: Final = re.compile(rb"[\x00-\x20#%?\x7f]")
 _SLASH: Final = r"(?:[/\\]|%2[fF]|%5[cC])"
 _DOT: Final = r"(?:\.|%2[eE])"
@@ -57,6 +59,8 @@ def compared_form(match: routes.Match) -> str:
     if path[:1] not in (b"", b"/"):
         raise Unservable(f"the path {shown(match.value)} does not begin with a slash")
     path = _KEPT_ENCODED.sub(lambda found: b"%%%02X" % found[0][0], path)
+    if len(path) > _PATH_BYTES_MAX:
+        raise Unservable(f"the path {shown(match.value)} is longer than {_PATH_BYTES_MAX} bytes")
     if match.type == routes.Match.PREFIX:
         path = path.rstrip(b"/")
     return path.decode(errors="surrogateescape")
