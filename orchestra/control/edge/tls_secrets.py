@@ -1,5 +1,6 @@
 """Reads TLS Secrets into certificates that a proxy can load."""
 
+import base64
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -22,6 +23,9 @@ PEM_BYTES_MAX: Final = 128 * 1024
 # OpenSSL refuses smaller keys at the security level that distributions set.
 _RSA_BITS: Final = range(2048, 8193)
 _CURVES: Final = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
+# The identifiers of RSA, of elliptic curves and of Ed25519, one of which begins a key in PKCS #8.
+_ALGORITHMS: Final = tuple(map(bytes.fromhex, ("06092a864886f70d010101", "06072a8648ce3d0201", "06032b6570")))
+_OTHER_KEY: Final = "tls.key is not a key of RSA, P-256, P-384, P-521 or Ed25519"
 _BLOCK: Final = re.compile(rb"-----BEGIN ([A-Z0-9 ]{1,40})-----([A-Za-z0-9+/=\s]*)-----END \1-----")
 _UNREADABLE: Final = (
     ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension,
@@ -89,6 +93,8 @@ def _blocks(secret: core.Secret, field: str, label: bytes) -> list[bytes]:
 
 def _key(block: bytes) -> PrivateKeyTypes:
     try:
+        if not _is_supported(block):
+            raise BadRequest(_OTHER_KEY)
         # OpenSSL's test of the primes would hold the loop for up to seconds. The master never uses the key.
         key = serialization.load_pem_private_key(block, None, unsafe_skip_rsa_key_validation=True)
     except _UNREADABLE:
@@ -102,8 +108,22 @@ def _key(block: bytes) -> PrivateKeyTypes:
     elif not isinstance(key, ed25519.Ed25519PrivateKey) and not (
         isinstance(key, ec.EllipticCurvePrivateKey) and isinstance(key.curve, _CURVES)
     ):
-        raise BadRequest("tls.key is not a key of RSA, P-256, P-384, P-521 or Ed25519")
+        raise BadRequest(_OTHER_KEY)
     return key
+
+
+def _is_supported(block: bytes) -> bool:
+    """Goes by a key's first bytes, because loading one for Diffie-Hellman would hold the loop for seconds."""
+    begin, body, _ = block.splitlines()
+    if begin.startswith((b"-----BEGIN RSA P", b"-----BEGIN EC P")):
+        return True
+    # The first identifier follows two sequences and the version.
+    start = re.match(
+        rb"\x30(?:[^\x80-\xff]|\x81.|\x82..)\x02\x01.\x30[^\x80-\xff](.*)",
+        base64.b64decode(body[:32]),
+        re.DOTALL,
+    )
+    return start is not None and start[1].startswith(_ALGORITHMS)
 
 
 def _check_strength(chain: Sequence[x509.Certificate]) -> None:

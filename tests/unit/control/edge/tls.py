@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from orchestra.pb import core, meta
@@ -19,8 +19,12 @@ def pair(*hosts, key=None, name="test", ends=datetime(2999, 1, 1, tzinfo=UTC)):
     )
     if hosts:
         builder = builder.add_extension(x509.SubjectAlternativeName(map(x509.DNSName, hosts)), critical=False)
-    certificate = builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
-    return certificate, key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
+    is_edwards = isinstance(key, ed25519.Ed25519PrivateKey)
+    digest, form = (
+        (None, PrivateFormat.PKCS8) if is_edwards else (hashes.SHA256(), PrivateFormat.TraditionalOpenSSL)
+    )
+    certificate = builder.sign(key, digest).public_bytes(Encoding.PEM)
+    return certificate, key.private_bytes(Encoding.PEM, form, NoEncryption())
 
 
 def secret(name, certificate, key, namespace="default"):
