@@ -130,7 +130,7 @@ class Keeper:
         if secret is None:
             return None, None, True
         checked = self._edge.secrets.load(*key)
-        is_ours = tls_files.is_ours(secret, not isinstance(checked, str))
+        is_ours = tls_files.is_ours(secret)
         issuer = secret.metadata.annotations.get(tls_files.ISSUER, "")[:256] if is_ours else ""
         return secret, None if isinstance(checked, str) else tls_files.held_of(checked, issuer), is_ours
 
@@ -148,7 +148,7 @@ class Keeper:
         if held is not None:
             covered = tuple(sorted(held.hosts.intersection(named))) if is_ours else named
             standing = Standing(key[1], covered, held.issuer, held.begins, held.expires)
-        if problem := self._hindrance(secret, held, is_ours, issuer, len(hosts)):
+        if problem := self._hindrance(key, secret, is_ours, issuer, len(hosts)):
             self.wanted.pop(key, None)
             return standing._replace(problem=problem), None
         if not is_ours:
@@ -184,15 +184,13 @@ class Keeper:
         return self._orders.settings.directory if issuer == ACME and self._orders else issuer
 
     def _hindrance(
-        self, secret: core.Secret | None, held: Held | None, is_ours: bool, issuer: str, hosts: int
+        self, key: SecretKey, secret: core.Secret | None, is_ours: bool, issuer: str, hosts: int
     ) -> str:
         """Why the Secret cannot be kept at all."""
         if not is_ours:
-            return (
-                ""
-                if held
-                else "the Secret has no usable certificate, and Orchestra has not made it: delete it"
-            )
+            why = self._edge.secrets.load(*key)
+            advice = "Orchestra has not made its certificate, so mend or delete it"
+            return f"{why.replace('The', 'the', 1)}. {advice}" if isinstance(why, str) else ""
         if secret is not None and secret.immutable:
             return "the Secret is immutable, so its certificate cannot be renewed: delete it"
         if hosts > wishes.CERTIFICATE_HOSTS_MAX:

@@ -33,11 +33,11 @@ def held_of(checked: Checked, issuer: str) -> Held:
     return Held(checked.names, issuer, int(leaf.not_valid_before_utc.timestamp()), checked.not_after, name)
 
 
-def is_ours(secret: core.Secret, is_usable: bool) -> bool:
-    """Whether we made the Secret, and no user has put a working certificate of their own into it since."""
-    annotations = secret.metadata.annotations
-    is_unchanged = annotations.get(WRITTEN) == hashlib.sha256(secret.data.get("tls.crt", b"")).hexdigest()
-    return WRITTEN in annotations and (is_unchanged or not is_usable) and not is_for_cert_manager(annotations)
+def is_ours(secret: core.Secret) -> bool:
+    """Whether we made the Secret, and no user has put a certificate into it since, even without its key."""
+    annotations, chain = secret.metadata.annotations, secret.data.get("tls.crt", b"")
+    is_replaced = b"-----BEGIN" in chain and annotations.get(WRITTEN) != hashlib.sha256(chain).hexdigest()
+    return WRITTEN in annotations and not is_replaced and not is_for_cert_manager(annotations)
 
 
 def filled(

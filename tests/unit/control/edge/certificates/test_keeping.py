@@ -249,7 +249,11 @@ async def test_a_certificate_that_a_user_puts_into_our_secret_stays_but_rubbish_
     await leader.create(site("web.lan", notes={"kubernetes.io/tls-acme": "true"}))
     await put({"tls.crt": b"rubbish"})
     own = secret("web", *pair("web.lan")).data
-    assert (await put(own)).data["tls.crt"] == own["tls.crt"]
+    await leader.objects.mutate(
+        SECRET, "default", "web", lambda live: live.data.update({"tls.crt": own["tls.crt"]})
+    )
+    assert "tls.key is not the key of a certificate" in await problem(leader)
+    assert (await put({"tls.key": own["tls.key"]})).data["tls.crt"] == own["tls.crt"]
 
 
 @pytest.mark.parametrize("host", [WEB, "web.lan"])
