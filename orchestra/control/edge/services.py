@@ -31,11 +31,6 @@ def _port_name(front: routes.Front) -> str:
     return f"{'https' if front.tls else 'http'}-{front.port}"
 
 
-def addresses_of(service: core.Service) -> list[str]:
-    """The addresses of a Service's load balancer: IP addresses, or the host names that others' have."""
-    return [each.ip or each.hostname for each in service.status.loadBalancer.ingress]
-
-
 class FrontServices:
     """Writes such Services and their EndpointSlices, when a part's reconcile asks for it.
 

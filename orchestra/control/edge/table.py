@@ -172,6 +172,8 @@ class Table:
         self._changed, self._losses_changed = changed, losses_changed
         self._sources: dict[str, Routes] = {}
         self._hosts: dict[HostKey, dict[_Age, HostPart]] = {}
+        # The keys of `_hosts`, by their names.
+        self._named: dict[str, dict[HostKey, None]] = {}
         self._fronts: dict[str, dict[_Age, routes.Front]] = {}
         # The version of each certificate that was put last, and how many sources name it.
         self._certificates: dict[str, routes.Certificate] = {}
@@ -199,8 +201,8 @@ class Table:
 
     def sources_of(self, host: str) -> list[tuple[str, int, str]]:
         """The front, the creation and the name of each source that asks for exactly this host."""
-        keys = (HostKey(front, host, one_label) for front in self._fronts for one_label in (False, True))
-        return [(key.front, age[0], age[2]) for key in keys for age in self._hosts.get(key, ())]
+        keys = (key for key in self._named.get(host, ()) if key.front in self._fronts)
+        return [(key.front, age[0], age[2]) for key in keys for age in self._hosts[key]]
 
     def losses(self, source: str) -> list[Loss]:
         """What a source has lost to others, as of the last take()."""
@@ -223,6 +225,7 @@ class Table:
         for key in {**before.hosts, **after.hosts}:
             if old_age != new_age or before.hosts.get(key) != after.hosts.get(key):
                 parts = self._hosts.setdefault(key, {})
+                self._named.setdefault(key.name, {})[key] = None
                 parts.pop(old_age, None)
                 if key in after.hosts:
                     parts[new_age] = after.hosts[key]
@@ -301,7 +304,9 @@ class Table:
             self._losers[key] = list(losses)
         if parts:
             return Change(key, piece)
-        del self._hosts[key]
+        del self._hosts[key], self._named[key.name][key]
+        if not self._named[key.name]:
+            del self._named[key.name]
         return removal(key)
 
 

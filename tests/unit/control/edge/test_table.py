@@ -111,5 +111,11 @@ def test_any_history_ends_as_its_last_state_alone(steps):
     for each in last.values():
         fresh.put(each)
     assert drain(table, pieces) == drain(fresh, {})
+    for name in "abc":
+        assert sorted(table.sources_of(name)) == sorted(
+            (HOST.front, each.created, each.source)
+            for each in last.values()
+            if HOST._replace(name=name) in each.hosts and table.front(HOST.front)
+        )
     for source in (f"Ingress/a/{index}" for index in range(4)):
         assert set(table.losses(source)) == set(fresh.losses(source))
