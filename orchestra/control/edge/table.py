@@ -20,6 +20,12 @@ from orchestra.pb import routes_v1_pb2 as routes
 HOST_RULES_MAX: Final = 10_000
 HOST_BYTES_MAX: Final = 2 * 1024 * 1024
 
+# HTTP/2 without TLS and HTTP with it, by a port's appProtocol in lower case.
+PROTOCOLS: Final = {
+    **dict.fromkeys(("kubernetes.io/h2c", "h2c", "http2", "grpc"), routes.Backend.H2C),
+    **dict.fromkeys(("kubernetes.io/wss", "wss", "https", "grpcs"), routes.Backend.HTTPS),
+}
+
 _RULES_FIELD: Final = b"\x22"  # Host.rules
 _HOST_FIELD: Final = b"\x12"  # Piece.host
 _IS_UNUSUAL: Final = re.compile(r"[%\\]|//")

@@ -5,7 +5,16 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from orchestra.control.edge.table import HostKey, HostPart, Ranked, Routes, Tier, nodes_front, ranked
+from orchestra.control.edge.table import (
+    PROTOCOLS,
+    HostKey,
+    HostPart,
+    Ranked,
+    Routes,
+    Tier,
+    nodes_front,
+    ranked,
+)
 from orchestra.control.edge.tls_secrets import Checked
 from orchestra.objects.cel.patterns import PatternError, compiled
 from orchestra.objects.copying import copy_of
@@ -26,11 +35,6 @@ _PATTERN_INSTRUCTIONS_MAX, _INSTRUCTIONS_MAX = 10_000, 1_000_000
 CHALLENGES: Final = "/.well-known/acme-challenge"
 _IS_PATTERN: Final = re.compile(r"[\\\[\](){}*+?|^$]")
 _PLAIN_START: Final = re.compile(r"/[A-Za-z0-9/_-]*")
-# HTTP/2 without TLS and HTTP with it, by a port's appProtocol or the annotation backend-protocol.
-_PROTOCOLS: Final = {
-    **dict.fromkeys(("kubernetes.io/h2c", "h2c", "http2", "grpc"), routes.Backend.H2C),
-    **dict.fromkeys(("kubernetes.io/wss", "wss", "https", "grpcs"), routes.Backend.HTTPS),
-}
 
 
 class Problem(NamedTuple):
@@ -218,7 +222,7 @@ class _Translator:
             rule.answer.status, rule.answer.text = 503, "The backend for this path does not exist.\n"
         else:
             spoken = (settings.backend_protocol or port.appProtocol).lower()
-            protocol = _PROTOCOLS.get(spoken, routes.Backend.HTTP)
+            protocol = PROTOCOLS.get(spoken, routes.Backend.HTTP)
             rule.backends.add(
                 namespace=self._its.namespace,
                 service=backend.service.name,

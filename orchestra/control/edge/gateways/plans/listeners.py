@@ -17,7 +17,7 @@ from orchestra.control.edge.gateways.plans.facts import (
 )
 from orchestra.objects.codec import decode
 from orchestra.objects.network.gateways import GROUP
-from orchestra.objects.network.https import CERTIFICATE
+from orchestra.objects.network.https import asked_issuer
 from orchestra.objects.selectors import NOTHING, Selector, selector_from
 from orchestra.pb import meta
 
@@ -149,7 +149,7 @@ def _certify(listener: Listener, gateway: Given, secrets: Sequence[Ref], facts: 
             if secret.kind != "Secret":
                 raise Unresolved("InvalidCertificateRef", f"A certificate is a Secret, not a {secret.kind}")
             found = facts.certificate(secret.namespace, secret.name)
-            is_ordered = CERTIFICATE in gateway.metadata.annotations
+            is_ordered = bool(asked_issuer(gateway.metadata.annotations))
             if found is None and is_ordered and secret.namespace == gateway.ref.namespace:
                 reason = "Pending"
                 found = f'The certificate for the Secret "{secret.name}" is not issued yet: see the events'

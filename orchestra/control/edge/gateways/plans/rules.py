@@ -13,7 +13,7 @@ from orchestra.control.edge.gateways.plans.facts import (
     Ref,
     Unresolved,
 )
-from orchestra.control.edge.table import HOST_BYTES_MAX, Ranked, ranked
+from orchestra.control.edge.table import HOST_BYTES_MAX, PROTOCOLS, Ranked, ranked
 from orchestra.objects.cel.patterns import PatternError, compiled
 from orchestra.objects.times import parse_duration_ns
 from orchestra.pb import routes_v1_pb2 as routes
@@ -24,11 +24,6 @@ _PATH_TYPES: Final = {
     "PathPrefix": routes.Match.PREFIX,
     "Exact": routes.Match.EXACT,
     "RegularExpression": routes.Match.PATTERN,
-}
-# By a Service's appProtocol. Any other one gets the usual protocol of the route's kind.
-_PROTOCOLS: Final = {
-    **dict.fromkeys(("kubernetes.io/h2c", "h2c", "http2", "grpc"), routes.Backend.H2C),
-    **dict.fromkeys(("kubernetes.io/wss", "https", "grpcs"), routes.Backend.HTTPS),
 }
 # Fields of the experimental channel.
 _UNSUPPORTED_FIELDS: Final = ("retry", "sessionPersistence")
@@ -178,7 +173,7 @@ class RouteRules:
             message = f'The Service "{name}" has a BackendTLSPolicy, but the proxy cannot verify a backend'
             raise Unresolved("UnsupportedProtocol", message)
         usual = routes.Backend.H2C if self._is_grpc else routes.Backend.HTTP
-        protocol = _PROTOCOLS.get(port.appProtocol.lower(), usual)
+        protocol = PROTOCOLS.get(port.appProtocol.lower(), usual)
         return routes.Backend(namespace=namespace, service=name, port=number, protocol=protocol)
 
 

@@ -151,7 +151,7 @@ def route_status(
 
 def _as_served(accepted: Verdict, refusal: str, losses: Sequence[Loss]) -> Verdict:
     if refusal:
-        return Verdict(False, "UnsupportedValue", f"The proxy has refused the route: {refusal}")
+        return Verdict(False, "UnsupportedValue", f"The proxy has left out rules: {refusal}")
     if names := sorted({loss.host.name or "*" for loss in losses if not loss.winner}):
         message = f"Older routes have all the rules that one host may have: {', '.join(names)}"
         return Verdict(False, "UnsupportedValue", message)

@@ -98,10 +98,10 @@ def test_only_the_classes_of_our_controller_are_served():
 
 
 def test_listener_waits_for_a_certificate_that_is_ordered():
-    plans = Plans()
-    plans.gateway(
-        https(more="hostname: b.test", secrets="{name: b}"), **{"orchestra.dev/certificate": "auto"}
-    )
+    plans, listener = Plans(), https(more="hostname: b.test", secrets="{name: b}")
+    plans.gateway(listener, **{"orchestra.dev/certificate": "none"})
+    assert said(plans.gateway_status()["conditions"])["Programmed"] == "False/Invalid"
+    plans.gateway(listener, **{"orchestra.dev/certificate": "auto"})
     plans.route()
     assert said(plans.gateway_status()["conditions"])["Programmed"] == "False/Pending"
     plans.secret("b", "b.test")
