@@ -1,7 +1,7 @@
 """What the parts of the edge share, and the task that sends the table's changes to the nodes."""
 
 import asyncio
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Collection, Hashable, Iterable
 from typing import Final, Generic, ParamSpec
 
 from orchestra.control.agents.route_feed import RouteFeed
@@ -47,8 +47,8 @@ class Edge:
     def __init__(self, context: ControllerContext, feed: RouteFeed) -> None:
         self.context = context
         self._feed = feed
-        # `proxies.serving()` may have a new answer.
-        self.serving_changed: Signal[[]] = Signal()
+        # `proxies.serving()` may have a new answer for these fronts, or with None for any.
+        self.serving_changed: Signal[[Collection[str] | None]] = Signal()
         # `table.losses()` or `proxies.refusal()` has a new answer for this source or certificate.
         self.verdict_changed: Signal[[str]] = Signal()
         self._has_changes, self._is_flushed = asyncio.Event(), asyncio.Event()

@@ -1,7 +1,7 @@
 """Which nodes run the proxy, and what their proxies say that they serve."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
@@ -83,11 +83,16 @@ def _choose(nodes: Mapping[str, _Node]) -> list[str]:
     return sorted(name for _, name in sorted(able)[:NODES_MAX])
 
 
+def _differing(one: Mapping[str, object], other: Mapping[str, object]) -> list[str]:
+    return sorted({key for key, _ in dict(one).items() ^ dict(other).items()})
+
+
 class Proxies:
     """Follows the Nodes and the reports.
 
-    chosen_changed: called with the added nodes and the dropped ones. serving_changed: called
-    when serving() may have a new answer. refusals_changed: called with a name for which refusal() may.
+    chosen_changed: called with the added nodes and the dropped ones. serving_changed: called with the
+    fronts for which serving() may have a new answer, or with None for all. refusals_changed: called with a
+    name for which refusal() may.
     """
 
     def __init__(
@@ -95,7 +100,7 @@ class Proxies:
         nodes: Informer,
         feed: RouteFeed,
         chosen_changed: Callable[[Iterable[str], Iterable[str]], None],
-        serving_changed: Callable[[], None],
+        serving_changed: Callable[[Collection[str] | None], None],
         refusals_changed: Callable[[str], None],
     ) -> None:
         self._feed = feed
@@ -130,21 +135,28 @@ class Proxies:
         if chosen != self.chosen:
             self._chosen_changed(sorted({*self.chosen} - {*chosen}), sorted({*chosen} - {*self.chosen}))
         if name in self.chosen or chosen != self.chosen or not chosen:
-            self._serving_changed()
+            self._serving_changed(None)
 
     def _reported(self, node: str) -> None:
         try:
             report = routes.ProxyReport.FromString(self._feed.reports[node])
         except DecodeError:
             report = routes.ProxyReport(problem="its agent's report cannot be read")
-        self._take(node, report)
-        self._serving_changed()
+        before = self._take(node, report)
+        if report.problem != before.problem:
+            self._serving_changed(None)
+        elif fronts := _differing(before.ports, report.ports) + _differing(
+            before.unserved_fronts, report.unserved_fronts
+        ):
+            self._serving_changed(fronts)
 
-    def _take(self, node: str, report: routes.ProxyReport) -> None:
-        before = dict(self._reports.get(node, routes.ProxyReport()).refused)
+    def _take(self, node: str, report: routes.ProxyReport) -> routes.ProxyReport:
+        """Returns the node's previous report."""
+        before = self._reports.get(node, routes.ProxyReport())
         self._reports[node] = report
-        for name in sorted({name for name, _ in before.items() ^ dict(report.refused).items()}):
+        for name in _differing(before.refused, report.refused):
             self._refusals_changed(name)
+        return before
 
     def refusal(self, name: str) -> str:
         """Why a proxy has left out the rules of a source, or a certificate. It is "" if none has."""
@@ -180,7 +192,7 @@ class Proxies:
         def overdue() -> None:
             if (front, node) in self._is_overdue:
                 self._is_overdue[front, node] = True
-                self._serving_changed()
+                self._serving_changed([front])
 
         if (front, node) not in self._is_overdue:
             asyncio.get_running_loop().call_later(REPORT_SECONDS, overdue)

@@ -34,7 +34,7 @@ def _fronts(edge: Edge, namespace: str, hosts: Sequence[str]) -> list[str]:
 
 async def _why_unanswered(edge: Edge, source: str, fronts: Sequence[str]) -> str:
     changed = asyncio.Event()
-    unsubscribe = edge.serving_changed.subscribe(changed.set)
+    unsubscribe = edge.serving_changed.subscribe(lambda fronts: changed.set())
     try:
         async with asyncio.timeout(_APPLY_SECONDS):
             await edge.applied()

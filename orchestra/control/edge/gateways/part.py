@@ -1,7 +1,7 @@
 """Follows the Gateway API's objects, and runs their planner and the writer of their statuses."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import ExitStack
 from functools import partial
 from typing import Final
@@ -9,7 +9,7 @@ from typing import Final
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.log import get_logger
-from orchestra.control.controllers.contract import key_of
+from orchestra.control.controllers.contract import Key, key_of
 from orchestra.control.controllers.runner import Controller
 from orchestra.control.edge.edge import Edge
 from orchestra.control.edge.gateways.plans.facts import (
@@ -91,6 +91,8 @@ class _Planning:
         self._queue: WorkQueue[Ref] = WorkQueue(rng=edge.context.objects.rng)
         self._has_work = asyncio.Event()
         self._ports = TargetPorts()
+        # Each Gateway, by the key of its Service.
+        self._by_service: dict[Key, Ref] = {}
         cluster = Cluster(
             self._services.get, self._labels, self._certificate, lambda: edge.services.has_pool, is_ours
         )
@@ -142,7 +144,7 @@ class _Planning:
             edge.secrets.informer.subscribe(partial(self._built_in_changed, "Secret")),
             self._cidrs.subscribe(lambda old, new: self._changed(POOL)),
             *edge.services.subscribe(self._front_service_changed),
-            edge.serving_changed.subscribe(self._queue_gateways),
+            edge.serving_changed.subscribe(self._serving_changed),
             edge.verdict_changed.subscribe(self._verdict_changed),
         ]
 
@@ -185,6 +187,10 @@ class _Planning:
 
     def _object_changed(self, kind: str, old: ApiObject | None, new: ApiObject | None) -> None:
         ref = _ref(kind, old, new)
+        if kind == GATEWAY and old is None:
+            self._by_service[ref.namespace, service_name(ref.name)] = ref
+        elif kind == GATEWAY and new is None:
+            self._by_service.pop((ref.namespace, service_name(ref.name)), None)
         if old is None or new is None or _planned_part(old) != _planned_part(new):
             self._planner.outdate(ref)
             self._has_work.set()
@@ -202,10 +208,17 @@ class _Planning:
         if self._planner.changed(fact):
             self._has_work.set()
 
-    def _front_service_changed(self, key: tuple[str, str]) -> None:
-        for ref in self._planner.gateways:
-            if ref.namespace == key[0] and service_name(ref.name) == key[1]:
-                self._queue.add(ref)
+    def _front_service_changed(self, key: Key) -> None:
+        if (ref := self._by_service.get(key)) in self._planner.gateways:
+            self._queue.add(ref)
+
+    def _serving_changed(self, fronts: Collection[str] | None) -> None:
+        """A Gateway's own front concerns only that Gateway, and a port of the nodes may concern all."""
+        if fronts is None or any(front.count("/") != 2 for front in fronts):
+            self._queue_gateways()
+            return
+        for front in fronts:
+            self._queue.add(Ref(GATEWAY, *front.split("/")[:2]))
 
     def _queue_gateways(self) -> None:
         for ref in self._planner.gateways:

@@ -55,7 +55,7 @@ class FrontsReconciler:
         edge = self._edge
         return [
             edge.secrets.informer.subscribe(self._secret_changed),
-            edge.serving_changed.subscribe(lambda: self.queue.add(SERVICE_KEY)),
+            edge.serving_changed.subscribe(lambda fronts: self.queue.add(SERVICE_KEY)),
             edge.context.informers.of(SERVICE_CIDR).subscribe(lambda old, new: self.queue.add(SERVICE_KEY)),
             edge.services.informers[0].subscribe(self._service_changed),
             *edge.services.subscribe(lambda key: self.queue.add(key) if key == SERVICE_KEY else None),

@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from ipaddress import ip_address
 from itertools import islice
@@ -112,7 +112,7 @@ class StatusReconciler:
     def subscribe(self) -> list[Callable[[], None]]:
         """Returns the functions that unsubscribe."""
         return [
-            self._edge.serving_changed.subscribe(self._look),
+            self._edge.serving_changed.subscribe(self._serving_changed),
             self._edge.verdict_changed.subscribe(self._verdict_changed),
             self._services.subscribe(self._service_changed),
             self._ingresses.subscribe(self._ingress_changed),
@@ -153,6 +153,10 @@ class StatusReconciler:
 
     def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if key_of(old if new is None else new) == SERVICE_KEY:
+            self._look()
+
+    def _serving_changed(self, fronts: Collection[str] | None) -> None:
+        if fronts is None or HTTP in fronts or HTTPS in fronts:
             self._look()
 
     def _verdict_changed(self, name: str) -> None:

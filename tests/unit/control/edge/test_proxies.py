@@ -1,0 +1,24 @@
+"""Which fronts a node's report concerns. Each Gateway of a named front is reconciled."""
+
+from orchestra.pb import routes_v1_pb2 as routes
+from tests.unit.control.edge.leader import ingress, leading
+from tests.waiting import until
+
+
+async def test_a_report_concerns_only_the_fronts_in_which_it_differs():
+    async with leading() as leader:
+        agent, told = await leader.join("n1"), []
+        await leader.create(ingress("web", "a.org/ web"))
+        await until(lambda: leader.addresses("web"))
+        leader.runner.control_plane.edge_waker.edge.serving_changed.subscribe(told.append)
+        ports = {"nodes/80": 80, "nodes/443": 443, "a/g/80": 61000}
+        unserved = {"a/h/80": "taken"}
+        for fields, fronts in (
+            ({}, ["a/g/80"]),
+            ({"unserved_fronts": unserved}, ["a/h/80"]),
+            ({"problem": "HAProxy is missing"}, None),
+        ):
+            agent.report = routes.ProxyReport(ports=ports, **fields)
+            agent.send_report()
+            assert await until(told.copy) == [fronts]
+            told.clear()
