@@ -122,6 +122,8 @@ class Edge:
     def _chosen_changed(self, added: Iterable[str], dropped: Iterable[str]) -> None:
         for outbox in filter(None, map(self._feed.outbox, added)):
             outbox.push_all(self._pieces())
-        for outbox in filter(None, map(self._feed.outbox, dropped)):
-            keys = (*self._others, *self._certificates)
-            outbox.push_all({key: _order(removal(key)) for key in keys if isinstance(key, tuple)})
+        if outboxes := list(filter(None, map(self._feed.outbox, dropped))):
+            keys = (key for key in (*self._others, *self._certificates) if isinstance(key, tuple))
+            removals: dict[Hashable, bytes] = {key: _order(removal(key)) for key in keys}
+            for outbox in outboxes:
+                outbox.push_all(removals)
