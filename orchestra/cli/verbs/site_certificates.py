@@ -13,6 +13,7 @@ from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
 from orchestra.client import Client
 from orchestra.objects.kinds import INGRESS, SECRET, ApiObject, kind_of
+from orchestra.objects.kinds.served import CustomKind
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network import gateways, https
 from orchestra.objects.printers.ages import duration
@@ -29,8 +30,8 @@ async def askers(client: Client, namespace: str, skipped: Callable[[str], None])
     """
     found = list((await client.list(INGRESS, namespace)).items)
     try:
-        await client.kind(resource := f"gateways.{gateways.GROUP}")
-        found += (await client.list(resource, namespace)).items
+        kind = CustomKind(await client.kind(f"gateways.{gateways.GROUP}"))
+        found += (await client.list(kind, namespace)).items
     except Forbidden:
         skipped("the certificates of Gateways (your role does not allow it)")
     except (NotFound, NotSupported):
@@ -103,7 +104,7 @@ async def _permit(session: Session) -> int:
 async def _retry(session: Session) -> int:
     if not session.words:
         raise UsageError("an Ingress or a Gateway must be specified: certificate retry ingress/NAME")
-    found = await find(session)
+    found = await find(session, custom=True)
     patch = {
         "metadata": {"annotations": {https.RETRY: format_micros(*divmod(time.time_ns(), NS_PER_SECOND))}}
     }

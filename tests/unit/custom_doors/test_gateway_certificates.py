@@ -1,0 +1,37 @@
+"""The commands about certificates work on Gateways, which are custom objects."""
+
+import yaml
+
+from orchestra.cli.verbs.site_certificates import askers
+from orchestra.hosts.doctor.certificates import certificate_findings
+from orchestra.objects.network.gateways import GROUP
+from orchestra.objects.network.https import RETRY, STANDINGS, Standing, standings_text
+
+DEFINITION = f"""
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {{name: gateways.{GROUP}, annotations: {{api-approved.kubernetes.io: unapproved}}}}
+spec:
+  group: {GROUP}
+  scope: Namespaced
+  names: {{kind: Gateway, plural: gateways}}
+  versions: [{{name: v1, served: true, storage: true, schema: {{openAPIV3Schema: {{type: object}}}}}}]
+"""
+
+
+async def test_list_retry_and_the_doctor(shell):
+    noted = {STANDINGS: standings_text([Standing("tls", ("nas",), "cluster", problem="refused")])}
+    gateway = {
+        "apiVersion": f"{GROUP}/v1",
+        "kind": "Gateway",
+        "metadata": {"name": "g", "annotations": noted},
+    }
+    shell.write("g.yaml", DEFINITION, yaml.safe_dump(gateway))
+    await shell.good("apply -f g.yaml")
+
+    listed = await shell.good("certificate list --no-headers")
+    assert listed.split() == ["tls", "gateway/g", "nas", "cluster", "<none>", "<none>", "refused"]
+    assert "is tried again" in await shell.good("certificate retry gateway/g")
+    assert RETRY in await shell.good("get gateway g -o yaml")
+    [finding] = certificate_findings(await askers(shell.client, "", print), 0)
+    assert finding.problem == "the certificate of gateway default/g has a problem: refused"
