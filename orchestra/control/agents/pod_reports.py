@@ -222,7 +222,9 @@ class PodReportWriter:
         if found is not None and (report.finished or mirrored(found) != mirrored(wanted)):
             if report.finished and mirrored(found) != mirrored(wanted):
                 return
-            await self._remove(report.namespace, report.name, found.metadata.uid)
+            # An agent that starts with another manifest also reports the old mirror as finished.
+            with contextlib.suppress(NotFound):
+                await self._remove(report.namespace, report.name, found.metadata.uid)
             found = None
         if report.finished:
             return
