@@ -168,6 +168,10 @@ def _slices(
     for port_name, nodes in serving.items():
         for node in nodes:
             ports.setdefault((node.name, node.addresses), []).append((port_name, node.port))
+    if service.spec.type == "LoadBalancer":
+        # Any node with an endpoint may announce the address, and would refuse the ports that it lacks.
+        most = max(map(len, ports.values()), default=0)
+        ports = {node: its_ports for node, its_ports in ports.items() if len(its_ports) == most}
     slices: dict[str, discovery.EndpointSlice] = {}
     for (node_name, addresses), its_ports in sorted(ports.items()):
         # Only the nodes of `orchestra up`, which share a machine, use an endpoint on loopback.

@@ -318,6 +318,13 @@ async def test_a_pool_gives_all_ingresses_one_address():
         )
         assert await endpoints() == [("n1", "192.0.2.1", 80, 443), ("n2", "192.0.2.2", 8080, 8443)]
 
+        second.report = routes.ProxyReport(ports={"nodes/443": 443}, unserved_fronts={"nodes/80": "taken"})
+        second.send_report()
+        await until(endpoints, lambda found: found == [("n1", "192.0.2.1", 80, 443)])
+        second.report = None
+        second.send_report()
+        await until(endpoints, lambda found: len(found) == 2)
+
         await leader.resign()
         await leader.lead()
         await second.disconnect()
