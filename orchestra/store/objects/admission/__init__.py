@@ -9,7 +9,12 @@ from collections.abc import Callable
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.facts import Facts
 from orchestra.store.objects.admission.namespaces import NamespaceLifecycle, PodSecurity
-from orchestra.store.objects.admission.network import DefaultIngressClass, ServiceAddresses, ServiceRanges
+from orchestra.store.objects.admission.network import (
+    DefaultIngressClass,
+    MissingIngressClass,
+    ServiceAddresses,
+    ServiceRanges,
+)
 from orchestra.store.objects.admission.nodes import NewNodeTaint
 from orchestra.store.objects.admission.pods import (
     DefaultTolerations,
@@ -41,6 +46,7 @@ def built_in(
         DefaultStorageClass(facts),
         ClaimGrowth(facts),
         DefaultIngressClass(facts),
+        MissingIngressClass(facts),
         CompiledExpressions(),
         ServiceRanges(facts),
         ServiceAddresses(ports, addresses),

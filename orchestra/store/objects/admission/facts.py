@@ -56,6 +56,11 @@ class Facts:
         request.premises.setdefault(key, fact.holds)
         return fact.objects[0] if fact.objects else None
 
+    async def current(self, kind: Kind, name: str) -> ApiObject:
+        """Reads an object for a warning, which a second attempt could not take back. It may be None."""
+        kv = await self._store.get(kind.key("", name).encode())
+        return self._decoder.decode(kind, kv) if kv else None
+
     async def all(
         self, request: Reliant, kind: Kind, namespace: str = "", only: Callable[[ApiObject], bool] = bool
     ) -> Sequence[ApiObject]:

@@ -4,7 +4,13 @@ from dataclasses import replace
 
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.cluster_ips import addresses_of
-from orchestra.objects.network.ingress_classes import CLASS_ANNOTATION, OWN_CLASS, is_default
+from orchestra.objects.network.ingress_classes import (
+    CLASS_ANNOTATION,
+    CONTROLLER,
+    OWN_CLASS,
+    is_default,
+    is_served,
+)
 from orchestra.objects.network.ranges import KUBERNETES, conflict, ranges_of, service_networks
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
 from orchestra.store.objects.admission.facts import InformedPlugin
@@ -47,6 +53,25 @@ class DefaultIngressClass(InformedPlugin):
             others = [each for each in defaults if each.metadata.name != OWN_CLASS] or defaults
             newest = max(others, key=lambda each: each.metadata.creationTimestamp.seconds)
             ingress.spec.ingressClassName = newest.metadata.name
+
+
+class MissingIngressClass(InformedPlugin):
+    """Warns of a class that does not exist. Many charts name `nginx`, and get no address and no event."""
+
+    kinds = (INGRESS,)
+    operations = (CREATE, UPDATE)
+
+    async def admit(self, request: Request) -> None:
+        name = request.obj.spec.ingressClassName
+        if name in ("", OWN_CLASS, request.old and request.old.spec.ingressClassName):
+            return
+        if await self._facts.current(INGRESS_CLASS, name) is not None:
+            return
+        if (own := await self._facts.current(INGRESS_CLASS, OWN_CLASS)) is not None and is_served(own):
+            request.how.warn(
+                f'The IngressClass "{name}" does not exist. To have Orchestra serve this Ingress, use the '
+                f'class "{OWN_CLASS}", or create "{name}" with the controller {CONTROLLER}'
+            )
 
 
 class ServiceAddresses(Plugin):

@@ -1,14 +1,16 @@
-"""Admission of pods, PriorityClasses and RuntimeClasses."""
+"""Admission of pods, PriorityClasses, RuntimeClasses and Ingresses."""
 
 import pytest
 
 from orchestra.base.clock import ManualClock
 from orchestra.base.errors import Forbidden, Invalid
 from orchestra.objects.kinds import NODE, POD, PRIORITY_CLASS, RUNTIME_CLASS
-from orchestra.pb import core, scheduling
+from orchestra.pb import core, networking, scheduling
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission import for_the_api
+from orchestra.store.objects.options import WriteOptions
+from tests.unit.control.edge.leader import ingress
 from tests.unit.store.samples import pod, sample
 
 
@@ -91,3 +93,17 @@ async def test_only_a_callers_node_begins_as_not_ready(store: MemoryStore, clock
     (taint,) = (await api.create(sample(NODE, "a"))).spec.taints
     assert (taint.key, taint.effect) == ("node.kubernetes.io/not-ready", "NoSchedule")
     assert not (await api.guarded(()).create(sample(NODE, "b"))).spec.taints
+
+
+async def test_an_ingress_class_that_does_not_exist_gives_a_warning(objects: ObjectStore) -> None:
+    async def warnings_after_class(name: str) -> list[str]:
+        spec = {"controller": "orchestra.dev/ingress"}
+        await objects.create(networking.IngressClass(metadata={"name": name}, spec=spec))
+        made, said = ingress(name, "a.org/ web"), []
+        made.spec.ingressClassName = "nginx"
+        await objects.create(made, how=WriteOptions(warn=said.append))
+        return [each.partition(". ")[0] for each in said]
+
+    assert await warnings_after_class("other") == []
+    assert await warnings_after_class("orchestra") == ['The IngressClass "nginx" does not exist']
+    assert await warnings_after_class("nginx") == []
