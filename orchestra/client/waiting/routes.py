@@ -12,7 +12,13 @@ from orchestra.base.addresses import host_port
 from orchestra.base.errors import Forbidden
 from orchestra.base.systems import socket_failure
 from orchestra.objects.kinds import EVENT, INGRESS
-from orchestra.objects.network.exposing import Route, addresses_of, port_of, standing_warnings
+from orchestra.objects.network.exposing import (
+    Route,
+    addresses_of,
+    failed_certificate,
+    port_of,
+    standing_warnings,
+)
 from orchestra.pb import networking
 
 if TYPE_CHECKING:
@@ -59,6 +65,8 @@ async def wait_for_route(
             status, why_not, may_change = await _request(address or addresses[0], port, route)
         if status == 404:
             may_change = now() < began + _APPLIED_S
+        if why_not == NO_CERTIFICATE and failed_certificate(ingress, route.host):
+            may_change = False
         if not may_change or now() >= began + seconds:
             break
         await asyncio.sleep(backoff.next_ms() / 1000)

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
 
+from orchestra.objects.network import https
 from orchestra.pb import core, networking
 
 # The labels of the Ingresses that `orchestra up` makes by itself.
@@ -40,6 +41,28 @@ def tls_of(ingress: networking.Ingress, host: str) -> networking.IngressTLS | No
     """Returns the entry of spec.tls that names a host, or a wildcard for it."""
     names = {host, f"*.{host.partition('.')[2]}"}
     return next((each for each in ingress.spec.tls if not names.isdisjoint(each.hosts)), None)
+
+
+def issuer_of(ingress: networking.Ingress, host: str) -> str:
+    """Returns ACME or CLUSTER, or "" if the user brings the host's certificate."""
+    asked = ingress.metadata.annotations.get(https.CERTIFICATE, "")
+    if asked == https.AUTO:
+        return https.CLUSTER if https.is_at_home(host) else https.ACME
+    return asked
+
+
+def failed_certificate(ingress: networking.Ingress, host: str) -> https.Standing | None:
+    """Returns how a host's certificate stands if it has a problem with the issuer that is asked for now."""
+    tls, is_at_home = tls_of(ingress, host), issuer_of(ingress, host) == https.CLUSTER
+    for each in https.read_standings(ingress.metadata.annotations):
+        if (
+            tls
+            and each.secret == tls.secretName
+            and each.problem
+            and is_at_home == (each.issuer == https.CLUSTER)
+        ):
+            return each
+    return None
 
 
 def routes_of(ingress: networking.Ingress) -> Iterator[Route]:

@@ -7,14 +7,14 @@ import pytest
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.resources.typed_hosts import host_and_path
 from orchestra.cli.verbs.create_ingress import ingress
-from orchestra.cli.verbs.expose_advice import advice
+from orchestra.cli.verbs.expose_advice import advice, complaint
 from orchestra.cli.verbs.expose_host import places, web_port, with_routes
 from orchestra.client.waiting.routes import NO_CERTIFICATE, Outcome
 from orchestra.hosts.local.names import local_ingresses, shown_routes
 from orchestra.objects import names
 from orchestra.objects.codec import to_json
 from orchestra.objects.network.exposing import Route, port_of, routes_of, secret_for
-from orchestra.objects.network.https import CERTIFICATE
+from orchestra.objects.network.https import CERTIFICATE, STANDINGS, Standing, standings_text
 from orchestra.pb import core, networking
 
 
@@ -124,11 +124,12 @@ def test_a_host_keeps_the_certificate_that_its_user_has_brought():
     [
         (
             "a.org",
-            "192.0.2.1",
+            "lb.example.org",
             NO_CERTIFICATE,
-            ["will answer", "192.0.2.1 in public DNS", "terms", "port 80"],
+            ["will answer", "lb.example.org in public DNS", "terms", "port 80"],
         ),
-        ("a.org", "127.77.0.11", NO_CERTIFICATE, ["--certificate=cluster"]),
+        ("a.org", "192.168.1.5", NO_CERTIFICATE, ["forwards the ports 80 and 443 to 192.168.1.5"]),
+        ("a.org", "127.77.0.11", NO_CERTIFICATE, ["127.0.0.1 in your DNS", "--certificate=cluster"]),
         ("a.lan", "192.0.2.1", "", ["answers at  https://a.lan\n", "/etc/hosts", "certificate root"]),
         ("a.localhost", "192.0.2.1", "", ["on their own computer"]),
     ],
@@ -138,6 +139,35 @@ def test_what_is_left_to_do(host, address, why_not, words):
     made.metadata.annotations[CERTIFICATE] = "auto"
     said = "\n".join(advice(made, next(routes_of(made)), Outcome([address], 443, why_not)))
     assert [word for word in words if word not in said] == []
+
+
+@pytest.mark.parametrize(
+    ("host", "standing", "first", "said"),
+    [
+        (
+            "nas",
+            Standing("a", issuer="cluster", problem="no"),
+            "answers at  http://nas",
+            "error: nas gets no",
+        ),
+        (
+            "a.org",
+            Standing("a", issuer="https://ca", next=1, problem="no"),
+            "answers at  http://a.org",
+            "warning:",
+        ),
+        # These are the problems of an earlier issuer and of another Secret.
+        ("a.lan", Standing("a", issuer="https://ca", problem="no"), "will answer at  https://a.lan", ""),
+        ("a.lan", Standing("b", issuer="cluster", problem="no"), "will answer at  https://a.lan", ""),
+    ],
+)
+def test_a_certificate_that_has_failed_is_not_promised(host, standing, first, said):
+    made, outcome = stored("web", f"{host}/*=web:80,tls=a"), Outcome(["192.0.2.1"], 443, NO_CERTIFICATE)
+    made.metadata.annotations.update({CERTIFICATE: "auto", STANDINGS: standings_text([standing])})
+    route = next(routes_of(made))
+    assert next(advice(made, route, outcome)) == f"web {first}"
+    found = complaint(made, route, outcome)
+    assert (found.startswith(said), found.endswith(": no")) == (True, bool(said))
 
 
 @pytest.mark.parametrize(
