@@ -108,6 +108,7 @@ MISTAKES = {
     "web-5 svc/db 5432": "it has 5000/TCP",
     "10.0.0.0/8 db 1": "a single address",
     "web-9 db 1": "not found",
+    "web-5 example.org 443": "host names are not looked up",
 }
 
 

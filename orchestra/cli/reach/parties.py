@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 
-from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.errors import NotFound, OrchestraError, UsageError
 from orchestra.cli.pods.pod_arguments import object_named, selected_pods
 from orchestra.cli.reach.reading import Reading
 from orchestra.objects.kinds import (
@@ -109,7 +109,15 @@ async def party_of(reading: Reading, word: str, *, is_source: bool) -> Party:
         raise UsageError(f'invalid name "{word}": write [NAMESPACE/][TYPE/]NAME, or a single address')
     if not rest or ("/" not in rest and kind_named(namespace)):
         namespace, rest = "", word
-    kind, obj = await object_named(reading.session, rest, namespace)
+    try:
+        kind, obj = await object_named(reading.session, rest, namespace)
+    except NotFound:
+        if "." not in word or "/" in word:
+            raise
+        raise OrchestraError(
+            f'there is no pod "{word}", and host names are not looked up: write an IP address, or '
+            "[NAMESPACE/]svc/NAME for a service"
+        ) from None
     if kind is NODE:
         return Party([machine_end(obj)], is_node=True)
     if kind is SERVICE and not is_source:
