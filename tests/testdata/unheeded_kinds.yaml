@@ -17,6 +17,13 @@ spec:
     scaleDown: {stabilizationWindowSeconds: 60, selectPolicy: Min, policies: [{type: Pods, value: 1, periodSeconds: 30}]}
 ---
 apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: front}
+spec:
+  controller: example.com/front
+  parameters: {apiGroup: example.com, kind: Settings, name: front, scope: Namespace, namespace: default}
+---
+apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: web}
 spec:
@@ -29,13 +36,6 @@ spec:
       paths:
       - {path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}
       - {path: /api, pathType: Exact, backend: {service: {name: api, port: {name: http}}}}
----
-apiVersion: networking.k8s.io/v1
-kind: IngressClass
-metadata: {name: front}
-spec:
-  controller: example.com/front
-  parameters: {apiGroup: example.com, kind: Settings, name: front, scope: Namespace, namespace: default}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -63,7 +63,8 @@ class MissingIngressClass(InformedPlugin):
 
     async def admit(self, request: Request) -> None:
         name = request.obj.spec.ingressClassName
-        if name in ("", OWN_CLASS, request.old and request.old.spec.ingressClassName):
+        # A dry run has not stored the class that the same manifests bring.
+        if request.dry_run or name in ("", OWN_CLASS, request.old and request.old.spec.ingressClassName):
             return
         if await self._facts.current(INGRESS_CLASS, name) is not None:
             return
