@@ -6,7 +6,7 @@ from ipaddress import ip_address
 
 from orchestra.base.addresses import host_port, is_loopback
 from orchestra.cli.session import Session
-from orchestra.client.waiting.routes import NO_CERTIFICATE, NO_CONTROLLER, Outcome, wait_for_route
+from orchestra.client.waiting.routes import NO_ANSWER, NO_CERTIFICATE, NO_CONTROLLER, Outcome, wait_for_route
 from orchestra.objects.kinds import INGRESS
 from orchestra.objects.network import https
 from orchestra.objects.network.exposing import Route, failed_certificate, issuer_of, port_of
@@ -27,8 +27,8 @@ def _where_to_point(addresses: Sequence[str], *, is_local: bool, is_public: bool
     return f"{where} in public DNS"
 
 
-def advice(ingress: networking.Ingress, route: Route, outcome: Outcome) -> Iterator[str]:
-    """Yields the lines about a route of an Ingress that has an address."""
+def advice(ingress: networking.Ingress, route: Route, port: int, outcome: Outcome) -> Iterator[str]:
+    """Yields the lines about a route of an Ingress that has an address. `port` is the Service's."""
     its, host, issuer = ingress.metadata, route.host, issuer_of(ingress, route.host)
     is_local = is_loopback(host_port(outcome.addresses[0], 0))
     has_failed = outcome.why_not == NO_CERTIFICATE and failed_certificate(ingress, host) is not None
@@ -51,6 +51,9 @@ def advice(ingress: networking.Ingress, route: Route, outcome: Outcome) -> Itera
         )
     if outcome.why_not == NO_CERTIFICATE:
         yield f"  `orchestra certificate list -n {its.namespace}` shows how its certificate stands."
+    elif outcome.why_not == NO_ANSWER:
+        asking = f"orchestra can-reach -n {its.namespace} proxy svc/{route.service} {port}"
+        yield f"  `{asking}` says whether a network policy is in the way."
 
 
 def complaint(ingress: networking.Ingress, route: Route, outcome: Outcome) -> str:
@@ -64,7 +67,7 @@ def complaint(ingress: networking.Ingress, route: Route, outcome: Outcome) -> st
     return outcome.why_not and f"warning: {route.host} does not answer yet: {outcome.why_not}"
 
 
-async def advise(session: Session, ingress: networking.Ingress, routes: Sequence[Route]) -> int:
+async def advise(session: Session, ingress: networking.Ingress, routes: Sequence[Route], port: int) -> int:
     """Waits for the routes, prints their addresses, and returns the command's exit code."""
     client, its, seconds = session.client, ingress.metadata, session.options.timeout
     say = session.hint if session.options.output else session.say
@@ -73,9 +76,12 @@ async def advise(session: Session, ingress: networking.Ingress, routes: Sequence
 
     async def outcome_of(route: Route) -> Outcome:
         called = route._replace(host=route.host.replace("*", "www"))
-        # HTTP comes first, because it works also if the certificate fails.
-        plain = await wait_for_route(client, ingress, called._replace(has_tls=False), seconds)
-        return plain if plain.why_not else await wait_for_route(client, ingress, called, end - now())
+        secure = await wait_for_route(client, ingress, called, seconds)
+        if secure.why_not != NO_CERTIFICATE:
+            return secure
+        # HTTP works without a certificate.
+        plain = await wait_for_route(client, ingress, called._replace(has_tls=False), end - now())
+        return plain if plain.why_not else secure
 
     outcomes = await asyncio.gather(*map(outcome_of, routes))
     if unserved := next((each.why_not for each in outcomes if not each.addresses), ""):
@@ -91,7 +97,7 @@ async def advise(session: Session, ingress: networking.Ingress, routes: Sequence
     ingress = await client.get(INGRESS, its.namespace, its.name)
     code = 0
     for route, outcome in zip(routes, outcomes, strict=True):
-        say("\n".join(advice(ingress, route, outcome)))
+        say("\n".join(advice(ingress, route, port, outcome)))
         if said := complaint(ingress, route, outcome):
             session.warn(said)
             code |= said.startswith("error")

@@ -165,7 +165,7 @@ async def expose_host(
     changes.report(service, "exposed" if is_new else "unchanged")
     changes.report(ingress, what)
     changes.finish()
-    return 0 if options.dry_run != "none" else await advise(session, ingress, routes)
+    return 0 if options.dry_run != "none" else await advise(session, ingress, routes, port)
 
 
 async def _service(

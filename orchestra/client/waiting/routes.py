@@ -33,6 +33,7 @@ _MEANINGS: Final = {
     504: "the application does not answer in time",
 }
 NO_CONTROLLER: Final = "no ingress controller has given it an address"
+NO_ANSWER: Final = f"no answer has come in {_ANSWER_S:g} s"
 NO_CERTIFICATE: Final = "the proxy has no certificate for the name yet"
 
 
@@ -117,7 +118,7 @@ async def _request(address: str, port: int, route: Route) -> tuple[int, str, boo
             writer.write(f"GET {path} HTTP/1.1\r\nHost: {route.host}\r\nConnection: close\r\n\r\n".encode())
             found = re.fullmatch(rb"HTTP/1\.\d (\d{3})", await reader.readexactly(12))
     except TimeoutError:
-        return 0, f"no answer has come in {_ANSWER_S:g} s", False
+        return 0, NO_ANSWER, False
     except (OSError, EOFError):
         return 0, "the connection has ended without an answer", True
     finally:

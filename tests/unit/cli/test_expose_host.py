@@ -9,7 +9,7 @@ from orchestra.cli.resources.typed_hosts import host_and_path
 from orchestra.cli.verbs.create_ingress import ingress
 from orchestra.cli.verbs.expose_advice import advice, complaint
 from orchestra.cli.verbs.expose_host import places, web_port, with_routes
-from orchestra.client.waiting.routes import NO_CERTIFICATE, Outcome
+from orchestra.client.waiting.routes import NO_ANSWER, NO_CERTIFICATE, Outcome
 from orchestra.hosts.local.names import local_ingresses, shown_routes
 from orchestra.objects import names
 from orchestra.objects.codec import to_json
@@ -131,13 +131,14 @@ def test_a_host_keeps_the_certificate_that_its_user_has_brought():
         ("a.org", "192.168.1.5", NO_CERTIFICATE, ["forwards the ports 80 and 443 to 192.168.1.5"]),
         ("a.org", "127.77.0.11", NO_CERTIFICATE, ["127.0.0.1 in your DNS", "--certificate=cluster"]),
         ("a.lan", "192.0.2.1", "", ["answers at  https://a.lan\n", "/etc/hosts", "certificate root"]),
+        ("a.lan", "192.0.2.1", NO_ANSWER, ["orchestra can-reach -n default proxy svc/web 80"]),
         ("a.localhost", "192.0.2.1", "", ["on their own computer"]),
     ],
 )
 def test_what_is_left_to_do(host, address, why_not, words):
     made = stored("web", f"{host}/*=web:80,tls=a")
     made.metadata.annotations[CERTIFICATE] = "auto"
-    said = "\n".join(advice(made, next(routes_of(made)), Outcome([address], 443, why_not)))
+    said = "\n".join(advice(made, next(routes_of(made)), 80, Outcome([address], 443, why_not)))
     assert [word for word in words if word not in said] == []
 
 
@@ -165,7 +166,7 @@ def test_a_certificate_that_has_failed_is_not_promised(host, standing, first, sa
     made, outcome = stored("web", f"{host}/*=web:80,tls=a"), Outcome(["192.0.2.1"], 443, NO_CERTIFICATE)
     made.metadata.annotations.update({CERTIFICATE: "auto", STANDINGS: standings_text([standing])})
     route = next(routes_of(made))
-    assert next(advice(made, route, outcome)) == f"web {first}"
+    assert next(advice(made, route, 80, outcome)) == f"web {first}"
     found = complaint(made, route, outcome)
     assert (found.startswith(said), found.endswith(": no")) == (True, bool(said))
 
