@@ -311,6 +311,8 @@ class Enforcer:
             async with self._working:
                 if (current := self._installer) is None or not current.model.isolates:
                     self._isolates.clear()
+                    # Drops that are still waiting must not be blamed on a later policy.
+                    tally = Tally()
                     continue
                 try:
                     found = await in_thread(current.take_drops)
