@@ -9,6 +9,7 @@ from google.protobuf.message import DecodeError
 from orchestra.base.versions import release_in
 from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.objects.names import PROXY_LABEL
+from orchestra.objects.pods.network import HOST, NETWORK_LABEL
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import core
@@ -36,7 +37,7 @@ class ProxyNode(NamedTuple):
 class Serving(NamedTuple):
     """Who serves a front."""
 
-    # The ready nodes that do, by name.
+    # The ready nodes that do, by name. If any has a pod network, all of these have one.
     nodes: tuple[ProxyNode, ...]
     # Why no node does, as a sentence without a full stop. It is "" if one does.
     why_none: str
@@ -52,6 +53,7 @@ class _Node(NamedTuple):
     label: str
     is_able: bool
     is_ready: bool
+    has_pod_network: bool
     addresses: tuple[str, ...]
     outer_addresses: tuple[str, ...]
 
@@ -69,9 +71,9 @@ def _summary(node: core.Node) -> _Node:
     release = release_in(node.status.nodeInfo.kubeletVersion)
     is_able = bool(release) and not release.startswith(("0.3.", "0.4."))
     label = node.metadata.labels.get(PROXY_LABEL, "")
-    return _Node(
-        node.metadata.creationTimestamp.seconds, label, is_able, is_ready(node), inner, outer or inner
-    )
+    has_pod_network = node.metadata.labels.get(NETWORK_LABEL, HOST) != HOST
+    created = node.metadata.creationTimestamp.seconds
+    return _Node(created, label, is_able, is_ready(node), has_pod_network, inner, outer or inner)
 
 
 def _choose(nodes: Mapping[str, _Node]) -> list[str]:
@@ -180,6 +182,8 @@ class Proxies:
                 is_known &= self._has_waited(front, name)
                 continue
             self._is_overdue.pop((front, name), None)
+        # In a mixed cluster, a proxy without a pod network cannot reach most pods.
+        nodes = [each for each in nodes if self._nodes[each.name].has_pod_network] or nodes
         why_none = "" if nodes else min(problems)[1] if problems else self._why_none_is_chosen()
         return Serving(tuple(nodes), why_none, is_known)
 

@@ -14,6 +14,7 @@ from orchestra.objects.manifests import load_documents
 from orchestra.objects.names import PROXY_LABEL
 from orchestra.objects.network.exposing import UP_LABELS
 from orchestra.objects.network.ingress_classes import DEFAULT_ANNOTATION, DISABLED_ANNOTATION
+from orchestra.objects.pods.network import HOST, NETWORK_LABEL, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
@@ -48,10 +49,8 @@ async def annotate_class(leader, key, value):
     )
 
 
-async def label(leader, node, value):
-    await leader.objects.mutate(
-        NODE, "", node, lambda found: found.metadata.labels.update({PROXY_LABEL: value})
-    )
+async def label(leader, node, value, key=PROXY_LABEL):
+    await leader.objects.mutate(NODE, "", node, lambda found: found.metadata.labels.update({key: value}))
 
 
 async def test_routes_exist_only_while_an_ingress_does(leader):
@@ -219,6 +218,14 @@ async def test_which_nodes_get_routes_and_keys(leader, monkeypatch):
     await are_chosen("n2")
     await has_addresses(leader, "web", ["192.0.2.2"])
     assert (leader.agents[0].hosts, leader.agents[2].orders) == ({}, [])
+
+
+async def test_a_mixed_cluster_names_only_its_nodes_with_a_pod_network(leader):
+    await leader.create(ingress("web", "a.org/ web"))
+    for network, addresses in ((VXLAN, ["192.0.2.2"]), (HOST, BOTH)):
+        await label(leader, "n2", network, NETWORK_LABEL)
+        await has_addresses(leader, "web", addresses)
+        assert [agent.decide("http://a.org/") for agent in leader.agents] == ["web:80"] * 2
 
 
 def test_a_node_cannot_ask_for_the_keys():
