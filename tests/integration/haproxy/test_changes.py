@@ -128,7 +128,8 @@ async def test_old_workers_keep_connections_and_use_no_old_endpoint(rig: Rig) ->
         if number == 1:
             rig.set_endpoints("a", await rig.endpoint("new"))
             await rig.apply()
-            response = await idle.ask("a.test", method="POST", body=b"x")
+            hops = [("X-Real-IP", "192.0.2.1"), *[("X-Orchestra-Hop", "1")] * 9]
+            response = await idle.ask("a.test", headers=hops, method="POST", body=b"x")
             assert (response.served_by, response.received.all("x-forwarded-for")) == ("new", ["127.0.0.1"])
         await (await rig.connect()).ask("a.test")
     websocket.writer.write(b"still")

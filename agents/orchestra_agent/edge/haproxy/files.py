@@ -32,7 +32,8 @@ MASTER_SOCKET: Final = "unix@../sockets/master"
 STAMP_KEY: Final = "/stamp"
 OLD_WORKERS_MAX: Final = 16
 # A backend that leads back to a proxy would use up all connections. So a request that comes from a proxy gets
-# one more of these headers at each passage.
+# one more of these headers at each passage. An old worker adds none, because for a moment after a reload it
+# may accept the requests that it passes on.
 _HOP, _HOPS_MAX = "x-orchestra-hop", 10
 _NAME: Final = "var(txn.host),field(1,:/),rtrim(.),lower"
 _LOG_FORMAT: Final = (
@@ -151,7 +152,7 @@ def _frontend(front: str, frontend: Frontend, steps: dict[int, list[str]]) -> It
             "tcp-request session set-var(sess.client) src,concat()",
             "http-request set-var(txn.host) req.fhdr(host)",
             "http-request set-var(txn.path) path",
-            f"http-request add-header {_HOP} 1 if {{ req.fhdr(x-real-ip) -m found }}",
+            f"http-request add-header {_HOP} 1 if {{ req.fhdr(x-real-ip) -m found }} !{{ stopping }}",
             refusing(508, "the route's backend leads back to the proxy")
             + f" if {{ req.hdr_cnt({_HOP}) gt {_HOPS_MAX} }}",
             "http-request set-header x-forwarded-for %[var(sess.client)]",
