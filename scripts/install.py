@@ -217,6 +217,8 @@ def _conformance_suite() -> None:
         "ginkgo": "github.com/onsi/ginkgo/v2/ginkgo",
         "agnhost": "k8s.io/kubernetes/test/images/agnhost",
         "nonewprivs": "k8s.io/kubernetes/test/images/nonewprivs",
+        "resource-consumer": "k8s.io/kubernetes/test/images/resource-consumer",
+        "consume-cpu": "k8s.io/kubernetes/test/images/resource-consumer/consume-cpu",
         "sample-apiserver": "k8s.io/sample-apiserver",
         "etcd": "go.etcd.io/etcd/server/v3",
     }
