@@ -19,6 +19,10 @@ from scripts.official.images import SUITE
 from scripts.programs import search_path
 
 _INSIDE = "ORCHESTRA_CONFORMANCE_INSIDE"
+# For each option that chooses other specs than those of [Conformance]: what they are, and Ginkgo's filter for them.
+_OTHER_SPECS = {
+    "--scheduling": ("the specs of [sig-scheduling]", "sig-scheduling"),
+}
 
 
 def _options() -> argparse.Namespace:
@@ -31,6 +35,10 @@ def _options() -> argparse.Namespace:
         action="store_true",
         help="run the specs of [Feature:NetworkPolicy] in place of the conformance specs",
     )
+    parser.set_defaults(labels="Conformance")
+    for flag, (what, labels) in _OTHER_SPECS.items():
+        text = f"run {what} in place of the conformance specs"
+        parser.add_argument(flag, dest="labels", action="store_const", const=labels, help=text)
     parser.add_argument("--procs", type=int, default=12, help="specs at a time (default: %(default)s)")
     parser.add_argument(
         "--minutes",
@@ -104,7 +112,7 @@ def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
 
 def _run_suite(options: argparse.Namespace, logs: Path) -> int:
     logs.mkdir(exist_ok=True)
-    labels = _policy_labels() if options.network_policies else "Conformance"
+    labels = _policy_labels() if options.network_policies else options.labels
     # Some specs have no time-out of their own, and must not keep the serial ones from running.
     specs = _run_part("parallel", f"{labels} && !Serial", options.procs, options, logs)
     specs += _run_part("serial", f"{labels} && Serial", 1, options, logs)

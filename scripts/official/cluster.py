@@ -144,6 +144,8 @@ def _start_node(work: Path, number: int, join: str, start: Callable[..., None]) 
         "--registries",
         work / "registries.yaml",
         "--stop-pods",
+        # Some specs of the scheduler skip themselves in a cluster of one zone.
+        f"--labels=topology.kubernetes.io/zone=zone-{number}",
     )
     start(name, *machine, *boot, _ORCHESTRA, "agent", *flags)
 
