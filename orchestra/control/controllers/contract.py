@@ -8,6 +8,7 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.pod_loads import PodLoads
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.kinds import ApiObject
 from orchestra.store.events import Recorder
@@ -80,6 +81,7 @@ class ControllerContext:
     recorder: Callable[[str], Recorder]
     clock: Clock
     settings: ControllerSettings
+    loads: PodLoads
 
 
 class Reconciler(Protocol[K]):

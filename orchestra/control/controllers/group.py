@@ -33,6 +33,7 @@ from orchestra.control.controllers.mirroring import MirroringReconciler
 from orchestra.control.controllers.namespaces import NamespacesReconciler
 from orchestra.control.controllers.nodes import NodesReconciler
 from orchestra.control.controllers.pod_garbage import PodGarbageCollector
+from orchestra.control.controllers.pod_loads import PodLoads
 from orchestra.control.controllers.policy_status import PolicyStatusReconciler
 from orchestra.control.controllers.quotas import QuotasReconciler
 from orchestra.control.controllers.replicas import ReplicasReconciler
@@ -74,7 +75,9 @@ class ControllerGroup:
         why_unplaced: WhyUnplaced = lambda pods, node, present: "",
     ) -> None:
         settings = settings or ControllerSettings()
-        self.context = context = ControllerContext(objects, informers, liveness, recorder, clock, settings)
+        self.context = context = ControllerContext(
+            objects, informers, liveness, recorder, clock, settings, PodLoads(clock)
+        )
         workers = settings.workers
         self.nodes = NodesReconciler(context)
         self._apis = apis = AggregatedApis(context)

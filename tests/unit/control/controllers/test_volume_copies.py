@@ -13,6 +13,7 @@ from orchestra.base.clock import SystemClock
 from orchestra.base.errors import BadRequest
 from orchestra.control.controllers.contract import ControllerContext
 from orchestra.control.controllers.liveness import Liveness
+from orchestra.control.controllers.pod_loads import PodLoads
 from orchestra.control.controllers.runner import Controller
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.controllers.volume_copies import VolumeCopiesReconciler
@@ -52,7 +53,13 @@ class Site:
         self.leader, self.liveness, informers = Supervisor("leader"), Liveness(), Informers(self.objects)
         self.liveness.after_planned_stop = after_planned_stop
         context = ControllerContext(
-            self.objects, informers, self.liveness, lambda _: self.notes, self.clock, ControllerSettings()
+            self.objects,
+            informers,
+            self.liveness,
+            lambda _: self.notes,
+            self.clock,
+            ControllerSettings(),
+            PodLoads(self.clock),
         )
         controller = Controller("copies", VolumeCopiesReconciler(context, self.obey, why_unplaced), 24)
         self.leader.start("informers", informers.run)

@@ -9,6 +9,7 @@ from orchestra.base.clock import SystemClock
 from orchestra.control.controllers.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.plans.replicas import wanted_replicas
+from orchestra.control.controllers.pod_loads import PodLoads
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.controllers.workloads.backoff import PodBackoff
 from orchestra.control.controllers.workloads.dependents import Dependents
@@ -37,6 +38,7 @@ class Parts:
             lambda component: self.events,
             SystemClock(),
             ControllerSettings(),
+            PodLoads(SystemClock()),
         )
         self.queue: WorkQueue[Key] = WorkQueue()
         self.writes: OwnWrites[Key] = OwnWrites(self.objects)
