@@ -53,6 +53,7 @@ from orchestra_agent.services.port_events import port_event
 from orchestra_agent.services.proxy import NodePortProxy
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.shutdown import RESTART_SECONDS, AgentShutdown
+from orchestra_agent.sleep_switch import SleepSwitch
 from orchestra_agent.streams.server import StreamServer
 from orchestra_agent.volumes.folders import DiskFolders
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
@@ -90,6 +91,7 @@ class Agent:
             doubted=lambda stub: channel_of(stub).doubted(),
             has_streams=lambda: self._streams.is_busy,
         )
+        self._sleep = SleepSwitch(self._proxy.catalog, self._session.outbox)
         self._images = ClusterImages(settings, self._session, identity, self._node_changed)
         self._streams = StreamServer(self._registry.get, self._images, lambda: self._context)
         self._events = EventCorrelator(settings.name, self._clock)
@@ -168,6 +170,7 @@ class Agent:
                 self._supervisor.start("volumes", self._keeper.run)
                 self._supervisor.start("held-volumes", self._held.run)
                 self._supervisor.start("bridge", self._orders.run)
+                self._supervisor.start("sleepers", self._sleep.run)
                 self._supervisor.start("pressure", self._evictions.run)
                 if settings.reboot_command:
                     self._supervisor.start("reboots", self._rebooter.run)
@@ -364,6 +367,7 @@ class Agent:
         """Builds the first message of a session."""
         self._orders.start_session()
         self._edge.start_session()
+        self._sleep.start_session()
         return self._status.register(self._instance, self._registry.reports())
 
     def heartbeat(self) -> wire.Heartbeat:
@@ -388,6 +392,10 @@ class Agent:
     def reboot(self, order: wire.Reboot) -> None:
         """Reboots the machine, if this agent may."""
         self._rebooter.take(order)
+
+    def ask_idle(self, query: wire.IdleQuery) -> None:
+        """Reports for how long Services whose pods may sleep have been unused."""
+        self._sleep.ask(query)
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Dials the stream of a command, log or port-forward, or sends the pods' usage."""

@@ -52,6 +52,8 @@ class SimulatedAgent:
         self._backoff = BackoffPlan()
         # The uids in the initial list of a session, while that arrives.
         self._listed: set[str] | None = None
+        # When the current session began, by the loop's clock.
+        self._began = 0.0
 
     async def join(self, owner: Channel) -> None:
         """Gets a certificate, unless the cluster is open. owner: a connection by the peer rule."""
@@ -87,7 +89,7 @@ class SimulatedAgent:
 
     def register(self) -> wire.Register:
         """Registers with a fixed capacity."""
-        self._listed = set()
+        self._listed, self._began = set(), asyncio.get_running_loop().time()
         labels = {"orchestra.dev/runtime": "simulated", "kubernetes.io/hostname": self.name}
         info = core.NodeSystemInfo(operatingSystem="linux", architecture="amd64", kubeletVersion="simulated")
         found = wire.Register(
@@ -173,6 +175,11 @@ class SimulatedAgent:
 
     def reboot(self, order: wire.Reboot) -> None:
         """A simulated node has no machine, and does not offer reboots."""
+
+    def ask_idle(self, query: wire.IdleQuery) -> None:
+        """Answers that this node has carried no connection in this session."""
+        idle_ms = int((asyncio.get_running_loop().time() - self._began) * 1000)
+        self.session.outbox.report_idle(query.id, dict.fromkeys(query.services, idle_ms))
 
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Nothing to do: there are no containers, and callers time out."""

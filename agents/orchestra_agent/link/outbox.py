@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from orchestra.pb import agent_v1_pb2 as wire
@@ -11,6 +11,7 @@ from orchestra.pb import core
 # Several reports wait this long for more, to share a message. A single one is sent at once.
 _BATCH_WAIT_S: Final = 0.002
 _EVENTS_MAX: Final = 512
+_IDLE_REPORTS_MAX: Final = 64
 _PODS_PER_MESSAGE: Final = 500
 
 
@@ -32,6 +33,8 @@ class Outbox:
         # The newest ProxyReport, which every stream gets.
         self._proxy: bytes | None = None
         self._proxy_sent = False
+        self._wakes: set[str] = set()
+        self._idle: deque[wire.IdleReport] = deque(maxlen=_IDLE_REPORTS_MAX)
 
     def report(self, report: wire.PodReport) -> None:
         """Queues a pod's status, in place of an older unsent one."""
@@ -58,6 +61,16 @@ class Outbox:
         self._proxy, self._proxy_sent = report, False
         self._changed.set()
 
+    def wake(self, service: str) -> None:
+        """Queues the request to wake the pods of NAMESPACE/NAME."""
+        self._wakes.add(service)
+        self._changed.set()
+
+    def report_idle(self, query: int, idle_ms: Mapping[str, int]) -> None:
+        """Queues the answer to an IdleQuery."""
+        self._idle.append(wire.IdleReport(id=query, idle_ms=idle_ms))
+        self._changed.set()
+
     def announce_shutdown(self, seconds: float, critical_seconds: float) -> None:
         """Tells the master that the machine shuts down, and how long its pods have.
 
@@ -70,6 +83,8 @@ class Outbox:
     def start_stream(self) -> None:
         """Prepares for a new stream, whose Register has the newest status of the node and its pods."""
         self._pods.clear()
+        self._wakes.clear()
+        self._idle.clear()
         self._node = None
         self._shutdown_sent = self._proxy_sent = False
 
@@ -80,6 +95,11 @@ class Outbox:
 
     async def send(self, write: Callable[[wire.AgentMessage], Awaitable[None]]) -> None:
         """Writes everything that is queued."""
+        if self._wakes:
+            services, self._wakes = sorted(self._wakes), set()
+            await write(wire.AgentMessage(wake=wire.Wake(services=services)))
+        while self._idle:
+            await write(wire.AgentMessage(idle_report=self._idle.popleft()))
         if self._shutdown is not None and not self._shutdown_sent:
             ends, critical_s = self._shutdown
             left_s = max(0, round(ends - asyncio.get_running_loop().time()))

@@ -61,6 +61,10 @@ class SessionHandler(Protocol):
         """The node is drained, and its machine is to reboot."""
         ...
 
+    def ask_idle(self, query: wire.IdleQuery) -> None:
+        """The leader asks for how long Services have been unused. The answer goes to the outbox."""
+        ...
+
     def open_stream(self, order: wire.MasterMessage, stub: "AgentsAsyncStub") -> None:
         """Dials the stream that an OpenLog or OpenStream asks for; ends one for a CloseStream."""
         ...
@@ -310,6 +314,8 @@ class MasterSession:
                     self._handler.drained(message.drained.uid)
                 case "reboot":
                     self._handler.reboot(message.reboot)
+                case "idle_query":
+                    self._handler.ask_idle(message.idle_query)
                 case "open_log" | "open_stream" | "close_stream" | "measure":
                     self._handler.open_stream(message, stub)
                 case "refused":

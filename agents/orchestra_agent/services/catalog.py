@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection
 
 from orchestra.pb import core, discovery
-from orchestra_agent.services.routes import SERVICE_NAME_LABEL
+from orchestra_agent.services.routes import SERVICE_NAME_LABEL, is_asleep, wakes
 from orchestra_agent.services.saved_services import decode_services, encode_services
 
 # (namespace, name)
@@ -43,6 +43,15 @@ class ServiceCatalog:
     def slices(self, key: Key) -> Collection[discovery.EndpointSlice]:
         """The slices of a Service."""
         return self._slices.get(key, {}).values()
+
+    def wakes(self, key: Key) -> bool:
+        """Whether a Service's pods may sleep, whether they run now or not."""
+        return self.service(key) is not None and wakes(self.slices(key))
+
+    def sleeps(self, key: Key) -> bool:
+        """Whether a Service wakes and has no ready endpoint on any node, so that connections are held."""
+        service = self.service(key)
+        return service is not None and is_asleep(service, self.slices(key))
 
     def set_service(self, service: core.Service) -> None:
         """Adds or replaces a Service, and tells the subscribers."""

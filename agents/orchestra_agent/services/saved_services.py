@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from google.protobuf.message import DecodeError
 
+from orchestra.objects.workloads.sleeping import WAKES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 
@@ -23,7 +24,8 @@ def encode_services(services: Iterable[core.Service], slices: Iterable[discovery
         metadata = getattr(order.object, which).metadata if which else None
         if metadata is not None:
             metadata.resourceVersion = ""
-            metadata.annotations.clear()
+            for name in set(metadata.annotations) - {WAKES}:
+                del metadata.annotations[name]
             del metadata.managedFields[:]
     return found.SerializeToString(deterministic=True)
 

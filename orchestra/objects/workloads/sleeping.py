@@ -9,3 +9,5 @@ ASLEEP: Final = "orchestra.dev/asleep"
 # "true" on each EndpointSlice of a Service whose pods may sleep, whether they run or not. Agents watch the use of
 # such a Service, and hold its connections while it has no ready endpoint.
 WAKES: Final = "orchestra.dev/wakes"
+# An agent holds a connection for at most this long.
+HOLD_SECONDS: Final = 120
