@@ -97,6 +97,7 @@ class ControlPlane:
             masters=masters,
             lease_ms=settings.node_lease_ms,
             eviction_grace_ms=settings.node_eviction_grace_ms,
+            service_use=self.controllers.service_use,
         )
         self.edge_waker = EdgeWaker(self.controllers.context, self.hub.routes)
 

@@ -35,6 +35,7 @@ from orchestra.control.agents.volume_reports import VolumeReportWriter
 from orchestra.control.agents.vouching import Vouching
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
+from orchestra.control.controllers.sleep.use import ServiceUse
 from orchestra.objects.kinds import NODE, ApiObject
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.objects.pods.readiness import is_ready
@@ -73,6 +74,7 @@ class AgentHub:
         masters: Callable[[], Sequence[str]] = lambda: (),
         lease_ms: int = LEASE_MS,
         eviction_grace_ms: int = 0,
+        service_use: ServiceUse | None = None,
     ) -> None:
         self.informers = informers
         self.liveness = liveness
@@ -89,6 +91,8 @@ class AgentHub:
         self._masters = masters
         self._lease_ms = lease_ms
         self._sessions = Sessions(liveness, objects.clock)
+        self.service_use = service_use or ServiceUse()
+        self.service_use.lines = lambda: {each.node: each.outbox for each in self._sessions if each.synced}
         self.reach = Reach(self._sessions, objects.rng)
         self._draining = DrainNotifier(self._sessions, objects.clock)
         self._feed = Feed(informers, self._sessions, self._draining, objects.clock)
@@ -251,6 +255,7 @@ class AgentHub:
         self.image_peers.forget(node)
         self.relays.fail_node(node)
         self.usage_queries.fail_node(node)
+        self.service_use.on_report(node, None)
         self._draining.notify(self._draining.drains.session_closed(node))
         if session.synced and not self._stopping:
             now_ns = self._objects.clock.monotonic_ns()
@@ -312,6 +317,11 @@ class AgentHub:
                 self.image_peers.take(node, message.node_report.images)
         elif kind == "volume_report":
             session.volume_reports.take(message.volume_report)
+        elif kind == "wake":
+            for service in message.wake.services:
+                self.service_use.want(service)
+        elif kind == "idle_report":
+            self.service_use.on_report(node, message.idle_report)
         elif kind == "proxy_report":
             self.routes.take_report(node, message.proxy_report)
         elif kind == "event_report":

@@ -13,6 +13,7 @@ from orchestra.control.controllers.plans.endpoints import (
     pod_matters,
 )
 from orchestra.control.controllers.plans.selections import Selections
+from orchestra.control.controllers.sleep.sleepers import Sleepers
 from orchestra.control.controllers.writes import OwnWrites, all_of, unless_gone
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE, ApiObject
 from orchestra.objects.pods.network import ZONE_LABEL
@@ -55,7 +56,7 @@ async def write_slices(writes: OwnWrites[Key], key: Key, plan: endpoints.SlicesP
 class EndpointsReconciler:
     """Keeps the slices of every Service that selects pods."""
 
-    def __init__(self, context: ControllerContext) -> None:
+    def __init__(self, context: ControllerContext, sleepers: Sleepers) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._services = context.informers.of(SERVICE)
@@ -64,6 +65,8 @@ class EndpointsReconciler:
         self._slices.add_index(BY_SERVICE, service_of)
         self._pods.add_index(_BY_LABEL, _labels_of)
         self._selections = Selections()
+        self._sleepers = sleepers
+        sleepers.on_service = self.queue.add
         self._zones: dict[str, str] = {}
         nodes = context.informers.of(NODE)
         nodes.subscribe(self._node_changed)
@@ -71,7 +74,7 @@ class EndpointsReconciler:
         self._services.subscribe(self._service_changed)
         self._pods.subscribe(self._pod_changed)
         self._slices.subscribe(self._slice_changed)
-        self.informers = (self._services, self._pods, self._slices, nodes)
+        self.informers = (self._services, self._pods, self._slices, nodes, *sleepers.informers)
 
     def all_keys(self) -> list[Key]:
         """Every Service, and deleted ones whose slices are left."""
@@ -129,7 +132,10 @@ class EndpointsReconciler:
             self._pods.by_index(_BY_LABEL, each) for each in _label_values(key[0], service.spec.selector)
         )
         pods = [pod for pod in min(labelled, key=len) if selector.matches(pod.metadata.labels)]
-        await write_slices(
-            self._writes, key, endpoints.plan(EndpointsObserved(service, pods, slices, self._zones))
-        )
+        wakes = any(self._sleepers.behind(key))
+        # The names of a headless Service lead to pods for as long as they run.
+        may_withdraw = pods if wakes and service.spec.clusterIP != "None" else ()
+        withdrawn = {pod.metadata.uid for pod in may_withdraw if self._sleepers.is_withdrawn(pod)}
+        observed = EndpointsObserved(service, pods, slices, self._zones, wakes, withdrawn)
+        await write_slices(self._writes, key, endpoints.plan(observed))
         return Outcome(cooldown_ns=cooldown_for(len(pods)))

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.clock import Clock
 from orchestra.control.controllers import volume_copies
 from orchestra.control.controllers.aggregation import availability
@@ -41,6 +42,9 @@ from orchestra.control.controllers.roles import RolesReconciler
 from orchestra.control.controllers.runner import Controller, Runnable
 from orchestra.control.controllers.service_accounts import ServiceAccountsReconciler
 from orchestra.control.controllers.settings import ControllerSettings
+from orchestra.control.controllers.sleep.sleepers import Sleepers
+from orchestra.control.controllers.sleep.starting import run_when_used
+from orchestra.control.controllers.sleep.use import ServiceUse
 from orchestra.control.controllers.stateful_sets import StatefulSetReconciler
 from orchestra.control.controllers.storage_classes import StorageClassesReconciler
 from orchestra.control.controllers.system_objects import SystemObjectsReconciler
@@ -82,10 +86,12 @@ class ControllerGroup:
         self.nodes = NodesReconciler(context)
         self._apis = apis = AggregatedApis(context)
         garbage = GarbageCollector(context, apis)
+        self.sleepers = Sleepers(informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng))
+        self.service_use = ServiceUse(self.sleepers.want)
         self.controllers: tuple[Runnable, ...] = (
             # One worker: each reconcile of a node counts the lost nodes of the whole cluster.
             Controller("node-lifecycle", self.nodes, 1),
-            Controller("endpointslice", EndpointsReconciler(context), workers),
+            Controller("endpointslice", EndpointsReconciler(context, self.sleepers), workers),
             Controller("endpoints", MirroringReconciler(context), workers),
             Controller("cluster-ip", ClusterIpsReconciler(context), workers),
             Controller("load-balancer", LoadBalancersReconciler(context), 2),
@@ -142,6 +148,7 @@ class ControllerGroup:
     def start(self, supervisor: Supervisor) -> None:
         """Starts every controller under the supervisor, which restarts those that crash."""
         supervisor.start("aggregated-apis", self._apis.run)
+        supervisor.start("sleep", partial(run_when_used, self.context, self.sleepers, self.service_use))
         for controller in self.controllers:
             queue_length = partial(len, controller.queue)
             supervisor.start(f"controller/{controller.name}", controller.run, queue_length=queue_length)

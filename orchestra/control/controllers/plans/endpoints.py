@@ -6,13 +6,14 @@ of their own, so most of their slices hold one pod.
 Source: Kubernetes' pkg/controller/endpointslice and staging/src/k8s.io/endpointslice.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
 from orchestra.objects import intstr
 from orchestra.objects.validation.addresses import FAMILIES, family_of
+from orchestra.objects.workloads.sleeping import WAKES
 from orchestra.pb import core, discovery
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
@@ -30,6 +31,10 @@ class EndpointsObserved:
     slices: Sequence[discovery.EndpointSlice]
     # By node name.
     zones: Mapping[str, str] = field(default_factory=dict)
+    # Whether a workload behind the Service may sleep.
+    wakes: bool = False
+    # The uids of such a workload's pods that are to get no new connection, although they may be ready.
+    withdrawn: Set[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +132,10 @@ def plan(observed: EndpointsObserved) -> SlicesPlan:
             if base is not None:
                 free.remove(base)
         written = _slice(service, base, group, endpoints)
+        if observed.wakes:
+            written.metadata.annotations[WAKES] = "true"
+        elif WAKES in written.metadata.annotations:
+            del written.metadata.annotations[WAKES]
         if base is None:
             create.append(written)
         elif written != base:
@@ -142,21 +151,25 @@ def _wanted(observed: EndpointsObserved) -> dict[_Group, dict[str, discovery.End
         if is_finished(pod) or not pod.status.podIP:
             continue
         ports, zone = _ports(service, pod), observed.zones.get(pod.spec.nodeName, "")
+        is_withdrawn = pod.metadata.uid in observed.withdrawn
         own = dict.fromkeys((pod.status.podIP, *(each.ip for each in pod.status.podIPs)))
         # Node ports also reach a pod whose node has an address of another family only.
         for address in [each for each in own if family_of(each) in families] or [pod.status.podIP]:
             listed = groups.setdefault((family_of(address), ports), {})
-            listed.setdefault(pod.metadata.uid, _endpoint(service, pod, address, zone))
+            listed.setdefault(pod.metadata.uid, _endpoint(service, pod, address, zone, is_withdrawn))
     return groups
 
 
-def _endpoint(service: core.Service, pod: core.Pod, address: str, zone: str) -> discovery.Endpoint:
-    serving = is_ready(pod)
+def _endpoint(
+    service: core.Service, pod: core.Pod, address: str, zone: str, is_withdrawn: bool
+) -> discovery.Endpoint:
+    serving = is_ready(pod) and not is_withdrawn
     terminating = is_deleting(pod)
     made = discovery.Endpoint(
         addresses=[address],
         conditions=discovery.EndpointConditions(
-            ready=service.spec.publishNotReadyAddresses or (serving and not terminating),
+            ready=(service.spec.publishNotReadyAddresses and not is_withdrawn)
+            or (serving and not terminating),
             serving=serving,
             terminating=terminating,
         ),

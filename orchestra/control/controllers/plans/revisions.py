@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.times import ns_of
+from orchestra.objects.workloads.sleeping import ASLEEP
 from orchestra.objects.workloads.templates import HASH_LABEL, same_template
 from orchestra.pb import apps, core
 
@@ -26,6 +27,7 @@ _OWN_ANNOTATIONS = frozenset(
         REVISION_HISTORY,
         DESIRED_REPLICAS,
         MAX_REPLICAS,
+        ASLEEP,
         "deprecated.deployment.rollback.to",
     )
 )
