@@ -2,7 +2,8 @@
 
 import asyncio
 import os
-from functools import partial
+from collections.abc import Sequence
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from orchestra.aio import notify
@@ -62,6 +63,7 @@ from orchestra_agent.volumes.keeper import VolumeKeeper
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
+    from orchestra_agent.loads.reporter import LoadReporter
 
 log = get_logger("agent")
 
@@ -392,6 +394,20 @@ class Agent:
     def reboot(self, order: wire.Reboot) -> None:
         """Reboots the machine, if this agent may."""
         self._rebooter.take(order)
+
+    def follow_loads(self, uids: Sequence[str]) -> None:
+        """Measures the pods that autoscalers follow."""
+        self._loads.follow(uids)
+
+    @cached_property
+    def _loads(self) -> "LoadReporter":
+        from orchestra_agent.loads.reporter import LoadReporter
+        from orchestra_agent.loads.sampler import NodeSampler
+
+        sampler = NodeSampler(self._runtime, self._registry, self._clock)
+        reporter = LoadReporter(sampler, self._clock, self._session.outbox.report_loads)
+        self._supervisor.start("loads", reporter.run)
+        return reporter
 
     def ask_idle(self, query: wire.IdleQuery) -> None:
         """Reports for how long Services whose pods may sleep have been unused."""

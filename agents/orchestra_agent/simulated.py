@@ -7,15 +7,17 @@ soon as it is deleted.
 import asyncio
 import contextlib
 import os
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError, Channel, Code, Tls
 from orchestra.aio.rpc.services import stub as stub_of
+from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import CLUSTER_NAME
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.objects.pods.service_accounts import account_of
+from orchestra.objects.times import ns_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.pb import identity_v1_pb2 as identity
@@ -26,6 +28,8 @@ from orchestra_agent.life.machine import PodMachine
 from orchestra_agent.life.plans import BackoffPlan, plan_of
 from orchestra_agent.life.status import StatusFacts, status_of
 from orchestra_agent.link.session import MasterSession
+from orchestra_agent.loads.reporter import LoadReporter
+from orchestra_agent.loads.simulated import Load, Running, SimulatedSampler, idle
 from orchestra_agent.node import facts as node
 
 if TYPE_CHECKING:
@@ -48,12 +52,22 @@ class SimulatedAgent:
         self._identity: Any = None
         self.pods: dict[str, wire.PodReport] = {}
         self._clock = clock or SystemClock()
+        # What its containers use. It may be set at any time.
+        self.load: Load = idle
+        sampler = SimulatedSampler(self._containers, self._load_now, self._clock)
+        self._loads = LoadReporter(sampler, self._clock, self.session.outbox.report_loads)
+        # By uid: each pod's encoded manifest, which takes less memory than a message does.
+        self._manifests: dict[str, bytes] = {}
         self._instance = os.urandom(8).hex()
         self._backoff = BackoffPlan()
         # The uids in the initial list of a session, while that arrives.
         self._listed: set[str] | None = None
         # When the current session began, by the loop's clock.
         self._began = 0.0
+
+    async def run(self) -> None:
+        """Keeps the session, and reports the loads of followed pods, until it is cancelled."""
+        await first_of(self.session.run(), self._loads.run())
 
     async def join(self, owner: Channel) -> None:
         """Gets a certificate, unless the cluster is open. owner: a connection by the peer rule."""
@@ -97,6 +111,7 @@ class SimulatedAgent:
             instance=self._instance,
             labels=labels,
             node_info=info,
+            follows_loads=True,
             pods=list(self.pods.values()),
         )
         found.addresses.add(type="InternalIP", address=self.address)
@@ -118,12 +133,14 @@ class SimulatedAgent:
         if orders.synced and self._listed is not None:
             wanted, self._listed = self._listed, None
             for uid in [uid for uid in self.pods if uid not in wanted]:
-                del self.pods[uid]
+                del self.pods[uid], self._manifests[uid]
 
     def _pod(self, pod: core.Pod, removed: bool) -> None:
         uid = pod.metadata.uid
         if self._listed is not None and not removed:
             self._listed.add(uid)
+        if removed or pod.metadata.HasField("deletionTimestamp"):
+            self._manifests.pop(uid, None)
         if removed:
             self.pods.pop(uid, None)
         elif pod.metadata.HasField("deletionTimestamp"):
@@ -131,6 +148,7 @@ class SimulatedAgent:
             report.finished = True
             self.session.outbox.report(report)
         elif uid not in self.pods:
+            self._manifests[uid] = pod.SerializeToString()
             self.pods[uid] = self._report(pod, self._running(pod))
             self.session.outbox.report(self.pods[uid])
 
@@ -176,6 +194,20 @@ class SimulatedAgent:
     def reboot(self, order: wire.Reboot) -> None:
         """A simulated node has no machine, and does not offer reboots."""
 
+    def follow_loads(self, uids: Sequence[str]) -> None:
+        """Reports `load` for these pods, as a real agent reports what it measures."""
+        self._loads.follow(uids)
+
+    def _load_now(self, pod: core.Pod, container: str) -> tuple[int, int]:
+        return self.load(pod, container)
+
+    def _containers(self, uid: str) -> Iterator[Running]:
+        if uid in self.pods:
+            pod, status = core.Pod.FromString(self._manifests[uid]), self.pods[uid].status
+            for each in (*status.initContainerStatuses, *status.containerStatuses):
+                if each.state.HasField("running"):
+                    yield pod, each.name, 1, ns_of(each.state.running.startedAt)
+
     def ask_idle(self, query: wire.IdleQuery) -> None:
         """Answers that this node has carried no connection in this session."""
         idle_ms = int((asyncio.get_running_loop().time() - self._began) * 1000)
@@ -198,7 +230,7 @@ async def run_simulated(
     async def dial(agent: SimulatedAgent) -> None:
         async with dialling:
             await agent.join(owner)
-            tasks.create_task(agent.session.run(), name=agent.name)
+            tasks.create_task(agent.run(), name=agent.name)
             await agent.session.synced.wait()
 
     async with open_channel(master) as owner, asyncio.TaskGroup() as tasks:

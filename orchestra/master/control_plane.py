@@ -98,6 +98,7 @@ class ControlPlane:
             lease_ms=settings.node_lease_ms,
             eviction_grace_ms=settings.node_eviction_grace_ms,
             service_use=self.controllers.service_use,
+            loads=self.controllers.context.loads,
         )
         self.edge_waker = EdgeWaker(self.controllers.context, self.hub.routes)
 

@@ -7,6 +7,7 @@ from typing import Final
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra.pb.metrics_v1_pb2 import PodUsage
 
 # Several reports wait this long for more, to share a message. A single one is sent at once.
 _BATCH_WAIT_S: Final = 0.002
@@ -33,6 +34,8 @@ class Outbox:
         # The newest ProxyReport, which every stream gets.
         self._proxy: bytes | None = None
         self._proxy_sent = False
+        # By uid: a pod's usage, and whether it has risen.
+        self._loads: dict[str, tuple[PodUsage, bool]] = {}
         self._wakes: set[str] = set()
         self._idle: deque[wire.IdleReport] = deque(maxlen=_IDLE_REPORTS_MAX)
 
@@ -61,6 +64,13 @@ class Outbox:
         self._proxy, self._proxy_sent = report, False
         self._changed.set()
 
+    def report_loads(self, report: wire.LoadReport) -> None:
+        """Queues the usage of followed pods, each in place of an older unsent one."""
+        for usage in report.pods:
+            _, had_risen = self._loads.get(usage.uid, (None, False))
+            self._loads[usage.uid] = usage, had_risen or usage.uid in report.risen
+        self._changed.set()
+
     def wake(self, service: str) -> None:
         """Queues the request to wake the pods of NAMESPACE/NAME."""
         self._wakes.add(service)
@@ -83,6 +93,7 @@ class Outbox:
     def start_stream(self) -> None:
         """Prepares for a new stream, whose Register has the newest status of the node and its pods."""
         self._pods.clear()
+        self._loads.clear()
         self._wakes.clear()
         self._idle.clear()
         self._node = None
@@ -112,6 +123,11 @@ class Outbox:
         if self._proxy is not None and not self._proxy_sent:
             self._proxy_sent = True
             await write(wire.AgentMessage(proxy_report=self._proxy))
+        if self._loads:
+            loads, self._loads = self._loads.values(), {}
+            risen = [usage.uid for usage, has_risen in loads if has_risen]
+            report = wire.LoadReport(pods=[usage for usage, _ in loads], risen=risen)
+            await write(wire.AgentMessage(load_report=report))
         while self._volumes:
             await write(wire.AgentMessage(volume_report=self._volumes.pop(next(iter(self._volumes)))))
         while self._pods:

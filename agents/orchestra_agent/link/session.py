@@ -61,6 +61,10 @@ class SessionHandler(Protocol):
         """The node is drained, and its machine is to reboot."""
         ...
 
+    def follow_loads(self, uids: Sequence[str]) -> None:
+        """Autoscalers follow these pods, and no others. Reports about them go to the outbox."""
+        ...
+
     def ask_idle(self, query: wire.IdleQuery) -> None:
         """The leader asks for how long Services have been unused. The answer goes to the outbox."""
         ...
@@ -104,6 +108,8 @@ class MasterSession:
         self.outbox = Outbox(self._wake)
         self.registration = registration or Registration()
         self._connected = False
+        # Whether the current stream has named pods to follow.
+        self._has_followed = False
         # For further calls to the leader, while it is connected.
         self.stub: AgentsAsyncStub | None = None
         # Of the current attempt: a master has accepted the connection; it has sent all orders.
@@ -200,6 +206,9 @@ class MasterSession:
             return self._ways.take_better(way), wait_ms
         finally:
             self._connected, self.stub = False, None
+            if self._has_followed:
+                self._has_followed = False
+                self._handler.follow_loads(())
             if way is not None:
                 await way.close()
 
@@ -314,6 +323,9 @@ class MasterSession:
                     self._handler.drained(message.drained.uid)
                 case "reboot":
                     self._handler.reboot(message.reboot)
+                case "follow_loads":
+                    self._has_followed = True
+                    self._handler.follow_loads(message.follow_loads.uids)
                 case "idle_query":
                     self._handler.ask_idle(message.idle_query)
                 case "open_log" | "open_stream" | "close_stream" | "measure":

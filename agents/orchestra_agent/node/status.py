@@ -52,6 +52,7 @@ class NodeStatus:
             name=settings.name,
             instance=instance,
             attended=True,
+            follows_loads=True,
             home=str(SpawnerFiles(settings.data_dir).node_tag()),
             labels=facts.labels(settings.name, isolation, groups.version, settings.labels),
             node_info=facts.system_info(isolation),

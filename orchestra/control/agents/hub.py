@@ -17,6 +17,7 @@ from orchestra.control.agents.drain_notifier import DrainNotifier
 from orchestra.control.agents.events import record_events
 from orchestra.control.agents.feed import Feed
 from orchestra.control.agents.image_peers import ImagePeers
+from orchestra.control.agents.load_feed import LoadFeed
 from orchestra.control.agents.node_clock import NodeClock
 from orchestra.control.agents.node_ranges import NodeRanges
 from orchestra.control.agents.node_status import NodeStatusWriter
@@ -35,6 +36,7 @@ from orchestra.control.agents.volume_reports import VolumeReportWriter
 from orchestra.control.agents.vouching import Vouching
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
+from orchestra.control.controllers.pod_loads import PodLoads
 from orchestra.control.controllers.sleep.use import ServiceUse
 from orchestra.objects.kinds import NODE, ApiObject
 from orchestra.objects.pods.fencing import LEASE_MS
@@ -75,6 +77,7 @@ class AgentHub:
         lease_ms: int = LEASE_MS,
         eviction_grace_ms: int = 0,
         service_use: ServiceUse | None = None,
+        loads: PodLoads | None = None,
     ) -> None:
         self.informers = informers
         self.liveness = liveness
@@ -98,6 +101,7 @@ class AgentHub:
         self._feed = Feed(informers, self._sessions, self._draining, objects.clock)
         self.tags = TagFeed(objects.store, self._sessions)
         self.routes = RouteFeed(self._sessions)
+        self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
         self._ranges = NodeRanges(objects, informers)
         self._vouching = Vouching(liveness, eviction_grace_ms / 1000)
         self._writes = asyncio.Semaphore(WRITES_AT_ONCE)
@@ -237,6 +241,7 @@ class AgentHub:
             {**restored, **self.tags.snapshot, **self._feed.snapshot(session.node), **routes}
         )
         self._draining.notify([(session.node, uid) for uid in self._draining.drains.drained_on(session.node)])
+        self._loads.session_opened(session.node)
         log.info("agent connected", node=session.node, pods=len(register.pods))
 
     async def _flush(self, session: AgentSession) -> None:
@@ -256,6 +261,7 @@ class AgentHub:
         self.relays.fail_node(node)
         self.usage_queries.fail_node(node)
         self.service_use.on_report(node, None)
+        self._loads.session_closed(node)
         self._draining.notify(self._draining.drains.session_closed(node))
         if session.synced and not self._stopping:
             now_ns = self._objects.clock.monotonic_ns()
@@ -322,6 +328,8 @@ class AgentHub:
                 self.service_use.want(service)
         elif kind == "idle_report":
             self.service_use.on_report(node, message.idle_report)
+        elif kind == "load_report":
+            self._loads.take(node, message.load_report)
         elif kind == "proxy_report":
             self.routes.take_report(node, message.proxy_report)
         elif kind == "event_report":

@@ -34,6 +34,7 @@ class AgentSession:
         # Whether the agent's spawner calls the master when the agent dies (see Vouching).
         self.attended = register.attended
         self.has_images = register.HasField("images")
+        self.follows_loads = register.follows_loads
         self.clock = clock
         self.outbox = outbox
         self.pod_reports = pod_reports

@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -16,6 +16,8 @@ from orchestra_agent.life.machine import PodMachine
 from orchestra_agent.life.plans import NS, BackoffPlan, plan_of
 from orchestra_agent.life.states import Termination
 from orchestra_agent.link.session import MasterSession
+from orchestra_agent.loads.reporter import LoadReporter
+from orchestra_agent.loads.simulated import Load, Running, SimulatedSampler, idle
 from tests.simulation.cluster.leases import Lease
 from tests.simulation.cluster.masters import RATE_ERROR, MachineClock
 from tests.simulation.cluster.pods import ModelPod
@@ -60,6 +62,9 @@ class Node:
         self.failures = 0.0
         # Whether it refuses a pod.
         self.refuses: Callable[[core.Pod], bool] = lambda pod: False
+        # What its containers use. It may be set at any time.
+        self.load: Load = idle
+        self._loads: tuple[LoadReporter, asyncio.Task[None]] | None = None
         self.capacity = capacity
         self.conditions: list[core.NodeCondition] = []
         self.reboot: Callable[[wire.Reboot], None] = lambda order: None
@@ -174,6 +179,9 @@ class Node:
         """Kills the agent only: its stream breaks, and the pods keep running."""
         task, self._task, self._session = self._task, None, None
         self.well_since = None
+        if self._loads is not None:
+            self._loads[1].cancel()
+            self._loads = None
         if task is not None:
             for link in self._wire.links(self.name):
                 link.cut()
@@ -194,7 +202,7 @@ class Node:
         for pod in list(self.pods.values()):
             pod.vanish()
         self.pods.clear()
-        self._task = self._session = self.well_since = None
+        self._task = self._session = self._loads = self.well_since = None
         for link in self._wire.links(self.name):
             if silently:
                 link.silence()
@@ -231,6 +239,7 @@ class Node:
         said = wire.Register(
             name=self.name,
             instance=self._instance,
+            follows_loads=True,
             labels={"zone": f"z{len(self.name) % 2}", NETWORK_LABEL: PODS},
             pods=[pod.report() for pod in self.pods.values()],
         )
@@ -319,6 +328,23 @@ class Node:
         pod = self.pods.get(uid)
         if pod is not None:
             pod.step(events.TimerFired(events.Timer.DRAIN))
+
+    def follow_loads(self, uids: Sequence[str]) -> None:
+        if self._loads is None and uids and self._session is not None and self.process is not None:
+            sampler = SimulatedSampler(self._containers, self._load_now, self.clock)
+            reporter = LoadReporter(sampler, self.clock, self._session.outbox.report_loads)
+            self._loads = reporter, self.process.start(reporter.run(), "loads")
+        if self._loads is not None:
+            self._loads[0].follow(uids)
+
+    def _load_now(self, pod: core.Pod, container: str) -> tuple[int, int]:
+        return self.load(pod, container)
+
+    def _containers(self, uid: str) -> Iterator[Running]:
+        if (pod := self.pods.get(uid)) is not None:
+            for each in pod.machine.state.containers:
+                if (each.plan.name, each.run) in pod.running:
+                    yield pod.pod, each.plan.name, each.run, each.started_ns
 
     def open_stream(self, order: wire.MasterMessage, stub: Any) -> None:
         """Exec and logs are not simulated."""

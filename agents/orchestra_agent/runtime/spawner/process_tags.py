@@ -161,7 +161,8 @@ def usage(pid: int) -> tuple[int, int, int]:
             fields = stat.read().rpartition(b")")[2].split()
     except OSError:
         return 0, 0, 0
-    ticks = int(fields[11]) + int(fields[12])
+    # With the time of the children that it has waited for, which may never have been seen alive.
+    ticks = sum(map(int, fields[11:15]))
     return ticks * 1000 // os.sysconf("SC_CLK_TCK"), int(fields[21]) * os.sysconf("SC_PAGE_SIZE"), 1
 
 

@@ -1,0 +1,76 @@
+"""Tells each agent which of its pods autoscalers follow, and polls agents that cannot report them."""
+
+import asyncio
+from typing import Final
+
+from orchestra.control.agents.session import AgentSession
+from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.usage import UsageQueries
+from orchestra.control.controllers.pod_loads import PodLoads
+from orchestra.pb import agent_v1_pb2 as agent
+
+# Changes within this time share one list, because a workload grows by many pods at once.
+GATHER_SECONDS: Final = 0.1
+# An agent of 0.4.0 is polled at the pace at which a newer one reports, and sooner for the first window.
+POLL_SECONDS: Final = 15
+FIRST_POLL_SECONDS: Final = 5
+
+
+class LoadFeed:
+    """Connects PodLoads with the agents' sessions. Bound: one task for each session."""
+
+    def __init__(self, loads: PodLoads, sessions: Sessions, queries: UsageQueries) -> None:
+        self._loads = loads
+        self._sessions = sessions
+        self._queries = queries
+        # By node: the task that is about to send its list, or that polls it.
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        loads.on_followed = self._changed
+
+    def session_opened(self, node: str) -> None:
+        """Tells an agent of its followed pods, if it has any."""
+        if self._loads.followed_on(node):
+            self._changed(node)
+
+    def session_closed(self, node: str) -> None:
+        """Forgets what a node's agent has reported."""
+        self._loads.forget(node)
+        if (task := self._tasks.pop(node, None)) is not None:
+            task.cancel()
+
+    def take(self, node: str, report: agent.LoadReport) -> None:
+        """Passes on what a node's agent reports."""
+        self._loads.take(node, report)
+
+    def _changed(self, node: str) -> None:
+        session, task = self._sessions.get(node), self._tasks.get(node)
+        if session is not None and (task is None or task.done()):
+            work = self._send(session) if session.follows_loads else self._poll(session)
+            self._tasks[node] = asyncio.get_running_loop().create_task(work, name=f"loads/{node}")
+
+    async def _send(self, session: AgentSession) -> None:
+        await asyncio.sleep(GATHER_SECONDS)
+        uids = sorted(self._loads.followed_on(session.node))
+        session.outbox.send(agent.MasterMessage(follow_loads=agent.FollowLoads(uids=uids)))
+
+    async def _poll(self, session: AgentSession) -> None:
+        """Asks an agent of 0.4.0 for its usage while it has followed pods.
+
+        It answers with the mean since it was last asked. That is right only for containers that were in its
+        last answer too.
+        """
+        known: dict[str, list[str]] = {}
+        pause_s = 0
+        while self._loads.followed_on(session.node):
+            answer = await self._queries.ask(session)
+            if answer is not None:
+                pods = {pod.uid: pod for pod in answer.pods}
+                before, known = known, {uid: [c.name for c in pod.containers] for uid, pod in pods.items()}
+                report = agent.LoadReport()
+                for uid in sorted(self._loads.followed_on(session.node)):
+                    usage = report.pods.add(uid=uid, window_ms=pause_s * 1000)
+                    if uid in known and known[uid] == before.get(uid):
+                        usage.containers.extend(pods[uid].containers)
+                self._loads.take(session.node, report)
+            pause_s = POLL_SECONDS if pause_s else FIRST_POLL_SECONDS
+            await asyncio.sleep(pause_s)
