@@ -124,7 +124,7 @@ async def orchestra() -> AsyncIterator[Server]:
 
 
 @contextlib.asynccontextmanager
-async def kubernetes() -> AsyncIterator[Server]:
+async def kubernetes(*flags: str) -> AsyncIterator[Server]:
     """Runs kube-apiserver without limits of its callers, on one member of etcd 3.6 that syncs each write."""
     for name in ("kube-apiserver", "etcd-3.6", "rest-load"):
         install(name)
@@ -146,6 +146,7 @@ async def kubernetes() -> AsyncIterator[Server]:
                 "--service-account-issuer=https://kubernetes.default.svc",
                 "--enable-priority-and-fairness=false",
                 *("--max-requests-inflight=0", "--max-mutating-requests-inflight=0"),
+                *flags,
             ]
 
             async def start() -> asyncio.subprocess.Process:
