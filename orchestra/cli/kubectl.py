@@ -10,7 +10,6 @@ FLAGS: Final[Mapping[str, str]] = {
     "version": "use orchestra version",
 }
 VERBS: Final[Mapping[str, str]] = {
-    "autoscale": "the number of replicas is set with orchestra scale",
     "kustomize": "let kustomize write the manifests: kustomize build DIR | orchestra apply -f -",
     "plugin": "Orchestra has no plugins",
     "proxy": "programs talk to the masters over gRPC: see orchestra.client",

@@ -47,6 +47,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "push": ("verbs.push", _DEPLOY, "Make an image of a folder or a program, and store it with the masters"),
     "rollout": ("verbs.rollout", _DEPLOY, "Manage the rollout of a workload"),
     "set": ("verbs.set", _DEPLOY, "Change the image, variables or resources of a workload"),
+    "autoscale": ("verbs.autoscale", _DEPLOY, "Set the size of a workload by its load"),
     "scale": (
         "verbs.scale",
         _DEPLOY,

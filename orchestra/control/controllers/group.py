@@ -12,6 +12,7 @@ from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.aggregation.local import LocalApisReconciler
 from orchestra.control.controllers.api_service import ApiEndpoints, ApiServiceReconciler
 from orchestra.control.controllers.attributes_classes import AttributesClassesReconciler
+from orchestra.control.controllers.autoscaling.starting import Autoscaling
 from orchestra.control.controllers.budgets import BudgetsReconciler
 from orchestra.control.controllers.certificates import Authority, RootCaReconciler, SigningReconciler
 from orchestra.control.controllers.cluster_ips import ClusterIpsReconciler
@@ -86,6 +87,7 @@ class ControllerGroup:
         self.nodes = NodesReconciler(context)
         self._apis = apis = AggregatedApis(context)
         garbage = GarbageCollector(context, apis)
+        self.autoscaling = Autoscaling(context, apis)
         self.sleepers = Sleepers(informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng))
         self.service_use = ServiceUse(self.sleepers.want)
         self.controllers: tuple[Runnable, ...] = (
@@ -148,6 +150,7 @@ class ControllerGroup:
     def start(self, supervisor: Supervisor) -> None:
         """Starts every controller under the supervisor, which restarts those that crash."""
         supervisor.start("aggregated-apis", self._apis.run)
+        supervisor.start("autoscaling", self.autoscaling.run)
         supervisor.start("sleep", partial(run_when_used, self.context, self.sleepers, self.service_use))
         for controller in self.controllers:
             queue_length = partial(len, controller.queue)

@@ -28,6 +28,7 @@ _AUTHORS: Final[Mapping[str, Author]] = {
     "clusterrole": controller("clusterrole-aggregation-controller"),
     "daemonset": controller("daemon-set-controller"),
     "garbage-collector": controller("generic-garbage-collector"),
+    "horizontal-pod-autoscaler": controller("horizontal-pod-autoscaler"),
     "job-stray-pods": controller("job-controller"),
     "load-balancer": controller("service-controller"),
     "persistentvolume": controller("persistent-volume-binder"),

@@ -1,6 +1,7 @@
 """HorizontalPodAutoscaler: the bounds and metrics by which a workload is scaled."""
 
-from typing import Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
 
 from orchestra.objects.defaults import default_number
 from orchestra.objects.docs.autoscalers import AUTOSCALER_DOCS
@@ -8,6 +9,9 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
 from orchestra.pb import autoscaling_v2 as v2
+
+if TYPE_CHECKING:
+    from orchestra.objects.printers.description import Description
 
 # The annotations in which autoscaling/v1 carries what only v2 has. They are never stored.
 ROUND_TRIP = tuple(
@@ -36,7 +40,6 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
     """The rules of autoscalers."""
 
     has_generation = False
-    unheeded = "Orchestra only stores HorizontalPodAutoscalers: the replicas stay as they are"
     columns = ("NAME", "REFERENCE", "TARGETS", "MINPODS", "MAXPODS", "REPLICAS", "AGE")
     docs = AUTOSCALER_DOCS
 
@@ -80,6 +83,11 @@ class AutoscalerStrategy(Strategy[v2.HorizontalPodAutoscaler]):
             str(obj.status.currentReplicas),
             age(obj.metadata, now_ns),
         ]
+
+    def describe(self, out: "Description", obj: v2.HorizontalPodAutoscaler, related: Sequence[Any]) -> None:
+        from orchestra.objects.printers.autoscalers import describe_autoscaler
+
+        describe_autoscaler(out, obj)
 
 
 def _default_rules(rules: v2.HPAScalingRules, **policies: int) -> None:

@@ -54,6 +54,12 @@ _RIGHTS: Final[Mapping[str, Mapping[str, str]]] = {
         "pods/finalizers": "update",
     },
     "generic-garbage-collector": {"*": f"{_READ} delete patch update"},
+    "horizontal-pod-autoscaler": {
+        "horizontalpodautoscalers.autoscaling": _READ,
+        "horizontalpodautoscalers.autoscaling/status": "update",
+        "*/scale": "get update",
+        "pods pods.metrics.k8s.io": "list watch",
+    },
     "job-controller": {**_owner("jobs.batch", "patch update"), **_PODS},
     "namespace-controller": {
         "*": f"{_READ} delete deletecollection",
@@ -92,7 +98,7 @@ def allows_controller(user: User, asked: Attributes) -> bool:
     if asked.path or not user.name.startswith(_ACCOUNT):
         return False
     resource = ".".join(filter(None, (asked.resource, asked.group)))
-    wanted = {"*", f"{resource}/{asked.subresource}" if asked.subresource else resource}
+    wanted = {"*", *(f"{each}/{asked.subresource}".rstrip("/") for each in (resource, "*"))}
     return any(
         asked.verb in verbs.split() and not wanted.isdisjoint(resources.split())
         for resources, verbs in _RIGHTS.get(user.name.removeprefix(_ACCOUNT), {}).items()

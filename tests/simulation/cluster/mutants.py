@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from typing import Any
 
 from orchestra.api.grpc.agent_service import AgentsService
@@ -10,6 +11,8 @@ from orchestra.control.controllers import node_health
 from orchestra.control.controllers.definitions import CleanupReconciler, DefinitionsReconciler
 from orchestra.control.controllers.garbage import GarbageCollector
 from orchestra.control.controllers.node_health import NodeHealth
+from orchestra.control.controllers.plans.autoscaling import pacing, proposals
+from orchestra.control.controllers.plans.autoscaling.history import History
 from orchestra.control.controllers.plans.garbage import OwnerState
 from orchestra.control.controllers.plans.nodes import Disruption
 from orchestra.store.kv.election import LEADER_KEY
@@ -91,6 +94,13 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
         (node_health, "disruption_of", lambda real: lambda total, lost: Disruption.NONE),
     ),
     "a deposed leader keeps its agents": ((AgentsService, "close", lambda real: _doors_stay_open),),
+    "new pods count beside old measurements": ((proposals, "_latecomers", lambda real: lambda *_: []),),
+    "pods that have left are forgotten": (
+        (History, "with_serving", lambda real: lambda *given: replace(real(*given), left=())),
+    ),
+    "missing measurements stop nothing": (
+        (pacing, "pace", lambda real: lambda *given, **named: real(*given, **named | {"floor": 0})),
+    ),
     "reads do not wait": ((ReplicatedLog, "read_barrier", lambda real: _reads_at_once),),
     "a definition is no premise": ((DefinedKinds, "admit", lambda real: _nothing),),
     "a master does not catch up": (

@@ -97,7 +97,12 @@ async def typed(line: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> t
         ("create deploymnt x --image=a", 'error: unknown command "deploymnt" for "orchestra create", did you'),
         ("taint node a", "error: at least one taint update is required"),
         ("taint node a b=c:Never", 'error: invalid taint "b=c:Never": expected KEY=VALUE:EFFECT'),
-        ("autoscale deploy a", 'error: unknown command "autoscale" for "orchestra": the number of replicas'),
+        ("plugin list", 'error: unknown command "plugin" for "orchestra": Orchestra has no plugins'),
+        ("autoscale deploy a", 'error: required flag(s) "max" not set'),
+        ("autoscale deploy a --min=3 --max=2", "error: --max=MAXPODS must be larger or equal to --min=MINPODS"),
+        ("autoscale deploy a --max=2 --cpu=half%", "error: invalid percentage value: half"),
+        ("autoscale deploy a --max=2 --memory=1.2.3", "error: invalid resource memory value: 1.2.3"),
+        ("autoscale deploy a --max=2 --cpu=1 --cpu-percent=1", "error: --cpu-percent and --cpu are mutually"),
         ("drain", "error: one or more nodes must be specified: drain NODE"),
     ],
 )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Reads and deletes the objects of aggregated servers. It knows their metadata only."""
+"""Reads, deletes and scales the objects of aggregated servers. It knows their metadata and scales only."""
 
 import asyncio
 import json
@@ -13,7 +13,7 @@ from orchestra.objects.aggregation import Listed, json_object, parse_resources
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
-from orchestra.pb import meta
+from orchestra.pb import autoscaling, meta
 from orchestra.store.objects.remote import (
     AS_AGGREGATOR,
     DISCOVERY_BYTES_MAX,
@@ -80,7 +80,7 @@ class RemoteObject:
 
 
 class Client:
-    """Has the verbs of ObjectStore that the garbage collector uses. Every method raises ApiError only."""
+    """Has the verbs of ObjectStore that controllers use. Every method raises ApiError only."""
 
     def __init__(self, remote: Remote) -> None:
         self._remote = remote
@@ -165,6 +165,30 @@ class Client:
             fields = ("uid", "resourceVersion", "ownerReferences", "finalizers")
             patch = {"metadata": {field: wanted.get(field) for field in fields}}
             _check(kind, await self._send(kind.server, "PATCH", kind.path(namespace, name), patch), name)
+
+    async def scale(self, kind: RemoteKind, namespace: str, name: str) -> autoscaling.Scale:
+        """Reads the subresource scale of an object."""
+        found = _json_of(
+            kind, await self._send(kind.server, "GET", f"{kind.path(namespace, name)}/scale"), name
+        )
+        try:
+            spec, status = found.get("spec") or {}, found.get("status") or {}
+            version = found["metadata"].get("resourceVersion")
+            return autoscaling.Scale(
+                metadata=meta.ObjectMeta(namespace=namespace, name=name, resourceVersion=version),
+                spec=autoscaling.ScaleSpec(replicas=spec.get("replicas")),
+                status=autoscaling.ScaleStatus(
+                    replicas=status.get("replicas"), selector=status.get("selector")
+                ),
+            )
+        except (TypeError, ValueError, KeyError, AttributeError):
+            raise Unavailable(f"the server of {kind} has sent no valid Scale") from None
+
+    async def update_scale(self, kind: RemoteKind, scale: autoscaling.Scale) -> None:
+        """Writes the subresource scale of an object, unless that has changed since it was read."""
+        namespace, name = scale.metadata.namespace, scale.metadata.name
+        body = {"kind": "Scale", "apiVersion": "autoscaling/v1", **to_json(scale)}
+        _check(kind, await self._send(kind.server, "PUT", f"{kind.path(namespace, name)}/scale", body), name)
 
     async def _send(
         self, server: Server, method: str, target: str, body: object = None, *, accept: str = _JSON
