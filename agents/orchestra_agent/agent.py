@@ -287,6 +287,7 @@ class Agent:
             lambda: self.connected,
         )
         self._network = NodeNetwork(settings, runtime, self._address, self._proxy, self._fallback, listener)
+        self._sleep.hold_in(self._network.pods.rules, partial(self.record, None))
         lease = NodeLease(self._session, runtime, self._registry, lease_ns)
         self._context = WorkerContext(
             settings,

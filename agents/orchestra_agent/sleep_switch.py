@@ -1,11 +1,14 @@
 """Switches scaling to zero on with the first Service that wakes. Other nodes do not load `sleepers`."""
 
 import asyncio
+from collections.abc import Callable
 from functools import cached_property
 from typing import TYPE_CHECKING
 
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.life.instructions import RecordEvent
 from orchestra_agent.link.outbox import Outbox
+from orchestra_agent.network.kernel_services import KernelServices
 from orchestra_agent.services.catalog import Key, ServiceCatalog
 
 if TYPE_CHECKING:
@@ -28,6 +31,17 @@ class SleepSwitch:
 
         self._is_on.set()
         return Sleepers(self._catalog, self._outbox)
+
+    def hold_in(self, kernel: KernelServices, record: Callable[[RecordEvent], None]) -> None:
+        """Gives the kernel's rules a Holder, before they get their first Service that wakes."""
+
+        def changed(key: Key) -> None:
+            if kernel.holder is None and self._catalog.wakes(key):
+                from orchestra_agent.sleepers.holder import Holder
+
+                kernel.holder = Holder(self.sleepers, self._catalog, kernel, record)
+
+        self._catalog.subscribe(changed)
 
     async def run(self) -> None:
         """Answers the leader's queries, until it is cancelled."""

@@ -35,7 +35,8 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 _READ_BYTES: Final = 1 << 16
 _NOTIFICATION_BYTES: Final = 8192
 _ANSWER_S: Final = 5.0
-_SO_SNDBUFFORCE, _OVERHEAD_BYTES = 32, 32
+_SO_SNDBUFFORCE, _SO_RCVBUFFORCE, _OVERHEAD_BYTES = 32, 33, 32
+_SOL_NETLINK, _NO_ENOBUFS = 270, 5
 
 # The type of a message, its flags and its body.
 Request = tuple[int, int, bytes]
@@ -94,6 +95,32 @@ class Netlink:
             except PermissionError:
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, size)
         return self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) - _OVERHEAD_BYTES
+
+    def fileno(self) -> int:
+        """Returns the socket's descriptor."""
+        return self._socket.fileno()
+
+    def listen(self, size: int) -> None:
+        """Prepares for `arrived`, after which `ask` does not work. What exceeds `size` bytes is lost."""
+        self._socket.setblocking(False)
+        self._socket.setsockopt(_SOL_NETLINK, _NO_ENOBUFS, 1)
+        try:
+            self._socket.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, size)
+        except PermissionError:
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, size)
+
+    def arrived(self, limit: int) -> Iterator[tuple[int, bytes]]:
+        """Yields the type and the body of up to `limit` waiting datagrams of one message each."""
+        for _ in range(limit):
+            try:
+                datagram = self._socket.recv(_NOTIFICATION_BYTES)
+            except BlockingIOError:
+                return
+            yield kind_of(datagram), datagram[_HEADER.size :]
+
+    def tell(self, kind: int, body: bytes) -> None:
+        """Sends a request, and waits for no answer."""
+        self._socket.send(self._message(kind, 0, body))
 
     def ask_at_once(self, begin: Request, requests: Sequence[Request], end: Request) -> None:
         """Sends requests that have no answers in one datagram, between two messages that frame them."""

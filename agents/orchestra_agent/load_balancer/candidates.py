@@ -4,7 +4,7 @@ from collections.abc import Collection
 from ipaddress import ip_address
 
 from orchestra.pb import core, discovery
-from orchestra_agent.services.routes import endpoints_of
+from orchestra_agent.services.routes import endpoints_of, is_asleep
 
 
 def announced_addresses(service: core.Service) -> list[bytes]:
@@ -36,6 +36,11 @@ def local_endpoints(service: core.Service, slices: Collection[discovery.Endpoint
     return max(counts)
 
 
+def weight(service: core.Service, slices: Collection[discovery.EndpointSlice], node: str) -> int:
+    """Returns a node's share of a Service's clients. While the Service sleeps, every node can hold them."""
+    return local_endpoints(service, slices, node) or int(is_asleep(service, slices))
+
+
 def is_candidate(service: core.Service, slices: Collection[discovery.EndpointSlice], node: str) -> bool:
     """Returns whether a node may hold a Service's addresses, which it may if it can serve their clients."""
-    return service.spec.externalTrafficPolicy != "Local" or local_endpoints(service, slices, node) > 0
+    return service.spec.externalTrafficPolicy != "Local" or weight(service, slices, node) > 0

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.pb import core
-from orchestra_agent.load_balancer.candidates import local_endpoints
+from orchestra_agent.load_balancer.candidates import local_endpoints, weight
 from orchestra_agent.services.catalog import Key, ServiceCatalog
 from orchestra_agent.services.listeners import NodePortListeners
 from orchestra_agent.services.routes import Place
@@ -93,16 +93,18 @@ class HealthChecks:
         import h11
 
         service = self._catalog.service(key)
-        count = 0 if service is None else local_endpoints(service, self._catalog.slices(key), self._node)
+        slices = self._catalog.slices(key)
+        count = 0 if service is None else local_endpoints(service, slices, self._node)
+        share = 0 if service is None else weight(service, slices, self._node)
         name = {"namespace": key[0], "name": key[1]}
         body = json.dumps({"service": name, "localEndpoints": count, "serviceProxyHealthy": True})
         headers = [
             ("Content-Type", "application/json"),
             ("X-Content-Type-Options", "nosniff"),
-            ("X-Load-Balancing-Endpoint-Weight", str(count)),
+            ("X-Load-Balancing-Endpoint-Weight", str(share)),
             ("Content-Length", str(len(body))),
             ("Connection", "close"),
         ]
-        code, reason = (200, "OK") if count else (503, "Service Unavailable")
+        code, reason = (200, "OK") if share else (503, "Service Unavailable")
         head = h11.Connection(h11.SERVER).send(h11.Response(status_code=code, reason=reason, headers=headers))
         return head + body.encode() if with_body else head

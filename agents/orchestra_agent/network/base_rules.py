@@ -167,6 +167,8 @@ def _sources(layout: Layout, family: Family) -> str:
         {ip} saddr {family.own} return
         iifname "{PODS}*" return
         {_each_service_range(family, f"ct original {ip} daddr RANGE goto hide_client")}
+        # A held packet follows its address to the node that announces it now.
+        ct status & dnat == 0 {ip} daddr @load_balancers return
         {_was_exposed(ip)} goto hide_client
     }}
     chain hide_client {{

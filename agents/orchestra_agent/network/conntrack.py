@@ -5,6 +5,7 @@ Source: linux/netfilter/nfnetlink_conntrack.h, net/netfilter/nf_conntrack_netlin
 
 import contextlib
 import socket
+import struct
 from collections.abc import Collection, Iterator, Mapping
 from ipaddress import ip_address
 from typing import Final, NamedTuple
@@ -20,7 +21,16 @@ _GET, _DELETE = 1 << 8 | 1, 1 << 8 | 2
 _ORIGINAL, _REPLY, _FILTER = 1, 2, 25
 _TUPLE_IP, _TUPLE_PROTO = 1, 2
 _PROTO_NUM, _SOURCE_PORT, _DESTINATION_PORT = 1, 2, 3
-_FILTER_ORIGINAL, _BY_PROTO_NUM = 1, 1 << 3
+_FILTER_ORIGINAL, _BY_PROTO_NUM, _BY_DESTINATION_PORT = 1, 1 << 3, 1 << 5
+_STATUS, _STATUS_MASK, _TRANSLATED = 3, 26, struct.pack("!I", 1 << 5)
+_PROTOCOL_INFO, _TCP_INFO, _TCP_STATE = 4, 1, 1
+# From SYN_RECV to CLOSE_WAIT. A connection that one end has closed may still carry an answer.
+_OPEN_STATES: Final = range(2, 6)
+# Where an entry has the address and the port that its client asked for, by address family.
+_ASKED: Final[dict[int, struct.Struct]] = {
+    socket.AF_INET: struct.Struct("!24x4s24xH"),
+    socket.AF_INET6: struct.Struct("!36x16s24xH"),
+}
 _UDP: Final = bytes((socket.IPPROTO_UDP,))
 # This filter asks for UDP flows only. Kernels before 5.8 ignore it, and list all flows.
 _ONLY_UDP: Final = attribute(
@@ -45,6 +55,33 @@ class Flow(NamedTuple):
 def entries(kernel: Netlink, family: int, only: bytes = b"") -> Iterator[bytes]:
     """Yields the entries of an address family, for `flow_of`. `only` is a filter."""
     return kernel.answers(_GET, bytes((family, 0, 0, 0)) + only, DUMP)
+
+
+def translated_tcp(kernel: Netlink, family: int, ports: Collection[int]) -> Iterator[bytes]:
+    """Yields the TCP connections to some ports whose destination is translated, among others.
+
+    The kernel leaves out as many others as its filters can. Older kernels ignore them.
+    """
+    protocol, flags = attribute(_PROTO_NUM, bytes((socket.IPPROTO_TCP,))), _BY_PROTO_NUM
+    if len(ports) == 1:
+        protocol += attribute(_DESTINATION_PORT, struct.pack("!H", *ports))
+        flags |= _BY_DESTINATION_PORT
+    only = attribute(_ORIGINAL | NESTED, attribute(_TUPLE_PROTO | NESTED, protocol))
+    only += attribute(_FILTER | NESTED, attribute(_FILTER_ORIGINAL, flags))
+    return entries(
+        kernel, family, only + attribute(_STATUS, _TRANSLATED) + attribute(_STATUS_MASK, _TRANSLATED)
+    )
+
+
+def asked_of(entry: bytes) -> tuple[bytes, int]:
+    """Returns the packed address and the port that a client asked for, far quicker than `flow_of`."""
+    return _ASKED[entry[0]].unpack_from(entry)
+
+
+def is_open(entry: bytes) -> bool:
+    """Returns whether an entry is that of a TCP connection which has been answered and has not ended."""
+    tcp = attributes(attributes(entry, 4).get(_PROTOCOL_INFO, b"")).get(_TCP_INFO, b"")
+    return int.from_bytes(attributes(tcp).get(_TCP_STATE, b""), "big") in _OPEN_STATES
 
 
 def flow_of(entry: bytes) -> Flow:

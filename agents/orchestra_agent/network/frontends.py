@@ -15,7 +15,7 @@ from orchestra.objects.network.dns_service import is_served_by_nodes
 from orchestra.pb import core, discovery
 from orchestra_agent.kernel.ip import Ip, Range
 from orchestra_agent.network.layout import DNS_PORT, Layout
-from orchestra_agent.services.routes import Address, affinity_seconds, endpoints_of
+from orchestra_agent.services.routes import Address, affinity_seconds, endpoints_of, has_endpoints, wakes
 
 # IANA's protocol numbers, by the names that a port's spec uses.
 PROTOCOLS: Final = {"": 6, "TCP": 6, "UDP": 17, "SCTP": 132}
@@ -56,6 +56,10 @@ class Target(NamedTuple):
     affinity_seconds: int = 0
     # The address ranges of the only clients that may connect; None admits all.
     sources: tuple[Range, ...] | None = None
+    # Whether the Service's pods may sleep, so that its use is measured.
+    wakes: bool = False
+    # Whether they sleep now, so that connections are held.
+    holds: bool = False
 
 
 @lru_cache(maxsize=1024)
@@ -82,17 +86,28 @@ def frontends_of(
     """
     spec, found = service.spec, {}
     is_masters = (service.metadata.namespace, service.metadata.name) == MASTERS
+    may_sleep = wakes(slices)
 
     def target(rank: Rank, ip: Ip, port: core.ServicePort, local_only: bool) -> Target:
         usable = [each for each in slices if each.addressType == f"IPv{ip.version}"]
         listed = endpoints_of(
             service, port, usable, layout.node, zone=layout.zone, local_only=local_only, offline=offline
         )
+        # A pod may wake on another node than the one that holds its client. Only an address that the agents
+        # announce follows it there.
+        if (
+            may_sleep
+            and local_only
+            and not listed
+            and (rank is not Rank.LOAD_BALANCER or spec.loadBalancerClass)
+        ):
+            return target(rank, ip, port, False)
         endpoints = reachable(listed, ip.version, on_loopback=is_masters or layout.address.is_loopback)
         if avoided and PROTOCOLS[port.protocol] != PROTOCOLS["UDP"] and not affinity_seconds(service):
             endpoints = without_nodes(endpoints, usable, avoided)
         sources = _sources(spec, ip.version) if rank is Rank.LOAD_BALANCER else None
-        return Target(rank, endpoints, affinity_seconds(service), sources)
+        holds = may_sleep and not endpoints and not has_endpoints(service, usable)
+        return Target(rank, endpoints, affinity_seconds(service), sources, may_sleep, holds)
 
     for rank, ip in _addresses(service, slices, layout):
         for port in spec.ports:

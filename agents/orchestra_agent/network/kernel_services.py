@@ -1,9 +1,10 @@
 """Keeps a node's nftables tables equal to the Services of its catalog and the ports of its pods."""
 
 import asyncio
+import contextlib
 import os
-from collections.abc import Callable, Collection, Mapping
-from typing import Final
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Final, Protocol
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.waiting import in_thread
@@ -25,6 +26,22 @@ _RETRY_MS: Final = (200, 30_000)
 Ports = Callable[[Layout], Mapping[Frontend, Target]]
 
 
+class Holding(Protocol):
+    """Holds the packets for sleeping Services. sleepers/holder.py has the implementation."""
+
+    async def attach(self, rules: Ruleset) -> None:
+        """The tables have got their chains for that, and need a queue."""
+        ...
+
+    def release(self) -> None:
+        """The tables have changed."""
+        ...
+
+    def detach(self) -> None:
+        """The agent leaves the tables alone from now on."""
+        ...
+
+
 class KernelServices:
     """Writes changes of Services and hostPorts to the kernel, in nftables transactions.
 
@@ -37,6 +54,8 @@ class KernelServices:
         self.on_error: Callable[[], None] = lambda: None
         # Called when another program has changed its own rules.
         self.on_foreign_change: Callable[[], None] = lambda: None
+        # Set with the first Service whose pods may sleep.
+        self.holder: Holding | None = None
         self._layout: Layout | None = None
         # None while the tables are not known to be as wanted.
         self._rules: Ruleset | None = None
@@ -59,6 +78,11 @@ class KernelServices:
     def is_current(self) -> bool:
         """Whether the kernel has the tables that this agent has written."""
         return self._rules is not None and not self._is_touched
+
+    @property
+    def has_layout(self) -> bool:
+        """Whether the kernel serves this node's Services."""
+        return self._layout is not None
 
     def avoid(self, nodes: set[str]) -> None:
         """Sets the nodes that are out of reach, whose endpoints get no new connections if others can."""
@@ -84,6 +108,8 @@ class KernelServices:
             self._nodes = nodes
             if layout != self._layout:
                 self._layout, self._rules, self.error = layout, None, ""
+                if self.holder is not None:
+                    self.holder.detach()
 
     def set_ports(self, name: str, ports: Ports | None) -> None:
         """Sets frontends that belong to no Service, such as a pod's hostPorts.
@@ -143,9 +169,14 @@ class KernelServices:
         transaction = rules.take()
         try:
             if transaction.commands:
-                await self._run_nft(transaction.commands)
+                with self._committing():
+                    await in_thread(nftables.commit, transaction.commands)
+                    if transaction.adds_holding and self.holder is not None:
+                        await self.holder.attach(rules)
         except OSError as error:
             return str(error)
+        if self.holder is not None:
+            self.holder.release()
         try:
             if transaction.udp:
                 await asyncio.to_thread(conntrack.delete_stale_flows, transaction.udp)
@@ -155,12 +186,13 @@ class KernelServices:
             )
         return ""
 
-    async def _run_nft(self, commands: list[str]) -> None:
-        """Commits. The notifications that come meanwhile count as those of this transaction."""
+    @contextlib.contextmanager
+    def _committing(self) -> Iterator[None]:
+        """The notifications that come during the `with` block count as those of the agent's own changes."""
         self._read_notifications()
         self._is_committing = True
         try:
-            await in_thread(nftables.commit, commands)
+            yield
         finally:
             self._read_notifications()
             self._is_committing = False
@@ -169,6 +201,9 @@ class KernelServices:
         is_ours = self._layout is not None and self._layout.names.table.encode() in notification
         is_touch = is_ours and not self._is_committing
         self._is_touched |= is_touch
+        # The transaction is in force some milliseconds before nft ends.
+        if is_ours and self._is_committing and self.holder is not None:
+            self.holder.release()
         # One datagram may be about several tables, and a large commit of our own loses notifications.
         if is_touch or (
             nftables.is_foreign_change(notification) and (notification or not self._is_committing)

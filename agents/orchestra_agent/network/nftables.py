@@ -3,13 +3,23 @@
 import errno
 import os
 import socket
+import struct
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from orchestra.base import rootless
 from orchestra_agent.kernel import netns
-from orchestra_agent.kernel.netlink import DUMP, NETFILTER, Netlink, attribute, attributes, kind_of
+from orchestra_agent.kernel.netlink import (
+    DUMP,
+    NETFILTER,
+    Netlink,
+    Request,
+    attribute,
+    attributes,
+    kind_of,
+    listed,
+)
 from orchestra_agent.network.layout import Names
 from orchestra_agent.runtime.spawner import syscalls
 
@@ -17,8 +27,11 @@ from orchestra_agent.runtime.spawner import syscalls
 CHANGES: Final = 1 << 6
 # The family of a table that serves both IP versions.
 INET: Final = 1
-_GETTABLE, _GETRULE = 10 << 8 | 1, 10 << 8 | 7
+_GETTABLE, _GETRULE, _GETSETELEM = 10 << 8 | 1, 10 << 8 | 7, 10 << 8 | 13
 _TABLE, _CHAIN = 1, 2
+_SET, _ELEMENTS = 2, 3
+_BATCH_BEGIN, _BATCH_END = 16, 17
+_BATCH_HEAD: Final = struct.pack("!BBH", socket.AF_UNSPEC, 0, 10)
 # The notifications of new and deleted elements, and of a transaction's end.
 _NO_RULES: Final = (10 << 8 | 12, 10 << 8 | 14, 10 << 8 | 15)
 _OURS: Final = b"orchestra-"
@@ -52,6 +65,19 @@ def commit(commands: Iterable[str]) -> None:
         lines = done.stderr.decode(errors="replace").split("Error: ", 1)[-1].splitlines()[:2]
         why = ": ".join(line.strip() for line in lines) or f"exit code {done.returncode}"
         raise OSError(f"nft: {why[:_ERROR_CHARS]}")
+
+
+def transact(kernel: Netlink, requests: Sequence[Request]) -> None:
+    """Sends requests over netlink as one transaction. Raises: OSError."""
+    kernel.ask_at_once((_BATCH_BEGIN, 0, _BATCH_HEAD), requests, (_BATCH_END, 0, _BATCH_HEAD))
+
+
+def elements(kernel: Netlink, family: int, table: str, name: str) -> Iterator[dict[int, bytes]]:
+    """Yields the attributes of each element of a set. Raises: OSError."""
+    which = bytes((family, 0, 0, 0)) + attribute(_TABLE, table) + attribute(_SET, name)
+    for body in kernel.answers(_GETSETELEM, which, DUMP):
+        for _, encoded in listed(attributes(body, 4)[_ELEMENTS]):
+            yield attributes(encoded)
 
 
 def has_rules(version: int, table: str, chain: str) -> bool:

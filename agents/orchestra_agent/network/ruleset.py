@@ -21,6 +21,7 @@ from orchestra_agent.network.base_rules import (
 )
 from orchestra_agent.network.frontends import PROTOCOLS, Frontend, Rank, Target
 from orchestra_agent.network.layout import Layout, Names
+from orchestra_agent.network.sleep_rules import HOLDING_CHAIN, USED_SET, sleep_table
 from orchestra_agent.services.routes import Address
 
 # Identifies what claims frontends: a Service by its namespace and name, or a pod by "" and its uid.
@@ -34,6 +35,8 @@ class Transaction:
     commands: list[str] = field(default_factory=list)
     # The current endpoints of each UDP frontend that has changed. Flows to other endpoints are stale.
     udp: dict[Frontend, set[Address]] = field(default_factory=dict)
+    # Whether it adds the chains for Services whose pods may sleep, which need a queue.
+    adds_holding: bool = False
 
 
 def removal(names: Names, versions: Iterable[int]) -> list[str]:
@@ -66,6 +69,7 @@ class Ruleset:
         self._draws: set[tuple[int, str]] = set()
         self._load_balancers: Counter[Ip] = Counter()
         self._nodes: set[Ip] = set()
+        self._can_hold = False
         self._next = Transaction([*removal(layout.names, self.versions), tunnel_guard(layout)])
         self._next.commands += [
             base_table(layout, each, with_timeouts=with_timeouts) for each in layout.families
@@ -103,10 +107,28 @@ class Ruleset:
             if not frontend.from_outside:
                 self._settle(frontend)
 
+    def owner(self, frontend: Frontend) -> Owner | None:
+        """Returns the owner of the lowest rank among those that claim a frontend."""
+        claims = self._claims.get(frontend, {})
+        return min(claims, key=lambda owner: (claims[owner].rank, owner), default=None)
+
+    def frontends(self, owner: Owner) -> list[Frontend]:
+        """Returns the frontends that an owner has got, for clients inside the cluster."""
+        return [
+            each for each in self._owned.get(owner, ()) if not each.from_outside and self.owner(each) == owner
+        ]
+
+    def target(self, frontend: Frontend) -> Target | None:
+        """Returns where a frontend leads."""
+        return self._installed.get(frontend)
+
+    def holds(self, frontend: Frontend) -> bool:
+        """Returns whether connections to a frontend are held, because its Service sleeps."""
+        return frontend in self._installed and self._installed[frontend].holds
+
     def _settle(self, frontend: Frontend) -> None:
         """Gives a frontend to the owner of the lowest rank, for clients inside and outside the cluster."""
-        claims = self._claims.get(frontend, {})
-        winner = min(claims, key=lambda owner: (claims[owner].rank, owner), default=("", ""))
+        winner = self.owner(frontend) or ("", "")
         views = (frontend, frontend._replace(from_outside=True))
         targets = [self._claims.get(view, {}).get(winner) for view in views]
         changed = [self._install(view, target) for view, target in zip(views, targets, strict=True)]
@@ -163,10 +185,16 @@ class Ruleset:
         ranges = (each for family in self.layout.families for each in family.services)
         if not frontend.from_outside and not any(frontend.ip in each for each in ranges):
             found["exposed", key] = ""
+        if target.wakes and not target.holds and not frontend.from_outside:
+            found[USED_SET, key] = ""
         return found
 
     def _add_chains(self, frontend: Frontend, target: Target, sets: Mapping[str, Address]) -> None:
         version, draw = frontend.ip.version, _draw(frontend, target)
+        if target.wakes and not self._can_hold:
+            self._can_hold = self._next.adds_holding = True
+            for family in self.layout.families:
+                self._add(sleep_table(self.layout.names, family.version))
         if target.endpoints and (version, draw) not in self._draws:
             self._draws.add((version, draw))
             count, endpoints = len(target.endpoints), f"{_kind(frontend)}_endpoints"
@@ -192,10 +220,13 @@ class Ruleset:
             self._do("delete element", ip.version, f"load_balancers {{ {ip} }}")
 
     def _do(self, verb: str, version: int, rest: str) -> None:
+        self._add(f"{verb} {keyword(version)} {self.layout.names.table} {rest}")
+
+    def _add(self, command: str) -> None:
         commands, table = self._next.commands, self.layout.names.table
         if not commands:
             commands += [f"flush chain {keyword(each)} {table} {self.epoch}" for each in self.versions]
-        commands.append(f"{verb} {keyword(version)} {table} {rest}")
+        commands.append(command)
 
 
 def _view(frontend: Frontend) -> str:
@@ -208,6 +239,8 @@ def _kind(frontend: Frontend) -> str:
 
 def _draw(frontend: Frontend, target: Target) -> str:
     """Returns the name of the chain that picks one of the endpoints at random."""
+    if target.holds:
+        return HOLDING_CHAIN
     return f"{_kind(frontend)}_one_of_{len(target.endpoints)}" if target.endpoints else "no_endpoints"
 
 

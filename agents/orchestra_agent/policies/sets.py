@@ -3,34 +3,22 @@
 All methods block, and raise OSError. Source: linux/netfilter/nf_tables.h.
 """
 
-import socket
-import struct
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from typing import Final
 
-from orchestra_agent.kernel.netlink import (
-    DUMP,
-    NESTED,
-    NETFILTER,
-    Netlink,
-    Request,
-    attribute,
-    attributes,
-    listed,
-)
+from orchestra_agent.kernel.netlink import NESTED, NETFILTER, Netlink, Request, attribute, attributes
+from orchestra_agent.network import nftables
 from orchestra_agent.network.nftables import INET
 from orchestra_agent.policies.table import LAST_KEY, NOTHING, VALUE, Change, Element
 
 _NFTABLES: Final = 10
-_DELTABLE, _NEWSETELEM, _GETSETELEM, _DELSETELEM = (_NFTABLES << 8 | each for each in (2, 12, 13, 14))
-_BATCH_BEGIN, _BATCH_END = 16, 17
+_DELTABLE, _NEWSETELEM, _DELSETELEM = (_NFTABLES << 8 | each for each in (2, 12, 14))
 _CREATE: Final = 0x400
 _TABLE, _SET, _ELEMENTS = 1, 2, 3
 _ELEMENT = _KEY = _DATA = 1
 _EXPRESSION, _EXPRESSION_DATA, _PACKETS = 7, 2, 2
 _HEAD: Final = bytes((INET, 0, 0, 0))
-_BATCH_HEAD: Final = struct.pack("!BBH", socket.AF_UNSPEC, 0, _NFTABLES)
 # An attribute holds 64 KiB. The number is even, so that the two ends of a range stay together.
 _PER_MESSAGE: Final = 400
 
@@ -61,11 +49,9 @@ class Sets(Netlink):
     def take_counts(self, table: str, name: str) -> list[tuple[bytes, int]]:
         """Empties a set whose elements have counters, and returns each key with its number of packets."""
         found = []
-        for body in self.answers(_GETSETELEM, _set(table, name), DUMP):
-            for _, encoded in listed(attributes(body, len(_HEAD))[_ELEMENTS]):
-                element = attributes(encoded)
-                counter = attributes(attributes(element[_EXPRESSION])[_EXPRESSION_DATA])
-                found.append((attributes(element[_KEY])[_DATA], int.from_bytes(counter[_PACKETS], "big")))
+        for element in nftables.elements(self, INET, table, name):
+            counter = attributes(attributes(element[_EXPRESSION])[_EXPRESSION_DATA])
+            found.append((attributes(element[_KEY])[_DATA], int.from_bytes(counter[_PACKETS], "big")))
         if found:
             self._transact([(_DELSETELEM, 0, _set(table, name))])
         return found
@@ -74,7 +60,7 @@ class Sets(Netlink):
         if requests:
             room = self.make_room(sum(len(body) + 16 for _, _, body in requests) + 64)
             for batch in _batches(requests, room):
-                self.ask_at_once((_BATCH_BEGIN, 0, _BATCH_HEAD), batch, (_BATCH_END, 0, _BATCH_HEAD))
+                nftables.transact(self, batch)
 
 
 def _batches(requests: Sequence[Request], room: int) -> Iterator[Sequence[Request]]:

@@ -125,7 +125,12 @@ def wakes(slices: Iterable[discovery.EndpointSlice]) -> bool:
 
 def is_asleep(service: core.Service, slices: Collection[discovery.EndpointSlice]) -> bool:
     """Returns whether a Service wakes, and no node has an endpoint that takes new connections."""
-    return wakes(slices) and not any(
+    return wakes(slices) and not has_endpoints(service, slices)
+
+
+def has_endpoints(service: core.Service, slices: Iterable[discovery.EndpointSlice]) -> bool:
+    """Returns whether one of the slices has an endpoint that takes new connections."""
+    return any(
         not endpoint.conditions.terminating and (service.spec.publishNotReadyAddresses or is_ready(endpoint))
         for each in slices
         for endpoint in each.endpoints

@@ -1,0 +1,160 @@
+"""Holds the first packets of connections to sleeping Services in the kernel, until there is an endpoint.
+
+The node's rules send such a packet to a queue in place of an endpoint. The holder asks the leader to wake the
+Service. As soon as the rules have an endpoint, the packet meets them again, and goes its ordinary way. So no
+connection depends on the agent, and if a packet is lost with the agent, the client sends it again.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Final
+
+from orchestra.aio.waiting import in_thread
+from orchestra.base.log import get_logger
+from orchestra_agent.life.instructions import RecordEvent
+from orchestra_agent.network.frontends import Rank
+from orchestra_agent.network.kernel_services import KernelServices
+from orchestra_agent.network.ruleset import Ruleset
+from orchestra_agent.services.catalog import Key, ServiceCatalog
+from orchestra_agent.sleepers import kernel_use
+from orchestra_agent.sleepers.packet_queue import PacketQueue, Verdict, open_queue
+from orchestra_agent.sleepers.sleepers import REPEAT_S, Sleepers
+from orchestra_agent.sleepers.waiting_room import Packet, WaitingRoom
+
+log = get_logger("agent.sleepers")
+
+# After reading this many packets, the holder lets other tasks run.
+_PER_TURN: Final = 256
+
+
+class Holder:
+    """The way in through the kernel's rules: holds packets, and is a source of idle times for Sleepers.
+
+    It has a timer only while packets wait. `record` sends an event about the node.
+    """
+
+    def __init__(
+        self,
+        sleepers: Sleepers,
+        catalog: ServiceCatalog,
+        kernel: KernelServices,
+        record: Callable[[RecordEvent], None],
+    ) -> None:
+        self._sleepers = sleepers
+        self._catalog = catalog
+        self._kernel = kernel
+        self._record = record
+        self._loop = asyncio.get_running_loop()
+        self._room = WaitingRoom()
+        # The queue, and the model of the tables that lead to it.
+        self._attached: tuple[PacketQueue, Ruleset] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        # Whether the kernel has refused to hold packets. The node then keeps all Services awake.
+        self._is_unable = False
+        sleepers.add_source(self.idle_ms)
+
+    async def attach(self, rules: Ruleset) -> None:
+        """Leads new tables to a new queue."""
+        self.detach()
+        try:
+            queue = await in_thread(open_queue, rules.layout)
+        except OSError as error:
+            message = (
+                f"node {rules.layout.node} cannot hold connections, so it keeps all workloads awake: "
+                f"{error}. Its kernel needs the modules nfnetlink_queue and nft_queue"
+            )
+            log.warning(message)
+            self._record(RecordEvent("Warning", "CannotHoldConnections", message, ""))
+            self._is_unable = True
+        else:
+            self._attached = queue, rules
+            self._loop.add_reader(queue.fileno(), self._read)
+
+    def detach(self) -> None:
+        """Closes the queue, whose packets the kernel then drops."""
+        if self._attached is not None:
+            self._loop.remove_reader(self._attached[0].fileno())
+            self._attached[0].close()
+        if self._timer is not None:
+            self._timer.cancel()
+        self._attached, self._timer, self._room, self._is_unable = None, None, WaitingRoom(), False
+
+    def release(self) -> None:
+        """Lets the packets go on that the rules no longer hold."""
+        if self._is_unable:
+            self._schedule()
+        if self._attached is None:
+            return
+        self._read()
+        queue, rules = self._attached
+        for service in self._room.services():
+            if ready := {each for each in self._room.frontends(service) if not rules.holds(each)}:
+                for packet in self._room.take(service, ready):
+                    queue.decide(packet.number, _onward(packet, rules))
+
+    def _read(self) -> None:
+        if self._attached is None:
+            return
+        queue, rules = self._attached
+        for packet in queue.packets(_PER_TURN):
+            # A packet whose Service has just gone waits for the next release too.
+            service = rules.owner(packet.frontend) or ("", "")
+            self._drop(self._room.add(service, packet, self._loop.time()))
+            self._wake(service)
+            self._schedule()
+
+    def _drop(self, packets: Iterable[Packet]) -> None:
+        for packet in packets:
+            if self._attached is not None:
+                self._attached[0].decide(packet.number, Verdict.DROP)
+
+    def _wake(self, service: Key) -> None:
+        self._sleepers.wake("/".join(service))
+
+    def _schedule(self) -> None:
+        if self._timer is None:
+            self._timer = self._loop.call_later(REPEAT_S, self._tick)
+
+    def _tick(self) -> None:
+        self._timer = None
+        if self._is_unable:
+            wanted = [each for each in self._catalog.service_keys() if self._catalog.sleeps(each)]
+        else:
+            self._drop(self._room.expire(self._loop.time()))
+            # A packet may have entered the queue while the rules were changing.
+            if self._kernel.is_current:
+                self.release()
+            wanted = self._room.services()
+        for service in wanted:
+            self._wake(service)
+            self._schedule()
+
+    async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
+        """Returns for how long the kernel has carried no connection to each Service. Raises: OSError."""
+        if not self._kernel.has_layout:
+            return {}
+        if self._attached is None or not self._kernel.is_current:
+            return dict.fromkeys(services, 0)
+        rules, watched = self._attached[1], {}
+        for service in services:
+            key = (service.partition("/")[0], service.partition("/")[2])
+            slices = self._catalog.slices(key)
+            servers = {host for each in slices for endpoint in each.endpoints for host in endpoint.addresses}
+            if frontends := rules.frontends(key):
+                awake = [each for each in frontends if not rules.holds(each)]
+                watched[service] = kernel_use.Watched(awake, frontends, servers)
+        return await asyncio.to_thread(kernel_use.idle_ms, rules.layout.names.table, watched)
+
+
+def _onward(packet: Packet, rules: Ruleset) -> Verdict:
+    """Returns the verdict on a packet that is no longer held.
+
+    With the traffic policy Local, a LoadBalancer's address moves to a node that has an endpoint. If that is
+    another node, this one routes the packet there, because the rest of the connection will not come here.
+    """
+    outside = rules.target(packet.frontend._replace(from_outside=True))
+    family = rules.layout.family(packet.source.version)
+    is_outside = packet.is_forwarded and family is not None and packet.source not in family.pods
+    inside = rules.target(packet.frontend)
+    has_moved = outside is not None and outside.rank is Rank.LOAD_BALANCER and not outside.endpoints
+    return Verdict.PASS if is_outside and has_moved and inside and inside.endpoints else Verdict.REPEAT
