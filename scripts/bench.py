@@ -33,6 +33,7 @@ from scripts.benchmarks import (
     services,
     store,
     volume_move,
+    waking,
 )
 from scripts.benchmarks.figures import Figure
 from scripts.own_network import own_network
@@ -60,6 +61,8 @@ BENCHMARKS: dict[str, Benchmark] = {
     "schedule_per_s": placement.schedule_per_s,
     "rolling_failed_requests": rolling.rolling_failed_requests,
     "new_service_failed_requests": rolling.new_service_failed_requests,
+    "wake_ms": waking.wake_ms,
+    "wake_failed_requests": waking.wake_failed_requests,
     "service_throughput_ratio": services.service_costs,
     "service_latency_ratio": services.service_costs,
     "endpoint_change_ms": services.service_costs,

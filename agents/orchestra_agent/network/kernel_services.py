@@ -135,6 +135,11 @@ class KernelServices:
         if self.error != before:
             self.on_error()
 
+    async def settled(self) -> None:
+        """Returns when the syncs that have begun are over."""
+        async with self._working:
+            pass
+
     async def _try(self, layout: Layout) -> str:
         if self._rules is not None:
             if not (why := await self._commit(self._rules)):

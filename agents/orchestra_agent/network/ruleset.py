@@ -152,7 +152,8 @@ class Ruleset:
             if after.get((name, key)) != value:
                 self._do("delete element", version, f"{name} {{ {key} }}")
         for (name, key), value in after.items():
-            if before.get((name, key)) != value:
+            # An element of `used` may have expired while its Service slept. One that has not keeps its age.
+            if before.get((name, key)) != value or name == USED_SET:
                 self._do("add element", version, f"{name} {{ {key}{value} }}")
         if _has_chain(old) and not _has_chain(new):
             self._do("flush chain", version, _name("service", frontend))
@@ -185,7 +186,7 @@ class Ruleset:
         ranges = (each for family in self.layout.families for each in family.services)
         if not frontend.from_outside and not any(frontend.ip in each for each in ranges):
             found["exposed", key] = ""
-        if target.wakes and not target.holds and not frontend.from_outside:
+        if target.wakes and not frontend.from_outside:
             found[USED_SET, key] = ""
         return found
 

@@ -3,7 +3,7 @@
 While such a Service sleeps, the map `services` leads to the chain `asleep`, which puts a connection's first
 packet into the agent's queue. sleepers/holder.py goes on from there.
 
-While it is awake, its frontends are in the set `used`. The first and the last packets of a TCP connection,
+Its frontends are in the set `used`. The first and the last packets of a TCP connection,
 and all packets of other protocols, renew the time-out of an element, so that the time left tells its age.
 """
 

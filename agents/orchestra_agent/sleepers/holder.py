@@ -131,6 +131,8 @@ class Holder:
 
     async def idle_ms(self, services: Sequence[str]) -> Mapping[str, int]:
         """Returns for how long the kernel has carried no connection to each Service. Raises: OSError."""
+        # The leader may have just withdrawn endpoints, and asks whether a connection has slipped in before.
+        await self._kernel.settled()
         if not self._kernel.has_layout:
             return {}
         if self._attached is None or not self._kernel.is_current:
@@ -141,8 +143,7 @@ class Holder:
             slices = self._catalog.slices(key)
             servers = {host for each in slices for endpoint in each.endpoints for host in endpoint.addresses}
             if frontends := rules.frontends(key):
-                awake = [each for each in frontends if not rules.holds(each)]
-                watched[service] = kernel_use.Watched(awake, frontends, servers)
+                watched[service] = kernel_use.Watched(frontends, servers)
         return await asyncio.to_thread(kernel_use.idle_ms, rules.layout.names.table, watched)
 
 

@@ -25,8 +25,6 @@ _BUSY_MS: Final = 100
 class Watched(NamedTuple):
     """What the kernel knows a Service by."""
 
-    # Those of its frontends that have elements in the set.
-    awake: Collection[Frontend]
     frontends: Collection[Frontend]
     # The addresses of its endpoints, ready or not. A tracked connection to another one is stale.
     servers: Collection[str]
@@ -34,11 +32,11 @@ class Watched(NamedTuple):
 
 @netns.of_node
 def idle_ms(table: str, services: Mapping[str, Watched]) -> dict[str, int]:
-    """Returns for how long each Service has had no connection. It leaves out those that only sleep."""
+    """Returns for how long each Service has had no connection."""
     families = {family_of(each.ip) for watched in services.values() for each in watched.frontends}
     with Netlink(NETFILTER) as kernel:
         found = _since_last_use(kernel, table, families, services)
-        quiet = {name: each for name, each in services.items() if found.get(name, _BUSY_MS) >= _BUSY_MS}
+        quiet = {name: each for name, each in services.items() if found[name] >= _BUSY_MS}
         connected = {name for family in families for name in _connected(kernel, family, quiet)}
         # A connection may have ended between the two looks.
         found = _since_last_use(kernel, table, families, services)
@@ -55,9 +53,8 @@ def _since_last_use(
             ages[attributes(element[_KEY])[_DATA]] = max(0, USED_SECONDS * 1000 - left_ms)
     return {
         # A missing element is about to be written.
-        name: min(ages.get(_key(each), 0) for each in watched.awake)
+        name: min(ages.get(_key(each), 0) for each in watched.frontends)
         for name, watched in services.items()
-        if watched.awake
     }
 
 
