@@ -11,6 +11,7 @@ import os
 import secrets
 import subprocess
 from collections.abc import AsyncIterator, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -115,55 +116,78 @@ def _cgroups() -> Iterator[list[Path]]:
         until_blocking(remove, what="the node's processes to end", retry_on=OSError)
 
 
+class Programs(contextlib.ExitStack):
+    """Programs of Kubernetes that run in one folder, with their logs there, until the block ends."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
+        self.folder = folder
+        self._running: dict[str, subprocess.Popen] = {}
+        folder.mkdir(parents=True, exist_ok=True)
+
+    def start(self, name: str, *command: str) -> None:
+        environment = {"PATH": os.environ["PATH"], "GOGC": "400"}
+        with (self.folder / f"{name}.log").open("wb") as log:
+            process = subprocess.Popen(command, cwd=self.folder, env=environment, stdout=log, stderr=log)
+        self._running[name] = process
+        self.callback(process.wait)
+        self.callback(process.kill)
+
+    def all_run(self) -> bool:
+        for name, process in self._running.items():
+            log = self.folder / f"{name}.log"
+            assert process.poll() is None, f"{name} has ended: {log.read_text()[-2000:]}"
+        return True
+
+    async def until_good(self, user: Kubectl, line: str) -> None:
+        await until(lambda: user.run(line), lambda said: self.all_run() and said.code == 0, what=line)
+
+    async def start_api(self, host: str, port: int, *flags: str) -> Kubectl:
+        """Starts etcd and kube-apiserver, and returns the shell of the user `admin` once they are ready."""
+        folder = self.folder
+        etcd, token, key = EtcdServer(folder / "etcd"), secrets.token_hex(16), new_key()
+        public = load_private(key).public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+        (folder / "tokens").write_text(f"{token},admin,,system:masters\n")
+        (folder / "key").write_bytes(key)
+        (folder / "public").write_bytes(public)
+        etcd.launch()
+        self.callback(etcd.kill)
+        self.start(
+            "apiserver",
+            *("kube-apiserver", f"--etcd-servers=http://{etcd.address}"),
+            *(
+                f"--advertise-address={host}",
+                f"--secure-port={port}",
+                "--service-cluster-ip-range=10.96.0.0/16",
+            ),
+            *("--cert-dir=.", "--token-auth-file=tokens", "--authorization-mode=RBAC", "--allow-privileged"),
+            *("--service-account-key-file=public", "--service-account-signing-key-file=key"),
+            "--service-account-issuer=https://kubernetes.default.svc.cluster.local",
+            *flags,
+        )
+        # It writes the key after the certificate.
+        await until(lambda: self.all_run() and (folder / "apiserver.key").exists())
+        admin = Kubectl(folder, f"{host}:{port}", (folder / "apiserver.crt").read_bytes(), token)
+        await self.until_good(admin, "get --raw /readyz")
+        return admin
+
+
 @contextlib.asynccontextmanager
 async def real_kubernetes(folder: Path, registry: str) -> AsyncIterator[Kubectl]:
     """Yields the shell of the user `admin` once the node is ready. `registry` stands in for docker.io."""
-    etcd, token, key = EtcdServer(folder / "etcd"), secrets.token_hex(16), new_key()
-    public = load_private(key).public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
     (folder / "networks").mkdir(parents=True)
     for name, text in {
-        "tokens": f"{token},admin,,system:masters\n",
-        "key": key.decode(),
-        "public": public.decode(),
         "containerd.toml": _CONTAINERD.format(pause=PAUSE, folder=folder, registry=registry),
         "kubelet.json": json.dumps(_KUBELET),
         "networks/pods.conflist": json.dumps(_NETWORK),
     }.items():
         (folder / name).write_text(text)
-    running: dict[str, subprocess.Popen] = {}
 
-    def start(name: str, *command: str) -> None:
-        with (folder / f"{name}.log").open("wb") as log:
-            environment = {"PATH": os.environ["PATH"], "GOGC": "400"}
-            running[name] = subprocess.Popen(command, cwd=folder, env=environment, stdout=log, stderr=log)
-        stack.callback(running[name].wait)
-        stack.callback(running[name].kill)
-
-    def all_run() -> bool:
-        for name, process in running.items():
-            assert process.poll() is None, f"{name} has ended: {(folder / f'{name}.log').read_text()[-2000:]}"
-        return True
-
-    async def until_good(line: str) -> None:
-        await until(lambda: admin.run(line), lambda said: all_run() and said.code == 0, what=line)
-
-    with _cgroups() as cgroups, contextlib.ExitStack() as stack:
+    with _cgroups() as cgroups, Programs(folder) as programs:
         links = f"link add lan up type bridge\naddress add {_ADDRESS}/32 dev lan\n"
         await asyncio.to_thread(subprocess.run, ["ip", "-batch", "-"], input=links.encode(), check=True)
-        etcd.launch()
-        stack.callback(etcd.kill)
-        start(
-            "apiserver",
-            *("kube-apiserver", f"--etcd-servers=http://{etcd.address}", f"--advertise-address={_ADDRESS}"),
-            *("--cert-dir=.", "--token-auth-file=tokens", "--authorization-mode=RBAC", "--allow-privileged"),
-            *("--service-account-key-file=public", "--service-account-signing-key-file=key"),
-            "--service-account-issuer=https://kubernetes.default.svc.cluster.local",
-            *("--service-cluster-ip-range=10.96.0.0/16", "--kubelet-preferred-address-types=InternalIP"),
-        )
-        # It writes the key after the certificate.
-        await until(lambda: all_run() and (folder / "apiserver.key").exists())
-        admin = Kubectl(folder, f"{_ADDRESS}:6443", (folder / "apiserver.crt").read_bytes(), token)
-        await until_good("get --raw /readyz")
+        admin = await programs.start_api(_ADDRESS, 6443, "--kubelet-preferred-address-types=InternalIP")
+        start, until_good = programs.start, partial(programs.until_good, admin)
         common = ("--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0", "--kube-api-qps=500")
         own = (
             "--root-ca-file=ca.crt",
