@@ -92,6 +92,14 @@ class PodCalls:
         request.port.port = port
         return Exchange(self._connection, request)
 
+    def use_service(self, namespace: str, name: str) -> Exchange:
+        """Wakes the pods behind a Service, and keeps them awake while the context is open.
+
+        Entering it returns once the Service has a ready endpoint, and at once if its pods never sleep.
+        """
+        request = streams.StreamRequest(namespace=namespace, use=streams.UseRequest(service=name))
+        return Exchange(self._connection, request)
+
     def port_forward(
         self, namespace: str, pod: str, port: int, *, local_port: int = 0, address: str = "127.0.0.1"
     ) -> PortForward:

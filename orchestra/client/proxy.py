@@ -4,7 +4,7 @@ import asyncio
 import socket
 import ssl
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -14,7 +14,7 @@ from orchestra.base.errors import BadRequest, DeadlineExceeded, Unavailable
 from orchestra.client.client import Client
 from orchestra.client.exchange import PIECE_BYTES, Exchange
 from orchestra.client.forward import pump
-from orchestra.client.proxy_target import parse_target, pod_port, service_endpoint
+from orchestra.client.proxy_target import keep_awake, parse_target, pod_port, service_endpoint
 
 TIMEOUT_S: Final = 60.0
 LIMIT_BYTES: Final = 64 << 20
@@ -58,10 +58,11 @@ async def proxy_request(
     parsed, http = parse_target(target), h11.Connection(h11.CLIENT)
     request = _request(http, method, path, {"Host": parsed.name, **(headers or {})}, body)
     try:
-        async with asyncio.timeout(timeout):
+        async with asyncio.timeout(timeout), AsyncExitStack() as stack:
             if kind == "pods":
                 pod, port = parsed.name, await pod_port(client, namespace, parsed)
             else:
+                await keep_awake(client, namespace, parsed.name, stack)
                 pod, port = await service_endpoint(client, namespace, parsed)
             async with client.connect(namespace, pod, port) as remote, _as_socket(remote) as link:
                 tls = {"ssl": _any_certificate(), "server_hostname": ""} if parsed.scheme == "https" else {}

@@ -85,6 +85,7 @@ class ControlPlane:
             None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
             lambda pods, node, present: why_unplaced(pods, node, present, self.scheduler.selections),
         )
+        self.recorder.shared_subject = self.controllers.sleepers.event_subject
         self.scheduler: Scheduler = Scheduler(
             self.objects, self.informers, self.recorder.for_component("default-scheduler"), clock
         )

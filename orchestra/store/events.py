@@ -7,6 +7,7 @@ tools/record/events_cache.go.
 
 import asyncio
 from collections import Counter, OrderedDict
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal, Protocol
 
@@ -35,6 +36,8 @@ BURST = 25
 REFILL_SECONDS = 300
 # Events with these reasons may go on for days. Each has a limit of its own, so that it hides no other event.
 OWN_REFILL_SECONDS = {DROPPED: 10}
+# For the Normal events of objects that share one limit.
+SHARED_REFILL_SECONDS = 30
 _COUNT_MAX = 2**31 - 1
 RETRY_INITIAL_MS = 100
 RETRY_LIMIT_MS = 5_000
@@ -113,6 +116,8 @@ class EventRecorder:
         self._idle = asyncio.Event()
         self._idle.set()
         self._counts: Counter[str] = Counter()
+        # Names the limit that an object's Normal events share with those of other objects, or returns "".
+        self.shared_subject: Callable[[ApiObject], str] = lambda obj: ""
 
     def status(self) -> RecorderStatus:
         """Counts since the start."""
@@ -154,6 +159,8 @@ class EventRecorder:
         subject, refill_s = metadata.uid or place, REFILL_SECONDS
         if reason in OWN_REFILL_SECONDS:
             subject, refill_s = f"{subject}/{reason}", OWN_REFILL_SECONDS[reason]
+        elif type_ == "Normal" and (shared := self.shared_subject(obj)):
+            subject, refill_s = shared, SHARED_REFILL_SECONDS
         if not self._allowed(subject, refill_s, now_ns):
             self._counts["limited"] += 1
             return

@@ -139,14 +139,14 @@ class Informer:
             index.change(key, obj)
         self._indexes[name] = index
 
-    def subscribe(self, handler: Handler) -> Callable[[], None]:
-        """Calls `handler(old, new)` for each object in the cache now, and for every later change.
+    def subscribe(self, handler: Handler, *, replays: bool = True) -> Callable[[], None]:
+        """Calls `handler(old, new)` for every later change and, if it `replays`, for each cached object.
 
         old is None for a new object; new is None for a deleted one, whose last state is old. The handler must
         not block; its exceptions are logged and counted. Returns a function that ends the subscription.
         """
         self._handlers.append(handler)
-        for obj in list(self._cache.values()):
+        for obj in list(self._cache.values()) if replays else ():
             self._call(handler, None, obj)
 
         def unsubscribe() -> None:

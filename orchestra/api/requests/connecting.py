@@ -28,6 +28,9 @@ async def review_connect(
 
 async def review_stream(objects: ObjectStore, request: streams.StreamRequest) -> None:
     """review_connect(), for a stream of the gRPC API."""
+    if request.HasField("use"):
+        # It connects to no pod.
+        return
     plural, name, port = POD.plural, request.pod, request.port
     fields: dict[str, Any]
     if port.node:

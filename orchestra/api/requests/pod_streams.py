@@ -1,15 +1,16 @@
 """Logs, commands and ports of pods, for both doors: finds the pod, and opens a stream to its agent."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import aclosing
+from contextlib import AbstractContextManager, aclosing, nullcontext
 from typing import Final
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.control.agents.hub import AgentHub
+from orchestra.control.agents.service_uses import use_service
 from orchestra.control.agents.session import AgentSession
-from orchestra.objects.kinds import POD, ApiObject
+from orchestra.objects.kinds import ENDPOINT_SLICE, POD, ApiObject
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
@@ -21,7 +22,7 @@ from orchestra.store.objects import ObjectStore
 PORT_MAX: Final = 65535
 _READ: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
 _OPEN: Final = f"/{streams.DESCRIPTOR.services_by_name['Streams'].full_name}/Open"
-_SUBRESOURCES: Final = {"exec": "exec", "attach": "attach", "port": "portforward"}
+_SUBRESOURCES: Final = {"exec": "exec", "attach": "attach", "port": "portforward", "use": "portforward"}
 
 
 class PodStreams:
@@ -49,6 +50,9 @@ class PodStreams:
         """Passes encoded StreamInputs on, and yields encoded StreamOutputs. Raises: ApiError."""
         if (hub := self._hub()) is None:
             return self._forwarding.both(_OPEN, _opening(request, inputs), context)
+        if request.HasField("use"):
+            service = f"{request.namespace}/{request.use.service}"
+            return use_service(hub.service_use, hub.informers.of(ENDPOINT_SLICE), service)
         return self._open(hub, request, inputs)
 
     async def _log(self, hub: AgentHub, request: api.LogRequest) -> AsyncGenerator[bytes, None]:
@@ -83,6 +87,7 @@ class PodStreams:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=id_, uid=uid, request=request))
 
         node, for_master = request.port.node, request.port.for_master
+        using: AbstractContextManager[None] = nullcontext()
         try:
             if node:
                 uid, what = "", f'port {_port(request)} of node "{node}"'
@@ -91,11 +96,14 @@ class PodStreams:
                 pod = await find_pod(self._objects, request.namespace, request.pod)
                 uid, what, node = pod.metadata.uid, complete(request, pod), pod.spec.nodeName
                 session = session_of_pod(hub, pod)
-            async with aclosing(
-                open_stream(hub, session, what, order, inputs, for_master=for_master)
-            ) as outputs:
-                async for message in outputs:
-                    yield message
+                # A master keeps its own connections open between two calls, and tells of each call instead.
+                using = using if for_master else hub.service_use.using_pod(pod)
+            with using:
+                async with aclosing(
+                    open_stream(hub, session, what, order, inputs, for_master=for_master)
+                ) as outputs:
+                    async for message in outputs:
+                        yield message
         except Unavailable as error:
             # A master's call waits for an agent that restarts, because the pod still runs.
             error.not_done |= for_master and hub.is_back_soon(node)
@@ -118,7 +126,8 @@ def right_to_open(request: streams.StreamRequest) -> Attributes:
     if port.node:
         return Attributes("create", "", "nodes", "", port.node, "proxy")
     subresource = _SUBRESOURCES[str(request.WhichOneof("what"))]
-    return Attributes("create", "", "pods", request.namespace, request.pod, subresource)
+    pod = "" if request.HasField("use") else request.pod
+    return Attributes("create", "", "pods", request.namespace, pod, subresource)
 
 
 def session_of(hub: AgentHub, node: str) -> AgentSession:

@@ -14,12 +14,14 @@ from orchestra.objects.kinds import (
     DEPLOYMENT,
     JOB,
     POD,
+    SERVICE,
     STATEFUL_SET,
     ApiObject,
     Kind,
     kind_of,
 )
 from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.objects.workloads.sleeping import is_waiting, waking_replicas
 from orchestra.pb import core
 
 if TYPE_CHECKING:
@@ -66,8 +68,23 @@ async def pod_named(session: Session, word: str) -> tuple[core.Pod, ApiObject]:
         return obj, obj
     pods = await selected_pods(session.client, obj)
     if not pods:
-        raise OrchestraError(f"no pods found for {word}")
+        raise await no_pods(session.client, obj, word)
     return pods[0], obj
+
+
+async def no_pods(client: "Client", obj: ApiObject, word: str) -> OrchestraError:
+    """Returns the error for a workload or a Service without pods, which says so if they sleep."""
+    kind, none = kind_of(obj), f"no pods found for {word}"
+    if kind.scalable and (replicas := waking_replicas(obj)):
+        how = f"or now with `orchestra scale {word} --replicas={replicas}`"
+        return OrchestraError(f"{none}: it sleeps, and wakes at a connection to its Service, {how}")
+    if kind is SERVICE:
+        from orchestra.client.proxy_target import service_slices
+
+        with suppress(Forbidden):
+            if is_waiting(await service_slices(client, obj.metadata.namespace, obj.metadata.name)):
+                return OrchestraError(f"{none}: they sleep, and wake at a connection")
+    return OrchestraError(none)
 
 
 def container_named(session: Session, pod: core.Pod, named: str) -> str:

@@ -38,6 +38,7 @@ from orchestra.objects.traffic.ends import (
 from orchestra.objects.traffic.verdicts import World
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.objects.validation.ports import PROTOCOLS
+from orchestra.objects.workloads.sleeping import is_waiting
 from orchestra.pb import core
 
 
@@ -238,7 +239,8 @@ async def _endpoints(
                 else:
                     targets.append(Target(end, port.protocol, number, family or 0, service))
     if not targets:
-        reading.note(f"Service {name_of(service)} has no ready endpoint. Ask about its workload instead.")
+        state = "sleeps or wakes, and holds connections" if is_waiting(slices) else "has no ready endpoint"
+        reading.note(f"Service {name_of(service)} {state}. Ask about its workload instead.")
     return targets
 
 

@@ -8,7 +8,7 @@ from orchestra.base.errors import ApiError, OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import SELECTOR, Flag
-from orchestra.cli.pods.pod_arguments import DEFAULT_CONTAINER, object_named, selected_pods
+from orchestra.cli.pods.pod_arguments import DEFAULT_CONTAINER, no_pods, object_named, selected_pods
 from orchestra.cli.session import Session
 from orchestra.cli.sink import Sink
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
@@ -83,7 +83,7 @@ async def _pods(session: Session) -> tuple[list[core.Pod], list[str]]:
     else:
         pods = await selected_pods(session.client, obj)
     if not pods:
-        raise OrchestraError(f"no pods found for {words[0]}")
+        raise await no_pods(session.client, obj, words[0])
     if len(pods) > 1 and not options.all_pods:
         session.warn(f"Found {len(pods)} pods, using pod/{pods[0].metadata.name}")
         pods = pods[:1]

@@ -1,21 +1,24 @@
 """`orchestra port-forward` forwards local ports to a pod."""
 
-from contextlib import AsyncExitStack
+import asyncio
+from contextlib import AsyncExitStack, suppress
 from errno import EADDRINUSE
 from typing import NamedTuple, cast
 
-from orchestra.base.errors import ApiError, OrchestraError, UsageError
+from orchestra.base.errors import ApiError, Forbidden, OrchestraError, UsageError
 from orchestra.base.systems import socket_failure
 from orchestra.cli.command import Command
 from orchestra.cli.errors import sentences
 from orchestra.cli.flags import Flag
-from orchestra.cli.pods.pod_arguments import pod_named
+from orchestra.cli.pods.pod_arguments import object_named, pod_named
 from orchestra.cli.resources.generated import port_number
 from orchestra.cli.session import Session
+from orchestra.client.proxy_target import keep_awake
 from orchestra.client.waiting.watches import until
 from orchestra.objects import intstr, names
 from orchestra.objects.kinds import POD, SERVICE, ApiObject
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.workloads.sleeping import HOLD_SECONDS
 from orchestra.pb import core
 
 _LOCALHOST = ("127.0.0.1", "::1")
@@ -64,6 +67,26 @@ async def _port_forward(session: Session) -> int:
     if len(session.words) < 2:
         raise UsageError("TYPE/NAME and list of ports are required for port-forward")
     target, *words = session.words
+    async with AsyncExitStack() as stack:
+        kind, named = await object_named(session, target)
+        if kind is SERVICE:
+            await _wake(session, named, stack)
+        return await _forward(session, target, words)
+
+
+async def _wake(session: Session, service: ApiObject, stack: AsyncExitStack) -> None:
+    name = service.metadata.name
+    try:
+        async with asyncio.timeout(HOLD_SECONDS):
+            # Without the right to list EndpointSlices, a user still reaches pods that run.
+            with suppress(Forbidden):
+                await keep_awake(session.client, service.metadata.namespace, name, stack)
+    except TimeoutError:
+        why = f"none has become ready within {HOLD_SECONDS} s"
+        raise OrchestraError(f"the pods of service {name} were woken, and {why}") from None
+
+
+async def _forward(session: Session, target: str, words: list[str]) -> int:
     pod, named = await pod_named(session, target)
     if pod.status.phase != "Running":
         raise OrchestraError(

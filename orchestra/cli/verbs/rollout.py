@@ -34,6 +34,7 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.workloads.revisions import CHANGE_CAUSE, RESTARTED_AT
 from orchestra.objects.workloads.rollouts import ROLLED_OUT, rollout_status
+from orchestra.objects.workloads.sleeping import sleep_text
 from orchestra.objects.workloads.templates import bare_template, same_template
 from orchestra.pb import core
 
@@ -104,6 +105,8 @@ async def _tell(session: Session, now: ApiObject, last: str) -> tuple[str, bool]
         )
     try:
         line, done = rollout_status(now)
+        if done and (state := sleep_text(now)):
+            line = f'{kind_of(now).singular} "{now.metadata.name}" is {state}'
     except ValueError as error:
         raise _Stuck(str(error)) from None
     if line != last:

@@ -23,6 +23,7 @@ from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.rollouts import keeps_pods, progress_of
+from orchestra.objects.workloads.sleeping import wakes
 
 if TYPE_CHECKING:
     from orchestra.client.client import Client
@@ -61,7 +62,8 @@ async def wait_for_object(
         show(f"{label}: waiting for a ready endpoint")
         return any(
             each.metadata.labels.get("kubernetes.io/service-name") == name
-            and any(endpoint.conditions.ready for endpoint in each.endpoints)
+            # A Service whose pods sleep answers too.
+            and (any(it.conditions.ready for it in each.endpoints) or (wakes([each]) and not each.endpoints))
             for each in slices.values()
         )
 

@@ -118,6 +118,7 @@ class AgentHub:
         """Ends all sessions, without counting their nodes as lost."""
         self._stopping = True
         self._vouching.close()
+        self.service_use.closed.set()
         self._feed.stop()
         if self._unsubscribe is not None:
             self._unsubscribe()

@@ -89,7 +89,7 @@ class ControllerGroup:
         garbage = GarbageCollector(context, apis)
         self.autoscaling = Autoscaling(context, apis)
         self.sleepers = Sleepers(informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng))
-        self.service_use = ServiceUse(self.sleepers.want)
+        self.service_use = ServiceUse(self.sleepers)
         self.controllers: tuple[Runnable, ...] = (
             # One worker: each reconcile of a node counts the lost nodes of the whole cluster.
             Controller("node-lifecycle", self.nodes, 1),
@@ -119,7 +119,9 @@ class ControllerGroup:
             Controller("network-policy", UnenforcedPoliciesReconciler(context), 1),
             Controller("namespace", NamespacesReconciler(context, apis), 2),
             Controller(
-                "apiservice", availability.AvailabilityReconciler(context, apis), availability.WORKERS
+                "apiservice",
+                availability.AvailabilityReconciler(context, apis, self.sleepers),
+                availability.WORKERS,
             ),
         )
         if settings.default_objects:

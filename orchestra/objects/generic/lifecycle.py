@@ -16,6 +16,8 @@ from orchestra.objects.generic.deletion import DeletePlan, check_preconditions, 
 from orchestra.objects.kinds import POD, ApiObject, Kind, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.times import time_from_ns
+from orchestra.objects.validation.sleeping import SLEEPING_KINDS
+from orchestra.objects.workloads.sleeping import ASLEEP
 from orchestra.pb import core, meta
 
 __all__ = [
@@ -188,6 +190,10 @@ def _content_replaced(kind: Kind, new: ApiObject, old: ApiObject, now_ns: int) -
     keep_form(updated, old)
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)
+    if kind in SLEEPING_KINDS and (ASLEEP in old.metadata.annotations or ASLEEP in metadata.annotations):
+        from orchestra.objects.workloads.sleep_updates import settle_update
+
+        settle_update(updated, old)
     if has_spec(kind) and updated.spec != old.spec and same(updated.spec, with_defaults(old).spec):
         # A default that is newer than the object is no change.
         updated.spec.CopyFrom(old.spec)

@@ -11,6 +11,7 @@ from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.metadata import validate_metadata, validate_metadata_update
+from orchestra.objects.validation.sleeping import SLEEPING_KINDS, sleeping_warnings, validate_sleeping
 
 
 def validate_written(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
@@ -60,7 +61,8 @@ def validate_status_update(new: ApiObject, old: ApiObject) -> list[Violation]:
 def warnings_of(obj: ApiObject, old: ApiObject = None) -> list[Violation]:
     """What is valid and does not work as its author may expect, in the order of the fields."""
     strategy = strategy_of(kind_of(obj))
-    return list(strategy.warnings(obj) if old is None else strategy.update_warnings(obj, old))
+    found = strategy.warnings(obj) if old is None else strategy.update_warnings(obj, old)
+    return [*sleeping_warnings(obj, strategy.pod_template(obj)), *found]
 
 
 def _object_violations(obj: ApiObject) -> list[Violation]:
@@ -73,3 +75,5 @@ def _validate_object(found: Findings, obj: ApiObject) -> None:
     kind = kind_of(obj)
     validate_metadata(found, obj.metadata, kind, getattr(names, strategy_of(kind).name_syntax))
     strategy_of(kind).validate(found, obj)
+    if kind in SLEEPING_KINDS:
+        validate_sleeping(found, obj)

@@ -10,6 +10,7 @@ from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
 from orchestra.objects.validation.findings import Findings
+from orchestra.objects.workloads.sleeping import sleep_text
 from orchestra.pb import apps
 
 DOCS = {
@@ -144,6 +145,8 @@ class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
             f"{spec.replicas} desired | {status.updatedReplicas} updated | {status.replicas} total | "
             f"{status.availableReplicas} available | {status.unavailableReplicas} unavailable",
         )
+        if state := sleep_text(obj):
+            out.field("State", state)
         out.field("StrategyType", spec.strategy.type)
         out.field("MinReadySeconds", spec.minReadySeconds)
         if spec.strategy.HasField("rollingUpdate"):

@@ -10,6 +10,7 @@ from orchestra.objects.printers.description import Description
 from orchestra.objects.printers.labels import container_cells, selector_text
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
 from orchestra.objects.validation.findings import Findings
+from orchestra.objects.workloads.sleeping import sleep_text
 from orchestra.pb import apps, core
 
 DOCS = {
@@ -76,6 +77,8 @@ class ReplicasStrategy(WorkloadStrategy[T]):
         out.annotations(obj.metadata.annotations)
         out.controlled_by(obj.metadata)
         out.field("Replicas", f"{obj.status.replicas} current / {obj.spec.replicas} desired")
+        if state := sleep_text(obj):
+            out.field("State", state)
         uid = obj.metadata.uid
         own = [p for p in related if any(o.controller and o.uid == uid for o in p.metadata.ownerReferences)]
         describe_pods(out, own)

@@ -27,6 +27,7 @@ from orchestra.objects.validation.services import (
     validate_service,
     validate_service_status,
 )
+from orchestra.objects.workloads.sleeping import is_waiting
 from orchestra.pb import core, discovery
 
 DOCS = {
@@ -273,7 +274,7 @@ def endpoints_text(slices: Sequence[discovery.EndpointSlice], port_name: str) ->
         if not endpoint.conditions.HasField("ready") or endpoint.conditions.ready
         for address in endpoint.addresses
     ]
-    return first_few(addresses)
+    return "<asleep or waking: connections are held>" if is_waiting(slices) else first_few(addresses)
 
 
 STRATEGY = ServiceStrategy()

@@ -13,6 +13,7 @@ from orchestra.objects.printers.storage import storage_amount
 from orchestra.objects.strategies.replica_set import describe_pods
 from orchestra.objects.strategies.strategy import Related, WorkloadStrategy
 from orchestra.objects.validation.findings import Findings
+from orchestra.objects.workloads.sleeping import sleep_text
 from orchestra.pb import apps, storage
 
 DOCS = {
@@ -167,6 +168,8 @@ class StatefulSetStrategy(WorkloadStrategy[apps.StatefulSet]):
         out.labels("Labels", obj.metadata.labels)
         out.annotations(obj.metadata.annotations)
         out.field("Replicas", f"{spec.replicas} desired | {obj.status.replicas} total")
+        if state := sleep_text(obj):
+            out.field("State", state)
         out.field("Update Strategy", update.type)
         if update.HasField("rollingUpdate"):
             out.field("Partition", update.rollingUpdate.partition, 1)

@@ -6,7 +6,7 @@ from typing import Any, Final, NoReturn
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import ApiError, Forbidden
-from orchestra.security.auth.model import ORCHESTRA_GROUP, UNSECURED, Attributes, User
+from orchestra.security.auth.model import API_SERVER, ORCHESTRA_GROUP, UNSECURED, Attributes, User
 
 # What a request asks for. It gets the request as the method does: decoded, encoded, or a stream, which it
 # must not read. It raises an ApiError for a request that makes no sense.
@@ -88,6 +88,14 @@ class Caller:
 
     def name_object(self, name: str) -> None:
         """Tells the audit log the name of an object that the request's path does not name."""
+
+
+class AsMaster(Caller):
+    """A follower asks the leader for a stream in this name, whichever user's write needs it."""
+
+    @property
+    def user(self) -> User:
+        return API_SERVER
 
 
 # The gate sets it in the task of each call. A server without a gate has the default.

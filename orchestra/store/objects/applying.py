@@ -14,6 +14,9 @@ from orchestra.objects.ownership.applies import configuration
 from orchestra.objects.ownership.scales import SCALE
 from orchestra.objects.ownership.scopes import Scope
 from orchestra.objects.patches.values import PATCH_BYTES_MAX, is_longer, json_size
+from orchestra.objects.validation.sleeping import SLEEPING_KINDS
+from orchestra.objects.workloads.sleep_updates import asks_for_none
+from orchestra.objects.workloads.sleeping import ASLEEP, STAYS_DOWN, waking_replicas
 from orchestra.store.objects import patching, scaling
 from orchestra.store.objects.committing import modified
 from orchestra.store.objects.operations import LONG_BYTES, Create, Update, has_many_values
@@ -147,6 +150,8 @@ def _applied(
         new, managers = recording.applied(scope, old, config, force=force)
         if view is not None:
             view.check_applied(new, config, scope.subresource)
+        if kind_of(new) in SLEEPING_KINDS and waking_replicas(new) and asks_for_none(config):
+            new.metadata.annotations[ASLEEP] = STAYS_DOWN
         return new, managers
     scale, managers = recording.applied_to_scale(scope, old, scaling.scale_of(old, view), config, force=force)
     new = scaling.scaled(old, scale, None, view)

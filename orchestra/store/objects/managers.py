@@ -5,7 +5,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
-from orchestra.objects.ownership import recording
+from orchestra.objects.ownership import packing, recording
 from orchestra.objects.ownership.scopes import Scope
 from orchestra.store.objects.operations import Create, Update, Write
 from orchestra.store.objects.options import WriteOptions
@@ -23,7 +23,9 @@ class Managers:
 
         An apply brings its managers along. Deletes, bindings and allocations leave them as they are.
         """
-        if request.managers is None and isinstance(request, Create | Update):
+        if request.how.keeps_managers:
+            request.managers = packing.pack_of(request.old.metadata)
+        elif request.managers is None and isinstance(request, Create | Update):
             scope = self.scope(request.kind, request.subresource, request.how)
             request.managers = recording.pack_after(scope, request.obj, request.old)
 

@@ -21,6 +21,7 @@ from orchestra.objects.generic.validation import (
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
 from orchestra.objects.ownership import recording
 from orchestra.objects.validation.causes import as_in_kubernetes
+from orchestra.objects.validation.sleeping import sleeping_warnings
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
 from orchestra.store.objects.committing import Committer, WriteConflict, Written
@@ -177,7 +178,10 @@ class Update(Write):
             return []
         # A new label is no reason to repeat what the writer has been told of the rest.
         is_same = lifecycle.has_spec(self.kind) and self.obj.spec == self.old.spec
-        return [] if is_same else warnings_of(self.obj, self.old)
+        if not is_same:
+            return warnings_of(self.obj, self.old)
+        told = set(sleeping_warnings(self.old))
+        return [each for each in sleeping_warnings(self.obj) if each not in told]
 
 
 class Bind(Write):

@@ -27,6 +27,8 @@ class WriteOptions:
     view: Resource | None = None
     # The request's fieldManager and fieldValidation, if it has named them. Webhooks get them as options.
     parameters: tuple[tuple[str, str], ...] = ()
+    # The fields that it changes keep their managers.
+    keeps_managers: bool = False
 
 
 DEFAULT_OPTIONS: Final = WriteOptions()

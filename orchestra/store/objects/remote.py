@@ -7,8 +7,9 @@ pods and reaches them through their agents.
 import asyncio
 import json
 import math
-from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol, TypeVar
 from urllib.parse import quote, urlsplit
@@ -41,6 +42,18 @@ _BY_STATUS: Final = {
     504: "the server was unable to return a response in the time allotted, but may still be processing the "
     "request",
 }
+# Whether the calls of this task are routine.
+IS_ROUTINE: Final = ContextVar("is_routine", default=False)
+
+
+@contextmanager
+def routine(is_routine: bool = True) -> Iterator[None]:
+    """Marks calls that a master repeats by itself. They neither wake a server nor keep it awake."""
+    token = IS_ROUTINE.set(is_routine)
+    try:
+        yield
+    finally:
+        IS_ROUTINE.reset(token)
 
 
 class Why(Enum):
@@ -49,6 +62,8 @@ class Why(Enum):
     # The Service, or its port, does not exist.
     NO_SERVICE = auto()
     NO_ENDPOINTS = auto()
+    # Its pods sleep, and a routine call does not wake them.
+    ASLEEP = auto()
     # The pod's agent is not connected, or no master leads.
     NO_AGENT = auto()
     # The name does not resolve, nothing listens, or the connection has ended early.

@@ -8,6 +8,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
+from orchestra.objects.workloads.sleeping import ASLEEP, STAYS_DOWN, waking_replicas
 from orchestra.pb import autoscaling
 
 # The replicas in the Scale of a custom object that has none. A write has to replace them.
@@ -73,6 +74,8 @@ def scaled(
         obj.metadata.uid = scale.metadata.uid
     if kind.is_built_in:
         obj.spec.replicas = scale.spec.replicas
+        if waking_replicas(obj):
+            obj.metadata.annotations[ASLEEP] = STAYS_DOWN
         return obj
     if scale.spec.replicas == _UNSET:
         raise BadRequest(f'the spec replicas field "{form.scale}" cannot be empty')

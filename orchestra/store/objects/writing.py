@@ -205,6 +205,7 @@ class Writer:
         *,
         subresource: str = "",
         uid: str = "",
+        how: WriteOptions = DEFAULT_OPTIONS,
     ) -> ApiObject:
         """Reads the object, applies `change` to a private copy and writes it; repeats that on a conflict.
 
@@ -218,7 +219,7 @@ class Writer:
             new = copy_of(old)
             return None if change(new) is False else new
 
-        return await self._rewrite(kind, namespace, name, make, subresource, False)
+        return await self._rewrite(kind, namespace, name, make, subresource, False, how=how)
 
     async def _rewrite(
         self,

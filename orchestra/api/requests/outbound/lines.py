@@ -12,19 +12,10 @@ from orchestra.aio.racing import first_to_work
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.tunnel import Connection
 from orchestra.base.errors import ApiError, Unavailable
-from orchestra.security.access.calls import CALLER, Caller
-from orchestra.security.auth.model import API_SERVER, User
+from orchestra.security.access.calls import CALLER, AsMaster
 from orchestra.store.kv.contract import StoreUnavailable
 
 Dialling = AbstractAsyncContextManager[Connection]
-
-
-class _Master(Caller):
-    """A follower asks the leader for a stream in this name, whichever user's write needs it."""
-
-    @property
-    def user(self) -> User:
-        return API_SERVER
 
 
 class Line:
@@ -79,7 +70,7 @@ class Line:
         self._settled.set()
 
     async def _run(self, dialling: Dialling, leader_changed: Callable[[], Awaitable[None]] | None) -> None:
-        CALLER.set(_Master())
+        CALLER.set(AsMaster())
         try:
             await first_of(
                 self._receive(dialling), *([_fail_after(leader_changed)] if leader_changed else ())

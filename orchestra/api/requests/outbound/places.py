@@ -9,31 +9,35 @@ from orchestra.objects.network.proxy_targets import SERVICE_NAME, Place, declare
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import selector_from_map
+from orchestra.objects.workloads.sleeping import is_waiting, wakes
 from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.remote import RemoteError, Server, Why
 
 
-async def places_of(objects: ObjectStore, server: Server) -> list[Place]:
-    """Returns the places of a server that are ready, at least one. Raises: RemoteError, ApiError."""
+async def places_of(objects: ObjectStore, server: Server) -> tuple[list[Place], bool]:
+    """Returns the ready places of a server, and whether its pods may sleep. Only then may it have none.
+
+    Raises: RemoteError, ApiError.
+    """
     if server.service is None:
-        return [Place(server.host, server.port)]
+        return [Place(server.host, server.port)], False
     namespace, name = server.service
     try:
         service = cast(core.Service, await objects.get(SERVICE, namespace, name))
     except NotFound:
         raise RemoteError(Why.NO_SERVICE, f'service "{name}" not found') from None
     if service.spec.type == "ExternalName":
-        return [Place(service.spec.externalName, server.port)]
+        return [Place(service.spec.externalName, server.port)], False
     ports = [each for each in service.spec.ports if each.port == server.port and each.protocol == "TCP"]
     if not ports:
         raise RemoteError(Why.NO_SERVICE, f'no service port {server.port} found for service "{name}"')
     slices = await objects.list(ENDPOINT_SLICE, namespace, labels=selector_from_map({SERVICE_NAME: name}))
     found = ready_endpoints(service, cast(list[discovery.EndpointSlice], slices.items), ports[0].name)
-    if not found:
+    if not found and not is_waiting(slices.items):
         raise RemoteError(Why.NO_ENDPOINTS, f'no endpoints available for service "{name}"')
-    return found
+    return found, wakes(slices.items)
 
 
 async def way_to(objects: ObjectStore, server: Server, place: Place) -> streams.StreamRequest | None:

@@ -7,7 +7,7 @@ import socket
 import ssl
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
@@ -22,12 +22,13 @@ from orchestra.api.requests.outbound.links import Link, Sending
 from orchestra.api.requests.outbound.places import places_of, way_to
 from orchestra.api.requests.outbound.tls import Securing, tls_failure
 from orchestra.api.requests.pod_streams import PodStreams
+from orchestra.api.requests.service_use import in_use
 from orchestra.api.requests.tunnel import tunnel_to
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import ApiError, BadRequest, NotFound, TooManyRequests, Unavailable
 from orchestra.objects.network.proxy_targets import Place
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.remote import Answer, Headers, RemoteError, Server, Why, failure_of
+from orchestra.store.objects.remote import IS_ROUTINE, Answer, Headers, RemoteError, Server, Why, failure_of
 
 # For each server at each master. Further calls wait for their turn, and further streams are refused.
 CALLS_MAX: Final = 128
@@ -146,8 +147,9 @@ class Pools:
         link, delays = None, list[RemoteError]()
         pool.users += 1
         try:
-            async with asyncio.timeout(seconds) as deadline, pool.streams if is_stream else pool.calls:
-                link = await self._ask(pool, sending, delays)
+            turn = pool.streams if is_stream else pool.calls
+            async with AsyncExitStack() as uses, asyncio.timeout(seconds) as deadline, turn:
+                link = await self._ask(pool, sending, delays, uses)
                 if is_stream:
                     deadline.reschedule(None)
                 yield link
@@ -178,11 +180,22 @@ class Pools:
         if not pool.users and not pool.idle and self._pools.get(pool.key) is pool:
             del self._pools[pool.key]
 
-    async def _ask(self, pool: "_Pool", sending: Sending, delays: list[RemoteError]) -> Link:
+    async def _ask(
+        self, pool: "_Pool", sending: Sending, delays: list[RemoteError], uses: AsyncExitStack
+    ) -> Link:
         """Sends a request until a response begins. `delays` holds the reason while it waits for a way."""
         server, idle_seconds = pool.server, IDLE_SECONDS if sending.is_repeatable else _FRESH_SECONDS
+        is_in_use = False
         while True:
             try:
+                if not pool.knows_places():
+                    await self._find_places(pool)
+                if pool.wakes and server.service and not is_in_use and not IS_ROUTINE.get():
+                    delays[:], is_in_use = (_not_awake(server),), True
+                    await uses.enter_async_context(
+                        in_use(self._pod_streams, *server.service, self._leader_changed)
+                    )
+                    await self._find_places(pool)
                 link = await self._link(pool, idle_seconds)
             except _NotYet as delay:
                 delays[:] = (delay,)
@@ -205,9 +218,9 @@ class Pools:
 
     async def _link(self, pool: "_Pool", idle_seconds: float) -> Link:
         """Returns a connection to the place whose turn it is, or else to the next one that takes it."""
-        if not pool.knows_places():
-            await self._find_places(pool)
         known, places = pool.places, pool.in_turn()
+        if not places:
+            raise _not_awake(pool.server)
         if (link := pool.take(places[0], idle_seconds)) is not None:
             return link
         failures: list[RemoteError] = []
@@ -230,13 +243,14 @@ class Pools:
         except RemoteError:
             # The Service may have changed, and then tells more than the failure does.
             await self._find_places(pool)
-            if not set(pool.places) <= set(known):
+            if not pool.places or not set(pool.places) <= set(known):
                 raise _NotYet(failures[0].why, str(failures[0])) from None
             raise next((each for each in failures if isinstance(each, _NotYet)), failures[0]) from None
 
     async def _find_places(self, pool: "_Pool") -> None:
         try:
-            pool.set_places(await places_of(self._objects, pool.server))
+            places, pool.wakes = await places_of(self._objects, pool.server)
+            pool.set_places(places)
         except RemoteError:
             pool.set_places([])
             raise
@@ -286,6 +300,8 @@ class _Pool:
         self.streams = asyncio.Semaphore(STREAMS_MAX)
         self.users = 0
         self.places: list[Place] = []
+        # Whether the server's pods may sleep.
+        self.wakes = False
         # Each with the timer that closes it, the newest last.
         self.idle: dict[Link, asyncio.TimerHandle] = {}
         self._emptied = emptied
@@ -346,6 +362,13 @@ class _Pool:
             timer.cancel()
             link.close()
             self._emptied(self)
+
+
+def _not_awake(server: Server) -> RemoteError:
+    none = f'no endpoints available for service "{server.host.partition(".")[0]}"'
+    if IS_ROUTINE.get():
+        return RemoteError(Why.ASLEEP, f"{none}: its pods sleep")
+    return _NotYet(Why.NO_ENDPOINTS, f"{none}: its pods were woken, and none is ready yet")
 
 
 def _failure(error: Exception, place: Place, doing: str = "read tcp") -> RemoteError:

@@ -19,9 +19,11 @@ from orchestra.store.objects.remote import (
     DISCOVERY_BYTES_MAX,
     Answer,
     RemoteError,
+    Why,
     aggregated_server,
     failure_of,
     parsed,
+    routine,
 )
 
 if TYPE_CHECKING:
@@ -66,20 +68,27 @@ class Documents:
 
     async def _follow(self) -> None:
         while await self._is_wanted():
-            try:
-                answer = await self._get(f"/{self.root}", DISCOVERY_BYTES_MAX)
-                self.discovered = await parsed(answer, self._discovered)
-            except (RemoteError, ValueError) as error:
-                self.discovered = None
-                self._note(error)
-            self.has_resources.set()
-            for fetch in (self._fetch_v3, self._fetch_v2) if self.discovered is not None else ():
-                try:
-                    await fetch()
-                except (RemoteError, ValueError) as error:
-                    self._note(error)
-            self.has_openapi.set()
+            # A server that sleeps is woken only for its first documents, which stay valid while it sleeps.
+            with routine(self.discovered is not None):
+                await self._fetch()
             await asyncio.sleep(_RETRY_SECONDS if self.discovered is None else _REFRESH_SECONDS)
+
+    async def _fetch(self) -> None:
+        try:
+            answer = await self._get(f"/{self.root}", DISCOVERY_BYTES_MAX)
+            self.discovered = await parsed(answer, self._discovered)
+        except (RemoteError, ValueError) as error:
+            if isinstance(error, RemoteError) and error.why is Why.ASLEEP:
+                return
+            self.discovered = None
+            self._note(error)
+        self.has_resources.set()
+        for fetch in (self._fetch_v3, self._fetch_v2) if self.discovered is not None else ():
+            try:
+                await fetch()
+            except (RemoteError, ValueError) as error:
+                self._note(error)
+        self.has_openapi.set()
 
     def _discovered(self, text: bytes) -> dict[str, Any]:
         return listed_version(self.service.spec.version, parse_resources(text))

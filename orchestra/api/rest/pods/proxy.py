@@ -3,13 +3,17 @@
 The request travels through the pod's agent, so a master needs no route to pods.
 """
 
+import asyncio
 import random
-from typing import cast
+from contextlib import AsyncExitStack
+from typing import Final, cast
 from urllib.parse import quote, unquote
 
 from orchestra.aio.loading import load
 from orchestra.aio.rpc.web import Reply
+from orchestra.aio.turns import ACCOUNT
 from orchestra.api.requests.pod_streams import PodStreams
+from orchestra.api.requests.service_use import in_use
 from orchestra.api.rest.calls import Call
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE
@@ -22,9 +26,26 @@ from orchestra.objects.network.proxy_targets import (
     ready_places,
 )
 from orchestra.objects.selectors import parse_label_selector
+from orchestra.objects.workloads.sleeping import HOLD_SECONDS, is_waiting, wakes
 from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
+
+_RETRY_SECONDS: Final = 0.02
+
+
+def _none(call: Call) -> str:
+    return f'no endpoints available for service "{call.target.name}"'
+
+
+def _places(
+    call: Call, target: Target, service: core.Service, slices: list[discovery.EndpointSlice]
+) -> list[tuple[str, int]]:
+    try:
+        return ready_places(service, slices, target)
+    except BadRequest as error:
+        no_port = f'no service port {target.number} found for service "{target.name}"'
+        raise Unavailable(no_port if target.number else f"{_none(call)}: {error}") from None
 
 
 class Proxy:
@@ -43,25 +64,44 @@ class Proxy:
         return await self._to(call, target, pod, port_of_pod(pod, target))
 
     async def to_service(self, call: Call) -> Reply | None:
-        """Passes a request on to one of a Service's ready pods."""
-        target, namespace, objects = parse_target(call.target.name), call.target.namespace, self._objects
-        service = cast(core.Service, await objects.get(SERVICE, namespace, target.name))
-        labels = parse_label_selector(f"{SERVICE_NAME}={target.name}")
-        slices = await objects.list(ENDPOINT_SLICE, namespace, labels=labels)
-        none = f'no endpoints available for service "{call.target.name}"'
-        try:
-            places = ready_places(service, cast(list[discovery.EndpointSlice], slices.items), target)
-        except BadRequest as error:
-            no_port = f'no service port {target.number} found for service "{target.name}"'
-            raise Unavailable(no_port if target.number else f"{none}: {error}") from None
+        """Passes a request on to one of a Service's ready pods, and wakes them if they sleep."""
+        target, namespace = parse_target(call.target.name), call.target.namespace
+        service = cast(core.Service, await self._objects.get(SERVICE, namespace, target.name))
+        if not wakes(slices := await self._slices(service)):
+            return await self._to_endpoint(call, target, service, slices)
+        # A request for a port that does not exist wakes nothing.
+        _places(call, target, service, slices)
+        # The pods that wake may call the API themselves.
+        ACCOUNT.get().stand_aside()
+        async with AsyncExitStack() as stack:
+            try:
+                async with asyncio.timeout(HOLD_SECONDS):
+                    await stack.enter_async_context(in_use(self._pod_streams, namespace, target.name))
+                    # Endpoints that were just being withdrawn return within moments.
+                    while is_waiting(slices := await self._slices(service)):  # noqa: ASYNC110
+                        await asyncio.sleep(_RETRY_SECONDS)
+            except TimeoutError:
+                why = f"its pods were woken, and none has become ready within {HOLD_SECONDS} s"
+                raise Unavailable(f"{_none(call)}: {why}") from None
+            return await self._to_endpoint(call, target, service, slices)
+
+    async def _slices(self, service: core.Service) -> list[discovery.EndpointSlice]:
+        labels = parse_label_selector(f"{SERVICE_NAME}={service.metadata.name}")
+        found = await self._objects.list(ENDPOINT_SLICE, service.metadata.namespace, labels=labels)
+        return cast(list[discovery.EndpointSlice], found.items)
+
+    async def _to_endpoint(
+        self, call: Call, target: Target, service: core.Service, slices: list[discovery.EndpointSlice]
+    ) -> Reply | None:
+        places = _places(call, target, service, slices)
         random.shuffle(places)
         for name, number in places:
             try:
-                pod = cast(core.Pod, await objects.get(POD, namespace, name))
+                pod = cast(core.Pod, await self._objects.get(POD, call.target.namespace, name))
             except NotFound:
                 continue
             return await self._to(call, target, pod, declared_port(pod, number))
-        raise Unavailable(none)
+        raise Unavailable(_none(call))
 
     async def _to(self, call: Call, target: Target, pod: core.Pod, port: int) -> Reply | None:
         asked = streams.StreamRequest(

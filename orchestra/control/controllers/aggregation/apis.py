@@ -15,7 +15,7 @@ from orchestra.objects.aggregation import is_aggregated, is_available, why_unava
 from orchestra.objects.kinds import API_SERVICE, ApiObject
 from orchestra.pb import meta
 from orchestra.store.informer import Handler
-from orchestra.store.objects.remote import aggregated_server
+from orchestra.store.objects.remote import aggregated_server, routine
 
 log = get_logger("controllers.aggregation")
 
@@ -186,11 +186,12 @@ class AggregatedApis:
         try:
             while True:
                 try:
-                    version = await self._fill(kind, cache)
-                    while True:
-                        version = await self._watch(kind, cache, version)
-                        backoff.reset()
-                        await asyncio.sleep(1)
+                    with routine():
+                        version = await self._fill(kind, cache)
+                        while True:
+                            version = await self._watch(kind, cache, version)
+                            backoff.reset()
+                            await asyncio.sleep(1)
                 except ApiError as error:
                     (log.debug if has_warned else log.info)("cannot watch", kind=kind, why=error)
                     has_warned = True

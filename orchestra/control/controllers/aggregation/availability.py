@@ -6,25 +6,31 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import ApiError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.aggregation.apis import KEEPS, AggregatedApis
-from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, until
 from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
 from orchestra.control.controllers.plans.availability import (
     FAILED,
+    MISSING_ENDPOINTS,
     PASSED,
     Verdict,
     set_verdict,
     verdict_without_asking,
 )
+from orchestra.control.controllers.sleep.sleepers import Sleepers
 from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE, ApiObject
+from orchestra.objects.workloads.sleeping import HOLD_SECONDS, is_waiting, waking_replicas
+from orchestra.store.objects.remote import routine
 
 # A server that hangs holds a worker for the time of one check.
 WORKERS: Final = 8
 _CHECK_NS: Final = 10 * NS_PER_SECOND
 # After the first failure. It doubles with each further one.
 _AGAIN_NS: Final = NS_PER_SECOND // 2
+# A server that has slept stays available for this long while its pods start.
+_WAKE_NS: Final = HOLD_SECONDS * NS_PER_SECOND
 _BY_BACKEND: Final = "backend"
 _KEPT_CHARS_MAX: Final = 1024
 
@@ -36,15 +42,20 @@ def _backend(api: ApiObject) -> list[str]:
 class AvailabilityReconciler:
     """Its keys are the names of APIServices."""
 
-    def __init__(self, context: ControllerContext, apis: AggregatedApis) -> None:
+    def __init__(self, context: ControllerContext, apis: AggregatedApis, sleepers: Sleepers) -> None:
         self.queue: WorkQueue[str] = WorkQueue(rng=context.objects.rng)
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._clock = context.clock
         self._apis = apis
+        self._sleepers = sleepers
+        # Since when the pods of a server have been woken and not ready.
+        self._waking_ns: dict[str, int] = {}
         # How many checks in a row have failed.
         self._failures: dict[str, int] = {}
-        self.informers = tuple(map(context.informers.of, (API_SERVICE, SERVICE, ENDPOINT_SLICE)))
-        self._named, self._services, self._slices = self.informers
+        self._named, self._services, self._slices = map(
+            context.informers.of, (API_SERVICE, SERVICE, ENDPOINT_SLICE)
+        )
+        self.informers = (self._named, self._slices, *sleepers.informers)
         self._named.add_index(_BY_BACKEND, _backend)
         self._slices.add_index(BY_SERVICE, service_of)
         self._named.subscribe(self._api_changed)
@@ -73,18 +84,33 @@ class AvailabilityReconciler:
     async def reconcile(self, key: str) -> Outcome:
         """Checks one APIService."""
         await self._writes.seen(key, self._named)
+        waking_ns = self._waking_ns.pop(key, None)
         if (api := self._named.get("", key)) is None:
             self._failures.pop(key, None)
             return DONE
         reference = api.spec.service
         service = self._services.get(reference.namespace, reference.name)
         slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.name}")
-        if (verdict := verdict_without_asking(api, service, slices)) is not None:
+        verdict = verdict_without_asking(api, service, slices)
+        if verdict is not None and verdict.reason == MISSING_ENDPOINTS and is_waiting(slices):
+            behind = self._sleepers.behind((reference.namespace, reference.name))
+            if any(each.is_dozing or waking_replicas(each.workload) for each in behind):
+                if is_available(api):
+                    return Outcome(_CHECK_NS)
+                # The check wakes the server.
+                verdict = None
+            elif is_available(api):
+                now_ns = self._clock.monotonic_ns()
+                since_ns = self._waking_ns[key] = now_ns if waking_ns is None else waking_ns
+                if now_ns < since_ns + _WAKE_NS:
+                    return until(since_ns + _WAKE_NS, now_ns)
+        if verdict is not None:
             self._failures.pop(key, None)
             await self._write(api, verdict)
             return DONE
         try:
-            kinds = await self._apis.discover(api)
+            with routine(is_available(api)):
+                kinds = await self._apis.discover(api)
         except ApiError as error:
             failures = self._failures[key] = self._failures.get(key, 0) + 1
             # One failure may come from a pod that is just being replaced.

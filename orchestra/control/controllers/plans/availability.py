@@ -11,6 +11,7 @@ from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, discovery
 
 FAILED: Final = "FailedDiscoveryCheck"
+MISSING_ENDPOINTS: Final = "MissingEndpoints"
 _MESSAGE_CHARS_MAX: Final = 1024
 # Addresses, times and the names of pods differ between two checks that fail for one cause.
 _VARYING: Final = re.compile(r"pod \S+|\S*\d\S*")
@@ -48,7 +49,7 @@ def verdict_without_asking(
         return Verdict(False, "EndpointsNotFound", f"cannot find endpointslices for {name}")
     if not ready_endpoints(service, slices, port.name):
         why = f'endpointslices for {name} have no addresses with port name "{port.name}"'
-        return Verdict(False, "MissingEndpoints", why)
+        return Verdict(False, MISSING_ENDPOINTS, why)
     return None
 
 

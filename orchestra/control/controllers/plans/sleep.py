@@ -5,12 +5,14 @@ withdrawn while its pods run on, so that new connections are held. All nodes say
 that none has slipped in. Only then do the pods stop. Any use on the way begins everything anew.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
 
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET, ApiObject, Kind
+from orchestra.objects.selectors import selector_from
 
 # How long a wake waits until the pods that were put to sleep are being deleted. If it did not wait, a pod
 # could get a connection after its controller has decided to delete it.
@@ -67,6 +69,8 @@ class SleepObserved:
     is_reachable: bool = True
     # Services that select some of its pods and not its template, so that they could not wake it.
     partial_services: Sequence[str] = ()
+    # The admission webhooks that it serves itself, and that would have to admit its wake.
+    webhooks: Sequence[str] = ()
     # Ready nodes whose agents cannot hold connections.
     old_nodes: Sequence[str] = ()
     # Whether all its replicas are ready, and no rollout is under way.
@@ -123,6 +127,19 @@ def plan(observed: SleepObserved, memory: Memory, now_ns: int) -> SleepPlan:
     return SleepPlan(replace(memory, is_asking=True), Action.ASK, obstacle=obstacle)
 
 
+def reviews_wake(hook: ApiObject, kind: Kind, namespace_labels: Mapping[str, str]) -> bool:
+    """Whether an admission webhook may see one of the writes by which a workload of this kind wakes."""
+    updated = (POD, kind, REPLICA_SET) if kind is DEPLOYMENT else (POD, kind)
+    written = [(POD, "CREATE"), *((each, "UPDATE") for each in updated)]
+    return selector_from(hook.namespaceSelector).matches(namespace_labels) and any(
+        {"*", operation} & set(each.operations)
+        and {"*", its.group} & set(each.rule.apiGroups)
+        and {"*", its.plural} & {resource.partition("/")[0] for resource in each.rule.resources}
+        for each in hook.rules
+        for its, operation in written
+    )
+
+
 def _answered(memory: Memory, answer: Answer, idle_ns: int, now_ns: int) -> Memory:
     if answer.silent:
         wait_ns = min(RETRY_NS << min(memory.silences, 16), RETRY_NS_MAX)
@@ -143,6 +160,11 @@ def _obstacle(observed: SleepObserved) -> str:
         name = observed.partial_services[0]
         return (
             f'the Service "{name}" selects its pods by a label that its template lacks, and could not wake it'
+        )
+    if observed.webhooks:
+        return (
+            f'its own webhook "{observed.webhooks[0]}" would have to admit the pods that wake it: '
+            "leave this namespace out with a namespaceSelector"
         )
     if observed.old_nodes:
         return f"{_nodes(observed.old_nodes, 'runs', 'run')} an agent that is too old to hold connections"

@@ -1,6 +1,6 @@
 """The controller of sleep: scales unused workloads to zero, and back when a connection waits for them."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from orchestra.aio.supervisor import Supervisor
@@ -17,10 +17,23 @@ from orchestra.control.controllers.sleep.sleepers import Sleeper, Sleepers, idle
 from orchestra.control.controllers.sleep.surveys import Surveys
 from orchestra.control.controllers.sleep.use import ServiceUse
 from orchestra.control.controllers.writes import OwnWrites
-from orchestra.objects.kinds import DEPLOYMENT, ENDPOINT_SLICE, NODE, POD, REPLICA_SET, SERVICE, ApiObject
+from orchestra.objects.kinds import (
+    DEPLOYMENT,
+    ENDPOINT_SLICE,
+    MUTATING_WEBHOOK_CONFIGURATION,
+    NAMESPACE,
+    NODE,
+    POD,
+    REPLICA_SET,
+    SERVICE,
+    VALIDATING_WEBHOOK_CONFIGURATION,
+    ApiObject,
+    kind_of,
+)
 from orchestra.objects.workloads.sleeping import ASLEEP, SLEEP_AFTER, wake, waking_replicas
 from orchestra.pb import core, discovery
 from orchestra.store.informer import BY_CONTROLLER
+from orchestra.store.objects.options import WriteOptions
 
 
 @dataclass(slots=True)
@@ -53,6 +66,7 @@ class SleepReconciler:
     def __init__(self, context: ControllerContext, sleepers: Sleepers, use: ServiceUse) -> None:
         self.queue = sleepers.queue
         self._sleepers, self._use = sleepers, use
+        self._objects = context.objects
         self._clock = context.clock
         self._recorder = context.recorder("sleep-controller")
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
@@ -63,8 +77,12 @@ class SleepReconciler:
         self.surveys = Surveys(use, self._ready_nodes, self.queue.add)
         of = context.informers.of
         self._pods, self._sets, self._slices = of(POD), of(REPLICA_SET), of(ENDPOINT_SLICE)
-        self.informers = (*sleepers.informers, self._pods, self._slices, of(NODE))
+        self._namespaces = of(NAMESPACE)
+        self._configurations = (of(MUTATING_WEBHOOK_CONFIGURATION), of(VALIDATING_WEBHOOK_CONFIGURATION))
+        others = (self._pods, self._slices, self._namespaces, of(NODE))
+        self.informers = (*sleepers.informers, *self._configurations, *others)
         self.subscriptions = [
+            *(cache.subscribe(self._configuration_changed) for cache in self._configurations),
             of(NODE).subscribe(self._node_changed),
             of(SERVICE).subscribe(self._selections.service_changed),
             self._pods.subscribe(self._pod_changed),
@@ -86,6 +104,12 @@ class SleepReconciler:
         if had_old != bool(self._old_nodes):
             for uid in self.all_keys():
                 self.queue.add(uid)
+
+    def _configuration_changed(self, old: ApiObject, new: ApiObject) -> None:
+        for hook in (hook for each in (old, new) if each is not None for hook in each.webhooks):
+            service = hook.clientConfig.service
+            for sleeper in self._sleepers.behind((service.namespace, service.name)):
+                self.queue.add(sleeper.workload.metadata.uid)
 
     def _pod_changed(self, old: ApiObject, new: ApiObject) -> None:
         if (sleeper := self._sleepers.of_pod(old if new is None else new)) is not None:
@@ -151,6 +175,20 @@ class SleepReconciler:
         namespace = sleeper.workload.metadata.namespace
         return [f"{namespace}/{name}" for name, has_address in sleeper.services.items() if has_address]
 
+    def _blocking_webhooks(self, sleeper: Sleeper) -> list[str]:
+        """The sleeper's own admission webhooks that would be asked to admit its wake."""
+        namespace = self._namespaces.get("", sleeper.workload.metadata.namespace)
+        return sorted(
+            hook.name
+            for cache in self._configurations
+            for configuration in cache.list()
+            for hook in configuration.webhooks
+            if namespace is not None
+            and hook.clientConfig.service.namespace == namespace.metadata.name
+            and hook.clientConfig.service.name in sleeper.services
+            and sleep.reviews_wake(hook, sleeper.kind, namespace.metadata.labels)
+        )
+
     def _observe(self, sleeper: Sleeper, pods: Sequence[core.Pod]) -> SleepObserved:
         workload = sleeper.workload
         uid, namespace = workload.metadata.uid, workload.metadata.namespace
@@ -166,13 +204,22 @@ class SleepReconciler:
             is_reachable=any(sleeper.services.values()),
             # During a rollout, a Service may still select the pods of an earlier template.
             partial_services=sorted(selecting - sleeper.services.keys()) if is_settled else (),
+            webhooks=self._blocking_webhooks(sleeper),
             old_nodes=tuple(self._old_nodes),
             is_settled=is_settled,
-            is_used=sleeper.is_wanted or any(map(self._use.is_open, services)),
+            is_used=sleeper.is_wanted or any(map(self._use.is_open, (uid, *services))),
             has_pods=bool(pods),
             is_listed=not sleeper.is_dozing or _lists_any(slices, pods),
             answer=self.surveys.take(uid),
         )
+
+    async def _scale(self, workload: ApiObject, change: Callable[[ApiObject], bool]) -> None:
+        """Whoever manages spec.replicas goes on doing so, or its next server-side apply would conflict."""
+        its, how = workload.metadata, WriteOptions(keeps_managers=True)
+        changed = await self._objects.mutate(
+            kind_of(workload), its.namespace, its.name, change, uid=its.uid, how=how
+        )
+        self._writes.expect(its.uid, changed)
 
     async def _put_to_sleep(self, workload: ApiObject) -> None:
         idle = workload.metadata.annotations[SLEEP_AFTER]
@@ -184,13 +231,13 @@ class SleepReconciler:
             live.spec.replicas = 0
             return True
 
-        await self._writes.mutate(workload.metadata.uid, workload, change)
+        await self._scale(workload, change)
         self._recorder.record(
             workload, "Normal", "FellAsleep", f"Scaled to 0 after {idle} without a connection"
         )
 
     async def _wake(self, workload: ApiObject, observed: SleepObserved) -> None:
-        await self._writes.mutate(workload.metadata.uid, workload, wake)
+        await self._scale(workload, wake)
         cause = "for a connection" if observed.is_used else "because it may not sleep any more"
         self._recorder.record(workload, "Normal", "Woke", f"Scaled to {waking_replicas(workload)} {cause}")
 

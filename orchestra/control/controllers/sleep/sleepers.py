@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import Key, key_of
@@ -13,20 +12,19 @@ from orchestra.control.controllers.plans.endpoints import keeps_slices
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.objects.kinds import (
-    DEPLOYMENT,
+    POD,
     REPLICA_SET,
     REPLICATION_CONTROLLER,
     SERVICE,
-    STATEFUL_SET,
     ApiObject,
     Kind,
+    kind_of,
 )
 from orchestra.objects.times import parse_duration_ns
+from orchestra.objects.validation.sleeping import SLEEPING_KINDS
 from orchestra.objects.workloads.sleeping import SLEEP_AFTER, waking_replicas
 from orchestra.pb import core
 from orchestra.store.informer import Informers
-
-KINDS: Final = (DEPLOYMENT, STATEFUL_SET, REPLICA_SET, REPLICATION_CONTROLLER)
 
 
 @dataclass(slots=True)
@@ -76,9 +74,10 @@ class Sleepers:
         self._by_namespace: dict[str, dict[str, Sleeper]] = {}
         self._by_service: dict[Key, dict[str, Sleeper]] = {}
         self._services, self._sets = informers.of(SERVICE), informers.of(REPLICA_SET)
-        self.informers = (self._services, *map(informers.of, KINDS))
+        self._pods = informers.of(POD)
+        self.informers = (self._services, *map(informers.of, SLEEPING_KINDS))
         self._services.subscribe(self._service_changed)
-        for kind in KINDS:
+        for kind in SLEEPING_KINDS:
             informers.of(kind).subscribe(partial(self._workload_changed, kind))
 
     def behind(self, service: Key) -> Iterable[Sleeper]:
@@ -100,10 +99,22 @@ class Sleepers:
             return False
         return sleeper.is_dozing or is_deleting(pod) or bool(waking_replicas(sleeper.workload))
 
-    def want(self, service: str) -> None:
-        """Notes that a connection waits for the Service NAMESPACE/NAME, or that a master uses it."""
-        namespace, _, name = service.partition("/")
-        for sleeper in self.behind((namespace, name)):
+    def event_subject(self, obj: ApiObject) -> str:
+        """The limit that a Normal event about an object counts against, if it belongs to a sleeper, or "".
+
+        Each cycle makes new pods, whose events would pile up, and those of the workload would hide warnings.
+        """
+        kind, metadata = kind_of(obj), obj.metadata
+        if not self.by_uid or kind not in (POD, *SLEEPING_KINDS):
+            return ""
+        pod = self._pods.get(metadata.namespace, metadata.name) if kind is POD else None
+        sleeper = self.by_uid.get(metadata.uid) or self.of_pod(obj if pod is None else pod)
+        return "" if sleeper is None else f"{sleeper.workload.metadata.uid}/{kind.plural}"
+
+    def want(self, used: str) -> None:
+        """Notes a use of the Service NAMESPACE/NAME, or of the workload with this uid."""
+        namespace, _, name = used.partition("/")
+        for sleeper in (self.by_uid[used],) if used in self.by_uid else self.behind((namespace, name)):
             sleeper.is_wanted = True
             self.queue.add(sleeper.workload.metadata.uid)
 

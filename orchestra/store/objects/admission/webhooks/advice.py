@@ -21,6 +21,7 @@ def cause(client: ApiObject, why: Why) -> str:
     return {
         Why.NO_SERVICE: f"{server} does not exist, or has no port {service.port}",
         Why.NO_ENDPOINTS: f"{server} has no ready pod",
+        Why.ASLEEP: f"the pods of {server} sleep",
         Why.NO_AGENT: f"the pods of {server} are on nodes that are not connected",
         Why.REFUSED: f"{server} cannot be reached",
         Why.CERTIFICATE: f"{server} has no valid certificate that the caBundle vouches for",

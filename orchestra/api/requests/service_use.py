@@ -1,0 +1,63 @@
+"""Wakes the pods of a Service, and keeps them awake, for a request that this master passes on."""
+
+import asyncio
+import contextvars
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import aclosing, asynccontextmanager, suppress
+from typing import Final
+
+from orchestra.aio.waiting import first_of
+from orchestra.api.requests.pod_streams import PodStreams
+from orchestra.base.errors import ApiError, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.security.access.calls import CALLER, AsMaster
+from orchestra.store.kv.contract import StoreUnavailable
+
+log = get_logger("api.sleep")
+
+_RETRY_SECONDS: Final = 0.05
+
+
+@asynccontextmanager
+async def in_use(
+    pod_streams: PodStreams,
+    namespace: str,
+    service: str,
+    leader_changed: Callable[[], Awaitable[None]] | None = None,
+) -> AsyncIterator[None]:
+    """Waits until the Service has a ready endpoint, and keeps its pods awake while the block runs.
+
+    The caller bounds the wait. The block also begins if the leader refuses, and then finds no endpoint.
+    """
+    request = streams.StreamRequest(namespace=namespace, use=streams.UseRequest(service=service))
+    ready = asyncio.Event()
+
+    async def hold() -> None:
+        async with aclosing(pod_streams.open(request, _no_inputs())) as outputs:
+            async for _ in outputs:
+                ready.set()
+
+    async def hold_at_each_leader() -> None:
+        CALLER.set(AsMaster())
+        try:
+            while True:
+                with suppress(Unavailable):
+                    await first_of(hold(), *([leader_changed()] if leader_changed else ()))
+                await asyncio.sleep(_RETRY_SECONDS)
+        except (ApiError, StoreUnavailable) as error:
+            log.info("cannot keep a Service awake", service=f"{namespace}/{service}", why=error)
+        finally:
+            ready.set()
+
+    task = asyncio.create_task(hold_at_each_leader(), name="service-use", context=contextvars.Context())
+    try:
+        await ready.wait()
+        yield
+    finally:
+        task.cancel()
+        await asyncio.wait((task,))
+
+
+async def _no_inputs() -> AsyncIterator[bytes]:
+    yield streams.StreamInput(end=True).SerializeToString()

@@ -1,0 +1,38 @@
+"""The leader's end of a stream that keeps a Service's pods awake."""
+
+import asyncio
+from collections.abc import AsyncGenerator
+
+from orchestra.aio.waiting import first_of
+from orchestra.base.errors import Unavailable
+from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
+from orchestra.control.controllers.sleep.use import ServiceUse
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.workloads.sleeping import is_waiting
+from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.store.informer import Informer
+
+
+async def use_service(use: ServiceUse, slices: Informer, service: str) -> AsyncGenerator[bytes, None]:
+    """Wakes the pods of NAMESPACE/NAME, and yields `opened` once one is ready or none is to be expected.
+
+    They stay awake until the caller goes. Raises: Unavailable when this master stops leading.
+    """
+    changed = asyncio.Event()
+
+    def slice_changed(old: ApiObject, new: ApiObject) -> None:
+        if service in service_of(old if new is None else new):
+            changed.set()
+
+    with use.using(service):
+        unsubscribe = slices.subscribe(slice_changed, replays=False)
+        try:
+            while is_waiting(slices.by_index(BY_SERVICE, service)) and not use.closed.is_set():
+                await first_of(changed.wait(), use.closed.wait())
+                changed.clear()
+        finally:
+            unsubscribe()
+        if not use.closed.is_set():
+            yield streams.StreamOutput(opened=True).SerializeToString()
+            await use.closed.wait()
+    raise Unavailable("this master no longer leads: retry", not_done=True)
