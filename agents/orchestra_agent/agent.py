@@ -94,6 +94,7 @@ class Agent:
             has_streams=lambda: self._streams.is_busy,
         )
         self._sleep = SleepSwitch(self._proxy.catalog, self._session.outbox)
+        self._proxy.wake_by(lambda: self._sleep.sleepers)
         self._images = ClusterImages(settings, self._session, identity, self._node_changed)
         self._streams = StreamServer(self._registry.get, self._images, lambda: self._context)
         self._events = EventCorrelator(settings.name, self._clock)
@@ -319,7 +320,7 @@ class Agent:
         )
         self._orders = OrderHandler(self._context, self._registry, self._network, self._session.outbox.report)
         self._edge = ProxySwitch(
-            self._context, self._registry, self._network, self._store, self._session.outbox
+            self._context, self._registry, self._network, self._store, self._session.outbox, self._sleep
         )
         self._static = StaticPods(
             settings.manifest_dir or settings.data_dir / "manifests",

@@ -15,6 +15,7 @@ from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.node.local_store import LocalStore
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.sleep_switch import SleepSwitch
 
 if TYPE_CHECKING:
     from orchestra_agent.edge.keeper import ProxyKeeper
@@ -30,8 +31,9 @@ class ProxySwitch:
         network: NodeNetwork,
         store: LocalStore,
         outbox: Outbox,
+        sleep: SleepSwitch,
     ) -> None:
-        self._parts = context, registry, network, store, outbox
+        self._parts = context, registry, network, store, outbox, sleep
         self._registry = registry
         self._is_on = self._is_listing = False
         self._started = asyncio.Event()

@@ -43,6 +43,11 @@ class SleepSwitch:
 
         self._catalog.subscribe(changed)
 
+    @property
+    def is_on(self) -> bool:
+        """Whether the node has known a Service that wakes."""
+        return self._is_on.is_set()
+
     async def run(self) -> None:
         """Answers the leader's queries, until it is cancelled."""
         await self._is_on.wait()

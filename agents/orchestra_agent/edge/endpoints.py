@@ -57,8 +57,7 @@ def endpoints(catalog: ServiceCatalog, backend: ServicePort, here: Standpoint) -
     service = catalog.service(key)
     if service is not None and service.spec.type == "ExternalName":
         return _outside(service, backend[2])
-    ports = service.spec.ports if service is not None else ()
-    port = next((each for each in ports if each.port == backend[2] and each.protocol in ("", "TCP")), None)
+    port = _port(catalog, key, backend[2])
     if service is None or port is None:
         return frozenset()
     zone, on_loopback = here.layout.zone if here.layout else "", ip_address(here.address).is_loopback
@@ -69,6 +68,17 @@ def endpoints(catalog: ServiceCatalog, backend: ServicePort, here: Standpoint) -
         if found := here.detours.reachable(near, port.nodePort) if here.nodes else near:
             return frozenset((each.host, each.port) for each in found)
     return frozenset()
+
+
+def waking(catalog: ServiceCatalog, backends: Collection[ServicePort], domain: str) -> dict[ServicePort, Key]:
+    """Returns the backends whose pods may sleep, each with the Service to wake."""
+    keys = ((backend, meant(catalog, backend[:2], domain)) for backend in backends)
+    return {backend: key for backend, key in keys if catalog.wakes(key) and _port(catalog, key, backend[2])}
+
+
+def _port(catalog: ServiceCatalog, key: Key, number: int) -> core.ServicePort | None:
+    ports = service.spec.ports if (service := catalog.service(key)) is not None else ()
+    return next((each for each in ports if each.port == number and each.protocol in ("", "TCP")), None)
 
 
 def _outside(service: core.Service, port: int) -> frozenset[Address]:

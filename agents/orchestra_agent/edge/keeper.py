@@ -7,7 +7,7 @@ a master has sent the node's orders.
 import asyncio
 import contextlib
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.haproxy import HAProxy as Program
 from orchestra.base.haproxy import NoHAProxy, find_haproxy
@@ -18,7 +18,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.edge import manifest, relay, reports
-from orchestra_agent.edge.endpoints import Endpoints, Standpoint
+from orchestra_agent.edge.endpoints import Endpoints, Standpoint, waking
 from orchestra_agent.edge.haproxy.proxy import HAProxy, ProxyError
 from orchestra_agent.edge.haproxy.wanted import Wanted
 from orchestra_agent.edge.listening import Listening, listeners
@@ -35,6 +35,10 @@ from orchestra_agent.node.local_store import LocalStore
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.services.catalog import Key
+from orchestra_agent.sleep_switch import SleepSwitch
+
+if TYPE_CHECKING:
+    from orchestra_agent.edge.sleeping import SleepingRoutes
 
 log = get_logger("agent.proxy")
 
@@ -54,6 +58,7 @@ class ProxyKeeper:
         network: NodeNetwork,
         store: LocalStore,
         outbox: Outbox,
+        sleep: SleepSwitch,
         start_pod: Callable[[core.Pod], None],
         record: Callable[[None, RecordEvent], None],
     ) -> None:
@@ -63,6 +68,8 @@ class ProxyKeeper:
         self._network = network
         self._store = store
         self._outbox = outbox
+        self._sleep = sleep
+        self._sleeping: SleepingRoutes | None = None
         self._record = record
         self._node = context.settings.name
         self._now = asyncio.get_running_loop().time
@@ -113,7 +120,8 @@ class ProxyKeeper:
 
     async def run(self) -> None:
         """Takes a step after each change, and once a second while there are routes, until it is cancelled."""
-        with contextlib.closing(self._listening):
+        with contextlib.closing(self._listening), contextlib.ExitStack() as ending:
+            ending.callback(self._stop_holding)
             while True:
                 async with self._working:
                     self._wake.clear()
@@ -161,8 +169,7 @@ class ProxyKeeper:
         if ready and (self._is_current or self._listening.is_elsewhere(self._context.node.address)):
             choice = await self._choose(is_bound=True) if pods[-1] in ready else self._listening.choice
             for pod in ready:
-                if gone := await pod.apply(self._want(pod, choice)):
-                    self._progress.hold(pod.wait_for_answers(gone))
+                await self._apply(pod, self._want(pod, choice))
             self._listening.confirm(choice)
         if down := [pod for pod in pods if pod not in ready]:
             self._fail(down[0].why_down())
@@ -171,6 +178,15 @@ class ProxyKeeper:
         if self._is_current:
             self._tell(reports.report_of(self._listening.choice, self._proxy.refused))
         return True
+
+    async def _apply(self, pod: ProxyPod, wanted: Wanted) -> None:
+        holder = self._sleeping.holder if self._sleeping is not None and pod is self._proxy else None
+        if holder is not None:
+            await holder.listen(wanted)
+        if gone := await pod.apply(wanted):
+            self._progress.hold(pod.wait_for_answers(gone))
+        if holder is not None:
+            holder.release()
 
     async def prepare(self, manifest_: core.Pod) -> None:
         """Writes the configuration with which a pod's container is about to start. Raises: OSError."""
@@ -208,9 +224,15 @@ class ProxyKeeper:
         await self._relay.stop()
         await self._proxy.stop()
         self._listening.end()
+        self._stop_holding()
         self._endpoints.of((), self._here)
         self._wanted, self._program, self._failing_since = Wanted(), None, None
         self._tell(routes.ProxyReport())
+
+    def _stop_holding(self) -> None:
+        if self._sleeping is not None:
+            self._sleeping.close()
+            self._wanted_from = (-1, Choice(), self._here)
 
     # -- what is wanted ----------------------------------------------------------------------------
 
@@ -255,9 +277,22 @@ class ProxyKeeper:
                 self._endpoints.of(pieces.backends, self._here),
                 tuple(str(family.proxy_address) for family in families),
             )
+            self._add_sleepers()
         if pod is self._relay:
             return Wanted(self._wanted.listeners)
         return self._wanted if pod is self._pods[-1] else relay.behind(self._wanted)
+
+    def _add_sleepers(self) -> None:
+        """Adds to what is wanted that requests for sleeping Services are held."""
+        catalog = self._network.catalog
+        ports = waking(catalog, self.pieces.backends, self._here.domain) if self._sleep.is_on else {}
+        if ports and self._sleeping is None:
+            from orchestra_agent.edge.sleeping import SleepingRoutes
+
+            sleepers, pod = self._sleep.sleepers, self._proxy
+            self._sleeping = SleepingRoutes(sleepers, catalog, pod.folder, pod.counters, self._changed)
+        if self._sleeping is not None:
+            self._wanted = self._sleeping.want(self._wanted, ports)
 
     # -- what others are told ----------------------------------------------------------------------
 

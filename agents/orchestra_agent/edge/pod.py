@@ -12,7 +12,7 @@ from orchestra.objects.pods.static_pods import is_proxy
 from orchestra.pb import core
 from orchestra_agent.edge import manifest
 from orchestra_agent.edge.haproxy.sockets import ProxyError
-from orchestra_agent.edge.haproxy.wanted import Address, Wanted
+from orchestra_agent.edge.haproxy.wanted import Address, Counters, Wanted
 from orchestra_agent.life import events
 from orchestra_agent.life.plans import Probe
 from orchestra_agent.life.states import Phase, Stage
@@ -38,6 +38,8 @@ class Server(Protocol):
     async def serves(self) -> bool: ...
 
     async def is_using(self, endpoints: frozenset[Address]) -> bool: ...
+
+    async def counters(self) -> Counters | None: ...
 
 
 class ProxyPod:
@@ -184,6 +186,10 @@ class ProxyPod:
             async with asyncio.timeout(_LAST_ANSWERS_S):
                 while self._server is not None and await self._server.is_using(endpoints):  # noqa: ASYNC110
                     await asyncio.sleep(pause := pause * 2)
+
+    async def counters(self) -> Counters | None:
+        """Returns HAProxy's counters of requests, or None if none runs. Raises: ProxyError, OSError."""
+        return None if self._server is None else await self._server.counters()
 
     def _open(self, worker: PodWorker, program: Program) -> None:
         # Other processes of the agent have to follow the link too.

@@ -17,7 +17,7 @@ from orchestra_agent.edge.haproxy.files import ADMIN_SOCKET, CONFIGURATION, STAM
 from orchestra_agent.edge.haproxy.hosts import front_id
 from orchestra_agent.edge.haproxy.proxy import command_line
 from orchestra_agent.edge.haproxy.sockets import ProxyError, Sockets
-from orchestra_agent.edge.haproxy.wanted import Address, Listener, Wanted
+from orchestra_agent.edge.haproxy.wanted import Address, Counters, Listener, Wanted
 from orchestra_agent.edge.manifest import SOCKETS
 
 
@@ -55,6 +55,10 @@ class Relay:
     async def is_using(self, endpoints: frozenset[Address]) -> bool:
         """Returns False, since the relay has no endpoints."""
         return False
+
+    async def counters(self) -> Counters | None:
+        """Returns None, since the relay sees no requests."""
+        return None
 
 
 def behind(wanted: Wanted) -> Wanted:

@@ -8,8 +8,12 @@ import asyncio
 import random
 from collections import Counter, OrderedDict
 from collections.abc import Container, Iterable
+from typing import TYPE_CHECKING
 
 from orchestra_agent.services.routes import Address, Route
+
+if TYPE_CHECKING:
+    from orchestra_agent.sleepers.gates import Gate
 
 # Connections that may wait for an endpoint at once.
 _WAITING_MAX = 1024
@@ -33,6 +37,11 @@ class Balancer:
         # Connections to which the endpoint has not sent a byte. It may not even have accepted them.
         self._unanswered: Counter[Address] = Counter()
         self._answers: dict[Address, asyncio.Future[None]] = {}
+        # Only the port of a Service that wakes has a gate.
+        self.gate: Gate | None = None
+        # The open TCP connections of clients, and the loop time of the last one's end or the last datagram.
+        self.clients = 0
+        self.used_at = 0.0
 
     def set_route(self, route: Route) -> None:
         """Changes the endpoints, also for connections that wait for one."""

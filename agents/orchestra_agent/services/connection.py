@@ -26,13 +26,23 @@ _SHORT_CONNECT_S: Final = 0.3
 _RETRY_S: Final = 0.2
 
 
-class _Side(asyncio.Protocol):
-    """One end of the connection; `peer` is the other."""
+class Owner(Protocol):
+    """The connection to which a Side belongs."""
 
-    def __init__(self, connection: "Connection") -> None:
+    sender: "Side | None"
+
+    def lost(self, side: "Side") -> None:
+        """One side has ended."""
+        ...
+
+
+class Side(asyncio.Protocol):
+    """One end of a connection; `peer` is the other."""
+
+    def __init__(self, connection: Owner) -> None:
         self.connection = connection
         self.transport: asyncio.Transport | None = None
-        self.peer: _Side | None = None
+        self.peer: Side | None = None
         self.ended = False
         self._early = b""
         self._paused = False
@@ -53,7 +63,7 @@ class _Side(asyncio.Protocol):
         elif self.peer.transport is not None:
             self.peer.transport.write(data)
 
-    def join(self, peer: "_Side") -> None:
+    def join(self, peer: "Side") -> None:
         """Sends the kept data to the other end, and everything that follows."""
         self.peer = peer
         if peer.transport is None:
@@ -66,6 +76,11 @@ class _Side(asyncio.Protocol):
         elif self._paused and self.transport is not None:
             self.transport.resume_reading()
         self._paused = False
+
+    def read_again(self) -> None:
+        """Resumes reading after the connection was held, unless this side has paused or ended itself."""
+        if self.transport is not None and not self._paused and not self.ended:
+            self.transport.resume_reading()
 
     def pause_writing(self) -> None:
         if self.peer is not None and self.peer.transport is not None:
@@ -98,23 +113,27 @@ class _Side(asyncio.Protocol):
         self.connection.lost(self)
 
 
-class _Client(_Side):
+class _Client(Side):
     """The client's end."""
+
+    connection: "Connection"
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self.connection.accepted()
 
 
-class _Backend(_Side):
+class _Backend(Side):
     """The endpoint's end."""
+
+    connection: "Connection"
 
     def data_received(self, data: bytes) -> None:
         self.connection.answered()
         super().data_received(data)
 
 
-def _same(side: _Side) -> _Side:
+def _same(side: Side) -> Side:
     return side
 
 
@@ -144,8 +163,8 @@ class Connection:
         self._unanswered: Address | None = None
         self._task: asyncio.Task[None] | None = None
         # The side that sent something since the last call of is_idle(), and the one before that.
-        self.sender: _Side | None = None
-        self._last_sender: _Side | None = None
+        self.sender: Side | None = None
+        self._last_sender: Side | None = None
 
     def accepted(self) -> None:
         transport = self.client.transport
@@ -154,6 +173,7 @@ class Connection:
         if not self._proxy.admit(self):
             transport.abort()
             return
+        self._balancer.clients += 1
         self._task = asyncio.get_running_loop().create_task(self._connect(transport))
 
     async def _connect(self, transport: asyncio.Transport) -> None:
@@ -163,6 +183,14 @@ class Connection:
         client = str(peer[0]) if peer else ""
         tried: set[Address] = set()
         while not transport.is_closing():
+            if (gate := self._balancer.gate) is not None and gate.holds:
+                if not await gate.hold(transport):
+                    transport.abort()
+                    return
+                self.client.read_again()
+                begun = loop.time()
+                tried.clear()
+                continue
             if (now := loop.time()) > begun + _FIND_S:
                 transport.abort()
                 return
@@ -234,10 +262,12 @@ class Connection:
         elif self.client.ended and backend.ended:
             backend.transport.close()
 
-    def lost(self, side: _Side) -> None:
+    def lost(self, side: Side) -> None:
         if side is self.client:
             if self._task is not None:
                 self._task.cancel()
+                self._balancer.clients -= 1
+                self._balancer.used_at = asyncio.get_running_loop().time()
             self._proxy.dismiss(self)
         elif side is self._backend and self._address is not None:
             self._release(self._address)

@@ -7,6 +7,7 @@ import asyncio
 import socket
 from collections import OrderedDict
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from orchestra.base.log import get_logger
@@ -20,6 +21,11 @@ FLOWS_MAX: Final = 1024
 # Source: RFC 4787, REQ-5.
 _IDLE_S: Final = 120.0
 _DATAGRAM_BYTES: Final = 65_535
+# With this option a socket that is not connected hears of refusals too. Source: ip(7).
+_IP_RECVERR: Final = 11
+
+# Sends one datagram to an endpoint, and returns its flow, or None if there is no endpoint.
+Send = Callable[[], "_Flow | None"]
 
 
 class Flows:
@@ -31,7 +37,7 @@ class Flows:
 
     def touch(self, flow: "_Flow") -> None:
         """Records that a flow has just carried a datagram."""
-        self._used[flow] = asyncio.get_running_loop().time()
+        self._used[flow] = flow.balancer.used_at = asyncio.get_running_loop().time()
         self._used.move_to_end(flow)
         if len(self._used) > FLOWS_MAX:
             next(iter(self._used)).close()
@@ -53,24 +59,46 @@ class Flows:
 
 
 class DatagramPort:
-    """Serves a bound UDP socket until `close`. Nothing is queued: a datagram is lost if a buffer is full."""
+    """Serves a bound UDP socket until `close`. A datagram is lost if a buffer is full.
 
-    def __init__(self, bound: socket.socket, balancer: Callable[[], Balancer | None], flows: Flows) -> None:
+    `hold` is offered each datagram for a Service that wakes, with its size, and returns whether it takes it.
+    """
+
+    def __init__(
+        self,
+        bound: socket.socket,
+        balancer: Callable[[], Balancer | None],
+        flows: Flows,
+        hold: Callable[[Balancer, int, Send], bool],
+    ) -> None:
         self.socket = bound
         self.flows = flows
         self.clients: dict[Any, _Flow] = {}
         self._balancer = balancer
+        self._hold = hold
         asyncio.get_running_loop().add_reader(bound.fileno(), self._read)
 
     def _read(self) -> None:
         try:
             data, client = self.socket.recvfrom(_DATAGRAM_BYTES)
-            flow = self._flow_of(client)
         except OSError as error:
             log.debug("a datagram is lost", why=error)
             return
+        balancer = self._balancer()
+        if not (
+            balancer and balancer.gate and self._hold(balancer, len(data), partial(self._send, data, client))
+        ):
+            self._send(data, client)
+
+    def _send(self, data: bytes, client: Any) -> "_Flow | None":
+        try:
+            flow = self._flow_of(client) if self.socket.fileno() >= 0 else None
+        except OSError as error:
+            log.debug("a datagram is lost", why=error)
+            return None
         if flow is not None:
             flow.send(data)
+        return flow
 
     def _flow_of(self, client: Any) -> "_Flow | None":
         balancer, flow = self._balancer(), self.clients.get(client)
@@ -99,12 +127,15 @@ class _Flow:
         if endpoint.host.startswith("127."):
             # A program that listens on 0.0.0.0 answers from 127.0.0.1, which a connected socket would refuse.
             self._socket = datagram_socket("127.0.0.1", 0)
+            self._socket.setsockopt(socket.IPPROTO_IP, _IP_RECVERR, 1)
         else:
             self._socket = datagram_socket(endpoint.host, endpoint.port, connect=True)
         self.endpoint = endpoint
+        # Whether the flow has ended because nothing listens at the endpoint.
+        self.is_refused = False
         self._port = port
         self._client = client
-        self._balancer = balancer
+        self.balancer = balancer
         port.clients[client] = self
         balancer.connecting(endpoint)
         # The flow counts as answered at once. Many protocols never answer, and a pod that stops must not wait
@@ -131,12 +162,13 @@ class _Flow:
     def _lost(self, error: OSError) -> None:
         log.debug("a datagram is lost", why=error)
         if not isinstance(error, BlockingIOError):
+            self.is_refused = isinstance(error, ConnectionRefusedError)
             # The client's next datagram may find a better endpoint.
             self.close()
 
     def close(self) -> None:
         del self._port.clients[self._client]
         self._port.flows.forget(self)
-        self._balancer.disconnected(self.endpoint)
+        self.balancer.disconnected(self.endpoint)
         asyncio.get_running_loop().remove_reader(self._socket.fileno())
         self._socket.close()

@@ -9,17 +9,22 @@ import asyncio
 import random
 import socket
 from collections.abc import Callable, Mapping
-from typing import cast
+from functools import cached_property
+from typing import TYPE_CHECKING, cast
 
 from orchestra.pb import core
 from orchestra_agent.services.balancer import Balancer
 from orchestra_agent.services.catalog import Key, ServiceCatalog
 from orchestra_agent.services.connection import Connection
-from orchestra_agent.services.datagrams import DatagramPort, Flows
+from orchestra_agent.services.datagrams import DatagramPort, Flows, Send
 from orchestra_agent.services.listeners import NodePortListeners
 from orchestra_agent.services.routes import Address, Place, Route, routes_of
 from orchestra_agent.services.sockets import SocketProvider
 from orchestra_agent.services.unhealthy import UnhealthyEndpoints
+
+if TYPE_CHECKING:
+    from orchestra_agent.services.sleeping import SleepingPorts
+    from orchestra_agent.sleepers.sleepers import Sleepers
 
 CONNECTIONS_MAX = 4096
 # How long an endpoint that is removed has to answer its last connections.
@@ -58,6 +63,19 @@ class NodePortProxy:
         self.on_port: Callable[[core.Service, int, str], None] = lambda service, port, why: None
         self._serves: Callable[[core.Service], bool] = lambda service: True
         self._router: Callable[[Key], list[Route]] | None = None
+        self._sleepers: Callable[[], Sleepers] | None = None
+
+    def wake_by(self, sleepers: "Callable[[], Sleepers]") -> None:
+        """Holds the connections to Services that sleep. `sleepers` is called for the first one that wakes."""
+        self._sleepers = sleepers
+
+    @cached_property
+    def sleeping(self) -> "SleepingPorts":
+        """What the proxy holds for Services that sleep. The first use loads it, and needs `wake_by`."""
+        from orchestra_agent.services.sleeping import SleepingPorts
+
+        assert self._sleepers is not None
+        return SleepingPorts(self._sleepers(), self._balancers_of)
 
     def use_sockets(self, provider: SocketProvider) -> None:
         """Makes the proxy get its listening sockets from `provider`. Call it before the first `sync`."""
@@ -112,7 +130,8 @@ class NodePortProxy:
             if self._places_changed:
                 self._places_changed = False
                 try:
-                    await self._listeners.listen(self._balancers.keys())
+                    routes = (balancer.route for balancer in self._balancers.values())
+                    await self._listeners.listen([route.place for route in routes if route.listens])
                 except BaseException:
                     self._places_changed = True
                     raise
@@ -142,19 +161,37 @@ class NodePortProxy:
             if place in self._balancers and self._balancers[place].route.service == key:
                 removed, self._places_changed = self._balancers.pop(place), True
                 answers += removed.first_answers(removed.route.addresses)
+                if removed.gate is not None:
+                    self.sleeping.forget(removed)
         for place, route in wanted.items():
             balancer = self._balancers.get(place)
             if balancer is None:
                 self._balancers[place], self._places_changed = Balancer(route, self._rng), True
             else:
                 left = set(balancer.route.addresses) - set(route.addresses)
+                self._places_changed |= route.listens != balancer.route.listens
+                if balancer.gate is not None and route.service != balancer.route.service:
+                    self.sleeping.forget(balancer)
                 balancer.set_route(route)
                 answers += balancer.first_answers(left)
         if wanted:
             self._ports_of[key] = set(wanted)
         else:
             self._ports_of.pop(key, None)
+        self._set_gates(key)
         return answers
+
+    def _set_gates(self, key: Key) -> None:
+        wakes = self._sleepers is not None and self.catalog.wakes(key)
+        for balancer in self._balancers_of(key):
+            if wakes:
+                self.sleeping.follow(balancer, sleeps=self.catalog.sleeps(key))
+            elif balancer.gate is not None:
+                self.sleeping.forget(balancer)
+
+    def _balancers_of(self, key: Key) -> list[Balancer]:
+        found = (self._balancers.get(place) for place in self._ports_of.get(key, ()))
+        return [each for each in found if each is not None and each.route.service == key]
 
     def _endpoints(self) -> set[Address]:
         routes = (balancer.route for place, balancer in self._balancers.items() if place.protocol == "TCP")
@@ -171,7 +208,10 @@ class NodePortProxy:
         return Connection(self, self._balancers[place]).client if place in self._balancers else _Refuser()
 
     def _receive(self, place: Place, bound: socket.socket) -> DatagramPort:
-        return DatagramPort(bound, lambda: self._balancers.get(place), self._flows)
+        return DatagramPort(bound, lambda: self._balancers.get(place), self._flows, self._hold_datagram)
+
+    def _hold_datagram(self, port: Balancer, size: int, send: Send) -> bool:
+        return self.sleeping.hold_datagram(port, size, send)
 
     def admit(self, connection: Connection) -> bool:
         """Counts a new connection. False if there are too many, or the proxy ends."""
@@ -217,6 +257,9 @@ class NodePortProxy:
             task.cancel()
         for connection in list(self._connections):
             connection.abort()
+        for balancer in self._balancers.values():
+            if balancer.gate is not None:
+                self.sleeping.forget(balancer)
         await self.unhealthy.close()
         await self._listeners.close()
 

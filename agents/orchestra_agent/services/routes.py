@@ -41,6 +41,8 @@ class Route:
     addresses: frozenset[Address]
     # How long a client stays with its endpoint; 0 without session affinity.
     affinity_seconds: int = 0
+    # False while the port is left to a pod. The route then serves only the connections that are held.
+    listens: bool = True
 
 
 def proxied_ports(service: core.Service) -> list[core.ServicePort]:

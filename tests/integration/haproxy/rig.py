@@ -144,7 +144,7 @@ class Rig:
         return holder.getsockname()[1]
 
     async def endpoint(
-        self, name: str, address: str = "127.0.0.1", tls: ssl.SSLContext | None = None
+        self, name: str, address: str = "127.0.0.1", tls: ssl.SSLContext | None = None, port: int = 0
     ) -> Address:
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             self.accepted += 1
@@ -161,7 +161,7 @@ class Rig:
                     head = f"HTTP/1.1 200 OK\r\nserved-by: {name}\r\ncontent-length: {len(body)}\r\nold: 1"
                     writer.write(f"{head}\r\n\r\n{body}".encode())
 
-        server = await asyncio.start_server(serve, address, 0, ssl=tls)
+        server = await asyncio.start_server(serve, address, port, ssl=tls)
         self._stack.callback(server.close)
         return address, server.sockets[0].getsockname()[1]
 

@@ -27,6 +27,11 @@ ERRORS: Final = {
     504: (4, "the backend has not answered in time"),
 }
 GRPC_ERRORS: Final = (502, 503, 504)
+# The folder of the agent's sockets for requests that it holds, and the frontend to which it hands them back.
+HELD, RELEASED = "held", "released"
+# A released request has the time-out of the backend that it has passed before. The description keeps the two
+# backends apart.
+_RELEASED_RULES: Final = f"  timeout server {LONGEST_TIMEOUT_MS}\n  description released\n"
 _USUAL_PORTS: Final = {"http": 80, "https": 443}
 _HOST: Final = re.compile(r"[-\w.:\[\]]{1,300}", re.ASCII)
 
@@ -65,6 +70,16 @@ def forwarding(rule: routes.Rule, backend: routes.Backend) -> Backend:
         lines.append(f"timeout server {rule.timeout_ms if is_limited else LONGEST_TIMEOUT_MS}")
     service = backend.namespace, backend.service, backend.port
     return Backend(section(lines + _grpc_errors(rule)), service, backend.protocol)
+
+
+def released(service: ServicePort, protocol: int) -> Backend:
+    """The backend for requests that the agent has held. Their rules have been applied."""
+    return Backend(_RELEASED_RULES, service, protocol)
+
+
+def is_grpc(backend: Backend) -> bool:
+    """Whether a backend is that of a rule for gRPC."""
+    return "  errorfile 503 grpc-503.http\n" in backend.rules
 
 
 def invalid(rule: routes.Rule) -> Backend:
@@ -156,7 +171,7 @@ def _changeable(name: str) -> str:
 
 NOT_FOUND: Final = Backend(section(["http-request deny deny_status 404"]))
 # The least number of spare backends with these rules.
-SPARES: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True))): 8}
+SPARES: Final = {"": 64, section(_grpc_errors(routes.Rule(grpc=True))): 8, _RELEASED_RULES: 16}
 
 
 def always(fronts: Iterable[routes.Front]) -> list[Backend]:

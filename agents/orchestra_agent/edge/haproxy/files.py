@@ -14,13 +14,14 @@ from orchestra_agent.edge.haproxy.backends import (
     GRPC_ERRORS,
     LONGEST_TIMEOUT_MS,
     NOT_FOUND,
+    RELEASED,
     if_called_at,
     refusing,
     section,
 )
 from orchestra_agent.edge.haproxy.hosts import ALL_NAMES, DEFINITIONS, EXACT, ONE_LABEL, SHARES, level_mark
-from orchestra_agent.edge.haproxy.plan import Frontend
-from orchestra_agent.edge.haproxy.state import SERVER_OPTIONS, State
+from orchestra_agent.edge.haproxy.plan import RELEASED_MARK, Frontend
+from orchestra_agent.edge.haproxy.state import State, server_options
 from orchestra_agent.edge.haproxy.texts import word
 
 Version = tuple[int, int]
@@ -118,12 +119,13 @@ def _configuration(state: State, version: Version) -> Iterator[str]:
     for front, frontend in state.frontends.items():
         yield from _frontend(front, frontend, steps[front])
         yield from _successor(front)
+    yield from _released()
     for name, rules, enabled, disabled in state.slots.values():
         yield f"backend {name}\n{rules}"
         for server, arguments in enabled.items():
-            yield f"  server {server} {arguments} {SERVER_OPTIONS}\n"
+            yield f"  server {server} {arguments} {server_options(server)}\n"
         for server, arguments in disabled.items():
-            yield f"  server {server} {arguments} {SERVER_OPTIONS} disabled\n"
+            yield f"  server {server} {arguments} {server_options(server)} disabled\n"
     for rules, names in state.spares.items():
         yield "".join([f"backend {name}\n{rules}" for name in names])
     if any("do-resolve(" in slot.rules for slot in state.slots.values()):
@@ -209,6 +211,19 @@ def _lookup(front: str, level: int) -> str:
         condition += f" {{ {_NAME},field({labels + 1},.) -m len 1: }}"
     key = f"{name},concat({level_mark(front, level)},txn.path,?)"
     return f"http-request set-var(txn.to) {key},map_beg(routes.map) {condition}"
+
+
+def _released() -> Iterator[str]:
+    """The frontend to which the agent hands the requests back that it has held. `holder.py` explains it."""
+    name = f"str({RELEASED_MARK}),concat(,sess.key),map(routes.map)"
+    yield f"frontend {RELEASED}\n" + section(
+        [
+            f"bind unix@../sockets/{RELEASED} mode 600 accept-proxy",
+            f"timeout client {LONGEST_TIMEOUT_MS}",
+            "tcp-request session set-var(sess.key) fc_pp_authority",
+            f"use_backend %[{name}]",
+        ]
+    )
 
 
 def _successor(front: str) -> Iterator[str]:

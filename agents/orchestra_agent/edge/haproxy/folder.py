@@ -12,6 +12,7 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra.base.systems import sync_data, sync_directory
+from orchestra_agent.edge.haproxy.backends import RELEASED
 from orchestra_agent.edge.haproxy.files import Version, files
 from orchestra_agent.edge.haproxy.plan import Pem
 from orchestra_agent.edge.haproxy.state import State
@@ -103,7 +104,7 @@ class Folder:
             if name.startswith(_PREFIX) and name not in (new.name, previous):
                 shutil.rmtree(self._path / name)
         self._keep_only("certificates", {file.rpartition("/")[2] for file in state.pems})
-        self._keep_only("sockets", {"admin", "master", *state.frontends})
+        self._keep_only("sockets", {"admin", "master", RELEASED, *state.frontends})
 
     def _keep_only(self, folder: str, names: set[str]) -> None:
         for name in os.listdir(self._path / folder):

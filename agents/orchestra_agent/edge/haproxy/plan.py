@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from orchestra.base.addresses import host_port
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.edge.haproxy import certificates
-from orchestra_agent.edge.haproxy.backends import Backend, always, section
+from orchestra_agent.edge.haproxy.backends import HELD, Backend, always, is_grpc, released, section
 from orchestra_agent.edge.haproxy.hosts import (
     ALL_NAMES,
     EXACT,
@@ -20,7 +20,7 @@ from orchestra_agent.edge.haproxy.hosts import (
     front_id,
     plan_host,
 )
-from orchestra_agent.edge.haproxy.wanted import Address, HostKey, Wanted
+from orchestra_agent.edge.haproxy.wanted import Address, HostKey, ServicePort, Wanted
 
 _PROTOCOLS: Final[Mapping[int, str]] = {
     routes.Backend.H2C: " proto h2",
@@ -29,6 +29,8 @@ _PROTOCOLS: Final[Mapping[int, str]] = {
 _DNS_NAME: Final = re.compile(r"[-\w.]{1,254}", re.ASCII)
 # An ExternalName must not publish what only the node can reach.
 _NODES_OWN: Final = "0.0.0.0/8 127.0.0.0/8 169.254.0.0/16"
+# The beginning of the map's entry that leads from the key of a backend for released requests to its name.
+RELEASED_MARK: Final = "/r"
 
 
 class Frontend(NamedTuple):
@@ -75,6 +77,8 @@ class Plan:
     # By the keys of backends.
     pools: dict[str, Pool] = field(default_factory=dict)
     entries: dict[str, str] = field(default_factory=dict)
+    # The port of each backend whose Service may sleep.
+    waking: dict[str, ServicePort] = field(default_factory=dict)
     # By their files.
     pems: dict[str, Pem] = field(default_factory=dict)
     # What HAProxy has to check before it gets the configuration.
@@ -126,11 +130,18 @@ class Planner:
 
     def _add_pools(self, wanted: Wanted, backends: Mapping[str, Backend], plan: Plan) -> None:
         earlier, self._pools = self._pools, {}
+        backends, holders = dict(backends), {}
+        for key, backend in list(backends.items()) if wanted.waking else ():
+            if backend.service is not None and backend.service in wanted.waking:
+                second = released(backend.service, backend.protocol)
+                holder = holders[key] = second.key
+                backends[holder], plan.waking[key] = second, backend.service
+                plan.entries[RELEASED_MARK + holder] = holder
         for key, backend in backends.items():
             endpoints = wanted.endpoints.get(backend.service, frozenset()) if backend.service else None
-            known = earlier.get(key)
-            if known is None or known[0] != (endpoints, wanted.sources):
-                known = (endpoints, wanted.sources), _pool(backend, endpoints, wanted.sources)
+            known, given = earlier.get(key), (endpoints, wanted.sources, holders.get(key, ""))
+            if known is None or known[0] != given:
+                known = given, _pool(backend, *given)
             self._pools[key] = known
             plan.pools[key] = known[1]
 
@@ -165,7 +176,10 @@ class Planner:
             plan.steps.update((place, level, "") for level in (EXACT, ONE_LABEL, ALL_NAMES))
 
 
-def _pool(backend: Backend, endpoints: frozenset[Address] | None, sources: tuple[str, ...]) -> Pool:
+def _pool(
+    backend: Backend, endpoints: frozenset[Address] | None, sources: tuple[str, ...], holder: str
+) -> Pool:
+    """`holder` names the agent's socket that takes the requests while there is no endpoint, or is empty."""
     if endpoints is None:
         return Pool(backend.rules, None)
     rules, servers = backend.rules, {}
@@ -186,6 +200,10 @@ def _pool(backend: Backend, endpoints: frozenset[Address] | None, sources: tuple
         # The arguments are part of the name, because a running server cannot change them.
         name = re.sub(r"[^\w.:]", "", arguments.partition(" ")[0])
         servers[f"{name}-{hashlib.sha256(arguments.encode()).hexdigest()[:6]}"] = arguments
+    if holder:
+        # The second passage speaks TLS to the pod, since a handshake could wait only for `timeout connect`.
+        is_http2 = backend.protocol == routes.Backend.H2C or is_grpc(backend)
+        servers[HELD] = f"unix@../{HELD}/{holder} backup{' proto h2' * is_http2}"
     return Pool(rules, servers)
 
 

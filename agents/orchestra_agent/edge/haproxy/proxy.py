@@ -14,7 +14,7 @@ from orchestra_agent.edge.haproxy.folder import Folder
 from orchestra_agent.edge.haproxy.plan import Pem, Plan, Planner
 from orchestra_agent.edge.haproxy.sockets import ProxyError, Sockets
 from orchestra_agent.edge.haproxy.state import State, advance, fresh
-from orchestra_agent.edge.haproxy.wanted import Address, Wanted
+from orchestra_agent.edge.haproxy.wanted import Address, Counters, ServicePort, Wanted
 
 __all__ = ["HAProxy", "ProxyError"]
 
@@ -47,6 +47,8 @@ class HAProxy:
         # Snippets and digests of certificates that have been checked.
         self._accepted: set[str] = set()
         self._rejected: dict[str, str] = {}
+        # The port of each backend whose Service may sleep, also of those that have lost their routes.
+        self._waking: dict[str, ServicePort] = {}
 
     def command(self) -> list[str]:
         """The command line. HAProxy stays in the foreground and logs to stdout. SIGUSR1 stops it gently."""
@@ -60,7 +62,7 @@ class HAProxy:
         """
         # Threads read it, while the caller may go on changing its own tables.
         tables = dict(wanted.listeners), dict(wanted.hosts), dict(wanted.certificates), dict(wanted.endpoints)
-        wanted = Wanted(*tables, wanted.sources)
+        wanted = Wanted(*tables, wanted.sources, wanted.waking)
         async with self._lock:
             await self._load()
             if len(self._rejected) > _REJECTED_MAX:
@@ -70,6 +72,8 @@ class HAProxy:
                 plan = await self._checked_plan(wanted, certificates_too=True)
                 await self._replace(plan)
             self._accepted = plan.snippets.union(pem.digest for pem in plan.pems.values())
+            slots = self._state.slots if self._state else {}
+            self._waking = {key: port for key, port in (self._waking | plan.waking).items() if key in slots}
             return plan.refused
 
     async def serves(self) -> bool:
@@ -88,6 +92,21 @@ class HAProxy:
     async def is_using(self, endpoints: frozenset[Address]) -> bool:
         """Whether the newest worker has a request at one of these endpoints. Raises: ProxyError, OSError."""
         return not endpoints.isdisjoint(await self._sockets.busy_endpoints())
+
+    async def counters(self) -> Counters | None:
+        """The requests for waking Services, or None if no HAProxy runs. Raises: ProxyError, OSError."""
+        if await self._sockets.stamp() is None:
+            return None
+        slots = self._state.slots if self._state else {}
+        names = {slots[key].name: port for key, port in self._waking.items() if key in slots}
+        counted = await self._sockets.requests()
+        # A reload in between makes the counts wrong, but it also counts as use.
+        reloads, busy = await self._sockets.old_workers()
+        requests: dict[ServicePort, tuple[int, int]] = {}
+        for name, port in names.items():
+            before, more = requests.get(port, (0, 0)), counted.get(name, (0, 0))
+            requests[port] = before[0] + more[0], before[1] + more[1]
+        return Counters(reloads, requests, frozenset(busy))
 
     async def _load(self) -> None:
         if not self._is_loaded:

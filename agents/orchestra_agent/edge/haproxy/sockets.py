@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import os
 import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -61,10 +61,23 @@ class Sockets:
 
     async def busy_endpoints(self) -> set[tuple[str, int]]:
         """The servers to which the newest worker has a connection in use. Raises: ProxyError, OSError."""
-        listed = await self._ask(ADMIN_SOCKET, "show servers conn", _REPLY_SECONDS)
-        # The columns are the name, the ids, the address, the port, a dash, the purge delay and `used_cur`.
-        found = re.findall(r"^\S+ \S+ (\S+) (\d+) - \d+ [1-9]", listed, re.MULTILINE)
-        return {(address, int(port)) for address, port in found}
+        return _busy(await self._ask(ADMIN_SOCKET, "show servers conn", _REPLY_SECONDS))
+
+    async def requests(self) -> dict[str, tuple[int, int]]:
+        """The open requests and all requests of the newest worker's backends. Raises: ProxyError, OSError."""
+        listed = await self._ask(ADMIN_SOCKET, "show stat -1 2 -1", _REPLY_SECONDS)
+        # The columns are the name, BACKEND, two of the queue, `scur`, its maximum and limit, and `stot`.
+        found = re.findall(r"^([^,\n]+),BACKEND,\d*,\d*,(\d+),\d*,\d*,(\d+),", listed, re.MULTILINE)
+        if not found:
+            raise ProxyError(f"HAProxy's statistics have no backend: {listed[:200]!r}")
+        return {name: (int(current), int(total)) for name, current, total in found}
+
+    async def old_workers(self) -> tuple[int, set[tuple[str, int]]]:
+        """The number of reloads, and the servers that old workers use. Raises: ProxyError, OSError."""
+        async with _answered_within(_REPLY_SECONDS):
+            processes = await self._processes()
+            listings = [await self._ask(MASTER_SOCKET, f"@!{pid} show servers conn") for pid in processes.old]
+        return processes.reloads, _busy("\n".join(listings))
 
     async def change(self, change: Change, stamp: str) -> None:
         """Runs the commands of a change. Meanwhile the worker has a stamp that no files have.
@@ -139,13 +152,8 @@ class Sockets:
 
     @contextlib.asynccontextmanager
     async def _connected(self, socket: str) -> AsyncIterator["_Streams"]:
-        # The path of a socket may have only 107 bytes.
-        folder = os.open(self._folder, os.O_PATH | os.O_DIRECTORY)
-        try:
-            path = f"/proc/self/fd/{folder}/{socket.rpartition('/')[2]}"
+        with short_path(self._folder, socket.rpartition("/")[2]) as path:
             reader, writer = await asyncio.open_unix_connection(path, limit=_REPLY_BYTES_MAX)
-        finally:
-            os.close(folder)
         try:
             yield reader, writer
         finally:
@@ -153,6 +161,23 @@ class Sockets:
 
 
 _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+@contextlib.contextmanager
+def short_path(folder: Path, name: str) -> Iterator[str]:
+    """A path to a socket in a folder, within the 107 bytes that such a path may have. Raises: OSError."""
+    opened = os.open(folder, os.O_PATH | os.O_DIRECTORY)
+    try:
+        yield f"/proc/self/fd/{opened}/{name}"
+    finally:
+        os.close(opened)
+
+
+def _busy(listed: str) -> set[tuple[str, int]]:
+    """The servers in a reply to `show servers conn` that have a connection in use."""
+    # The columns are the name, the ids, the address, the port, a dash, the purge delay and `used_cur`.
+    found = re.findall(r"^\S+ \S+ (\S+) (\d+) - \d+ [1-9]", listed, re.MULTILINE)
+    return {(address, int(port)) for address, port in found}
 
 
 def _workers(listing: str) -> list[str]:

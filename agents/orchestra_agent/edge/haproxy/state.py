@@ -11,15 +11,20 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from orchestra_agent.edge.haproxy.backends import SPARES
+from orchestra_agent.edge.haproxy.backends import HELD, SPARES
 from orchestra_agent.edge.haproxy.hosts import Step
 from orchestra_agent.edge.haproxy.plan import Frontend, Plan
 
 # A reload frees them. Each takes about 5 kB.
 _DISABLED_SERVERS_MAX: Final = 2000
 _COMMAND_BYTES_MAX: Final = 30_000
-# Servers that are added at run time inherit nothing. Idle connections end before applications end them.
-SERVER_OPTIONS: Final = "weight 1 pool-max-conn -1 pool-purge-delay 1s"
+
+
+def server_options(name: str) -> str:
+    """The options that follow a server's arguments. Servers that are added at run time inherit nothing."""
+    # Idle connections end before applications end them. One to the agent is not kept: it has been released,
+    # and would not hold the next request.
+    return "weight 1 pool-max-conn 0" if name == HELD else "weight 1 pool-max-conn -1 pool-purge-delay 1s"
 
 
 class Slot(NamedTuple):
@@ -161,7 +166,7 @@ def _change_servers(slot: Slot, servers: Mapping[str, str], is_routed: bool, cha
     for name, arguments in servers.items():
         if name not in slot.enabled:
             if name not in slot.disabled:
-                adding = f"add server {slot.name}/{name} {arguments} {SERVER_OPTIONS}"
+                adding = f"add server {slot.name}/{name} {arguments} {server_options(name)}"
                 change.preparing.append(Command(adding, "New server registered"))
             change.preparing.append(Command(f"enable server {slot.name}/{name}"))
     # A backend that has lost its routes keeps its servers. They must go before it gets a route again.

@@ -35,6 +35,20 @@ class Wanted:
     endpoints: Mapping[ServicePort, frozenset[Address]] = field(default_factory=dict)
     # The addresses from which the proxy connects to endpoints, at most one of each family.
     sources: tuple[str, ...] = ()
+    # The ports of Services that may sleep. While one has no endpoints, its requests go to the agent.
+    waking: frozenset[ServicePort] = frozenset()
+
+
+@dataclass(frozen=True)
+class Counters:
+    """What HAProxy's workers say of their requests at one moment. Idle connections are not in it."""
+
+    # It changes at each reload, when the other counters begin again.
+    reloads: int
+    # The newest worker's open requests and all its requests so far, for the ports that have been waking.
+    requests: Mapping[ServicePort, tuple[int, int]]
+    # The endpoints at which old workers still have a request or a WebSocket.
+    busy_before: frozenset[Address] = frozenset()
 
 
 def host_key(host: routes.Host) -> HostKey:

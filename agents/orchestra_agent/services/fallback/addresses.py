@@ -16,7 +16,7 @@ from orchestra.pb import core, discovery
 from orchestra_agent.network.frontends import MASTERS
 from orchestra_agent.node.address import is_assigned
 from orchestra_agent.services.catalog import Key
-from orchestra_agent.services.routes import Place, proxied_ports
+from orchestra_agent.services.routes import Place, proxied_ports, wakes
 from orchestra_agent.services.sockets import bind_error
 
 PORTS_MAX: Final = 512
@@ -124,8 +124,9 @@ class LoopbackAddresses:
                 if name not in assignment.substitutes:
                     taken = {*assignment.substitutes.values(), *(each.port for each in ports.values())}
                     assignment.substitutes[name] = self._substitute(own, taken)
-            # Before there is an endpoint, nobody knows whether the Service's own pods need the port.
-            elif error != errno.EADDRINUSE and any(slice_.endpoints for slice_ in slices):
+            # Before there is an endpoint, nobody knows whether the Service's own pods need the port. But
+            # the pods of a Service that sleeps start only after a connection.
+            elif error != errno.EADDRINUSE and (any(each.endpoints for each in slices) or wakes(slices)):
                 pods |= {place.host for place in awaited if place[:2] == own[:2]}
                 if pods and errno.EADDRINUSE not in {bind_error(host, *own[:2]) for host in pods}:
                     plan.waits = True

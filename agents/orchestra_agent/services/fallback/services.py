@@ -35,6 +35,10 @@ _NO_ROOM: Final = f"serves at most {PORTS_MAX} ports at loopback addresses, and 
 _LEFT_OUT: Final = (
     "cannot reach the pods that have addresses of their own. Give the Service the type NodePort"
 )
+_UNSEEN: Final = (
+    "cannot see the use of this Service, whose pod listens on the Service's own port at every address. So "
+    "the pods never sleep. Have them listen on another port"
+)
 
 
 class LoopbackServices:
@@ -118,17 +122,21 @@ class LoopbackServices:
     def _routes(self, key: Key) -> list[Route]:
         service, slices = self._catalog.service(key), self._catalog.slices(key)
         self._plan(key, service)
-        names, routes, left_out = [], [], False
+        names, routes, left_out, unseen = [], [], False, False
         if service is not None:
             if service.spec.clusterIP == "None":
                 names = self._headless_names(key, headless_names(service, slices))
             places = node_ports(service) + (self._plans[key].listen if key in self._plans else [])
-            offline = self._catalog.offline
+            # Connections that are held must outlast the moment in which their port is left to the new pod.
+            unserved = self._unserved(key) if self._catalog.wakes(key) else []
+            unseen, served = bool(unserved) and not self._plans[key].waits, {place for place, _ in places}
+            places, offline = places + unserved, self._catalog.offline
             direct = routes_of(service, slices, self._node, places=places, zone=self._zone, offline=offline)
             for route, (_, port) in zip(direct, places, strict=True):
                 reachable = self._detours.reachable(route.addresses, port.nodePort)
                 left_out |= not port.nodePort and reachable != route.addresses
-                routes.append(replace(route, addresses=reachable))
+                routes.append(replace(route, addresses=reachable, listens=route.place in served))
+        self._say(key, "Warning", "StaysAwake", _UNSEEN if unseen else "")
         self._say(key, "Warning", "EndpointsUnreachable", _LEFT_OUT if left_out else "")
         if names != self._headless.get(key, []):
             self.names_changed.set()
@@ -136,6 +144,11 @@ class LoopbackServices:
             if not names:
                 del self._headless[key]
         return routes
+
+    def _unserved(self, key: Key) -> list[tuple[Place, core.ServicePort]]:
+        """Returns the places that clients are told, but where the proxy does not listen."""
+        plan = self._plans.get(key)
+        return [each for each in plan.told if each not in plan.listen] if plan else []
 
     def _headless_names(self, key: Key, listed: list[Name]) -> list[Name]:
         """Returns the names that lead somewhere. The proxy stands in for a sole pod that is apart."""
