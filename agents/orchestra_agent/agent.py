@@ -401,6 +401,10 @@ class Agent:
         """Measures the pods that autoscalers follow."""
         self._loads.follow(uids)
 
+    def ask_loads(self, query: wire.LoadQuery) -> None:
+        """Reports what followed pods use."""
+        self._loads.answer(query)
+
     @cached_property
     def _loads(self) -> "LoadReporter":
         from orchestra_agent.loads.reporter import LoadReporter

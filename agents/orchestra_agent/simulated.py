@@ -198,6 +198,10 @@ class SimulatedAgent:
         """Reports `load` for these pods, as a real agent reports what it measures."""
         self._loads.follow(uids)
 
+    def ask_loads(self, query: wire.LoadQuery) -> None:
+        """Reports what followed pods use."""
+        self._loads.answer(query)
+
     def _load_now(self, pod: core.Pod, container: str) -> tuple[int, int]:
         return self.load(pod, container)
 

@@ -7,12 +7,12 @@ from typing import Final
 
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra.pb.metrics_v1_pb2 import PodUsage
 
 # Several reports wait this long for more, to share a message. A single one is sent at once.
 _BATCH_WAIT_S: Final = 0.002
 _EVENTS_MAX: Final = 512
 _IDLE_REPORTS_MAX: Final = 64
+_LOAD_REPORTS_MAX: Final = 512
 _PODS_PER_MESSAGE: Final = 500
 
 
@@ -34,8 +34,7 @@ class Outbox:
         # The newest ProxyReport, which every stream gets.
         self._proxy: bytes | None = None
         self._proxy_sent = False
-        # By uid: a pod's usage, and whether it has risen.
-        self._loads: dict[str, tuple[PodUsage, bool]] = {}
+        self._loads: deque[wire.LoadReport] = deque(maxlen=_LOAD_REPORTS_MAX)
         self._wakes: set[str] = set()
         self._idle: deque[wire.IdleReport] = deque(maxlen=_IDLE_REPORTS_MAX)
 
@@ -65,10 +64,8 @@ class Outbox:
         self._changed.set()
 
     def report_loads(self, report: wire.LoadReport) -> None:
-        """Queues the usage of followed pods, each in place of an older unsent one."""
-        for usage in report.pods:
-            _, had_risen = self._loads.get(usage.uid, (None, False))
-            self._loads[usage.uid] = usage, had_risen or usage.uid in report.risen
+        """Queues the usage of followed pods."""
+        self._loads.append(report)
         self._changed.set()
 
     def wake(self, service: str) -> None:
@@ -123,11 +120,8 @@ class Outbox:
         if self._proxy is not None and not self._proxy_sent:
             self._proxy_sent = True
             await write(wire.AgentMessage(proxy_report=self._proxy))
-        if self._loads:
-            loads, self._loads = self._loads.values(), {}
-            risen = [usage.uid for usage, has_risen in loads if has_risen]
-            report = wire.LoadReport(pods=[usage for usage, _ in loads], risen=risen)
-            await write(wire.AgentMessage(load_report=report))
+        while self._loads:
+            await write(wire.AgentMessage(load_report=self._loads.popleft()))
         while self._volumes:
             await write(wire.AgentMessage(volume_report=self._volumes.pop(next(iter(self._volumes)))))
         while self._pods:

@@ -65,6 +65,10 @@ class SessionHandler(Protocol):
         """Autoscalers follow these pods, and no others. Reports about them go to the outbox."""
         ...
 
+    def ask_loads(self, query: wire.LoadQuery) -> None:
+        """The leader asks what followed pods use. The answer goes to the outbox."""
+        ...
+
     def ask_idle(self, query: wire.IdleQuery) -> None:
         """The leader asks for how long Services have been unused. The answer goes to the outbox."""
         ...
@@ -326,6 +330,8 @@ class MasterSession:
                 case "follow_loads":
                     self._has_followed = True
                     self._handler.follow_loads(message.follow_loads.uids)
+                case "load_query":
+                    self._handler.ask_loads(message.load_query)
                 case "idle_query":
                     self._handler.ask_idle(message.idle_query)
                 case "open_log" | "open_stream" | "close_stream" | "measure":

@@ -22,7 +22,7 @@ class Sampler(Protocol):
 
 
 class LoadReporter:
-    """Carries out FollowLoads. Give `run` to a supervisor; it has no timer while no pod is followed."""
+    """Carries out FollowLoads and LoadQuery. Give `run` to a supervisor; without pods it has no timer."""
 
     def __init__(self, sampler: Sampler, clock: Clock, send: Callable[[wire.LoadReport], None]) -> None:
         self._sampler = sampler
@@ -35,6 +35,10 @@ class LoadReporter:
         """Takes the leader's whole list."""
         self._watch.follow(self._clock.monotonic_ns(), uids)
         self._followed.set()
+
+    def answer(self, query: wire.LoadQuery) -> None:
+        """Answers from the samples so far."""
+        self._send(self._watch.answer(self._clock.monotonic_ns(), query))
 
     async def run(self) -> None:
         """Samples and reports until it is cancelled."""

@@ -1,4 +1,4 @@
-"""Turns samples of the followed pods' counters into reports, and decides when each pod is reported."""
+"""Turns samples of the followed pods' counters into reports, and decides what cannot wait for a query."""
 
 from collections import deque
 from collections.abc import Iterable, Mapping
@@ -10,9 +10,7 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.loads.rises import SPANS, Series
 
 SAMPLE_NS: Final = NS_PER_SECOND // 2
-# The pace of steady reports. It is metrics-server's.
-REPORT_NS: Final = 15 * NS_PER_SECOND
-# The shortest window of a report that is no rise.
+# The shortest window, except around a rise. Samples that are older than this answer no query.
 WINDOW_NS_MIN: Final = 5 * NS_PER_SECOND
 # A container's first seconds do not count. Otherwise the work of starting new pods would call for more pods.
 WARM_UP_NS: Final = 5 * NS_PER_SECOND
@@ -46,7 +44,7 @@ class _Mark(NamedTuple):
 class _Trace:
     """What one run of a container has used."""
 
-    __slots__ = ("before", "counts_from_ns", "cpu", "last", "marks", "memory", "since", "span")
+    __slots__ = ("before", "counts_from_ns", "cpu", "last", "marks", "memory", "rise_ns", "since")
 
     def __init__(self, now_ns: int, sample: Sample) -> None:
         self.last = sample
@@ -55,8 +53,8 @@ class _Trace:
         self.marks = deque([_Mark(now_ns, 0)], maxlen=SPANS[-1])
         # Where the next steady window begins, and where the last reported one began.
         self.since = self.before = self.marks[0]
-        # The span of the rise of cpu that the newest sample has shown, or 0.
-        self.span = 0
+        # The window of the rise of cpu that the newest sample has shown, or 0.
+        self.rise_ns = 0
 
     def add(self, now_ns: int, sample: Sample) -> bool:
         """Takes a sample. Returns whether cpu or memory has risen sharply."""
@@ -67,17 +65,21 @@ class _Trace:
         if then_ns < self.counts_from_ns:
             self.since = self.before = self.marks[-1]
             return False
-        self.span = self.cpu.add(spent_ns * 1000 // max(1, now_ns - then_ns))
-        return bool(self.memory.add(sample.memory_bytes >> 10) or self.span)
+        span = self.cpu.add(spent_ns * 1000 // max(1, now_ns - then_ns))
+        # The first sample of a rise is left out, because the rise has begun somewhere within it.
+        self.rise_ns = now_ns - self.marks[-span].at_ns if span else 0
+        return bool(self.memory.add(sample.memory_bytes >> 10) or span)
 
-    def report(self, into: metrics.Usage) -> int:
-        """Fills in the usage, and returns the length of its window. Only a rise of cpu has a short one."""
+    def start_of(self, window_ns: int) -> _Mark:
+        """The beginning of a window of about this length. See LoadQuery.window_ms."""
+        end_ns = self.marks[-1].at_ns
+        if 0 < window_ns < end_ns - self.marks[0].at_ns + SAMPLE_NS // 2:
+            return min(list(self.marks)[:-1], key=lambda mark: abs(end_ns - mark.at_ns - window_ns))
+        return self.since if end_ns - self.since.at_ns >= WINDOW_NS_MIN else self.before
+
+    def report(self, start: _Mark, into: metrics.Usage) -> int:
+        """Fills in the usage from a mark until the last sample, and returns the length of that window."""
         end = self.marks[-1]
-        if self.span:
-            # The first sample of a rise is left out, because the rise has begun somewhere within it.
-            start = self.marks[-self.span]
-        else:
-            start = self.since if end.at_ns - self.since.at_ns >= WINDOW_NS_MIN else self.before
         window_ns = max(1, end.at_ns - start.at_ns)
         # It rounds up, as Kubernetes does.
         into.cpu_millis = -((start.spent_ns - end.spent_ns) * 1000 // window_ns)
@@ -100,13 +102,36 @@ class _Pod:
         # Whether the leader has begun to follow it since its last report.
         self.is_owed = False
 
+    def add(self, now_ns: int, samples: Mapping[str, Sample]) -> bool:
+        """Takes the samples of the running containers. Returns whether one of them has risen sharply."""
+        known, self.traces, has_risen = self.traces, {}, False
+        for name, sample in samples.items():
+            trace = known.get(name)
+            if trace is None or trace.last.run != sample.run:
+                trace, self.is_measured = _Trace(now_ns, sample), False
+            else:
+                has_risen |= trace.add(now_ns, sample)
+            self.traces[name] = trace
+        if not samples or not self.is_measured:
+            # A pod is measured whole or not at all, because a part of it would look like less load.
+            begins = [trace.since.at_ns for trace in self.traces.values()]
+            self.is_measured = now_ns - max(begins, default=now_ns) >= WINDOW_NS_MIN
+        return has_risen
+
+    def report(self, into: metrics.PodUsage, window_ns: int) -> None:
+        """Fills in the usage over a window. See LoadQuery.window_ms."""
+        for name, trace in self.traces.items():
+            length_ns = trace.report(trace.start_of(window_ns), into.containers.add(name=name).usage)
+            into.window_ms = max(into.window_ms, length_ns // NS_PER_MS)
+        self.is_owed = False
+
 
 class LoadWatch:
     """The followed pods of a node. All times are those of one monotonic clock."""
 
     def __init__(self) -> None:
         self._pods: dict[str, _Pod] = {}
-        self._steady_ns = 0
+        self._sampled_ns = 0
 
     @property
     def uids(self) -> list[str]:
@@ -126,48 +151,29 @@ class LoadWatch:
                 known.ends_ns, known.is_owed = None, True
 
     def step(self, now_ns: int, samples: Samples) -> wire.LoadReport:
-        """Takes the samples of one moment, and returns what to report. Mostly that has no pods."""
-        report = wire.LoadReport()
-        is_due = now_ns >= self._steady_ns
-        if is_due:
-            self._steady_ns = now_ns + REPORT_NS
+        """Takes the samples of one moment, and returns what to report unasked. Mostly that has no pods."""
+        report, self._sampled_ns = wire.LoadReport(), now_ns
         for uid, pod in list(self._pods.items()):
-            if pod.ends_ns is not None and now_ns >= pod.ends_ns:
-                del self._pods[uid]
-            elif (found := _step(pod, now_ns, samples.get(uid, {}), is_due)) and pod.ends_ns is None:
-                usage, has_risen = found
-                usage.uid = uid
-                report.pods.append(usage)
-                if has_risen:
-                    report.risen.append(uid)
+            was_measured = pod.is_measured
+            has_risen = pod.add(now_ns, samples.get(uid, {}))
+            if pod.ends_ns is not None:
+                if now_ns >= pod.ends_ns:
+                    del self._pods[uid]
+            elif not pod.is_measured:
+                if was_measured:
+                    report.pods.add(uid=uid)
+            elif has_risen or pod.is_owed or not was_measured:
+                rises = [trace.rise_ns for trace in pod.traces.values() if trace.rise_ns]
+                pod.report(report.pods.add(uid=uid), min(rises, default=0))
+                if has_risen or not was_measured:
+                    (report.risen if was_measured else report.fresh).append(uid)
         return report
 
-
-def _step(
-    pod: _Pod, now_ns: int, samples: Mapping[str, Sample], is_due: bool
-) -> tuple[metrics.PodUsage, bool] | None:
-    """Takes a pod's samples. Returns its usage if that is to be reported, and whether it has risen."""
-    was_measured, known, pod.traces = pod.is_measured, pod.traces, {}
-    has_risen = False
-    for name, sample in samples.items():
-        trace = known.get(name)
-        if trace is None or trace.last.run != sample.run:
-            trace, pod.is_measured = _Trace(now_ns, sample), False
-        else:
-            has_risen |= trace.add(now_ns, sample)
-        pod.traces[name] = trace
-    if not samples or not pod.is_measured:
-        # A pod is measured whole or not at all, because a part of it would look like less load.
-        pod.is_measured = bool(samples) and _is_window_full(pod, now_ns)
-        if not pod.is_measured:
-            return (metrics.PodUsage(), False) if was_measured else None
-    elif not (has_risen or pod.is_owed or (is_due and _is_window_full(pod, now_ns))):
-        return None
-    usage, pod.is_owed = metrics.PodUsage(), False
-    windows = [trace.report(usage.containers.add(name=name).usage) for name, trace in pod.traces.items()]
-    usage.window_ms = max(windows) // NS_PER_MS
-    return usage, has_risen
-
-
-def _is_window_full(pod: _Pod, now_ns: int) -> bool:
-    return all(now_ns - trace.since.at_ns >= WINDOW_NS_MIN for trace in pod.traces.values())
+    def answer(self, now_ns: int, query: wire.LoadQuery) -> wire.LoadReport:
+        """Returns the usage of those pods of a query that are measured."""
+        report = wire.LoadReport(id=query.id)
+        if now_ns - self._sampled_ns <= WINDOW_NS_MIN:
+            for uid in query.uids or self._pods:
+                if (pod := self._pods.get(uid)) is not None and pod.is_measured and pod.ends_ns is None:
+                    pod.report(report.pods.add(uid=uid), query.window_ms * NS_PER_MS)
+        return report

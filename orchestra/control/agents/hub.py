@@ -123,6 +123,7 @@ class AgentHub:
         if self._unsubscribe is not None:
             self._unsubscribe()
         self._draining.stop()
+        self._loads.stop()
         for session in self._sessions:
             session.outbox.close(Unavailable("the master is stopping: dial again", retry_after_ms=100))
 

@@ -1,8 +1,9 @@
-"""Tells each agent which of its pods autoscalers follow, and polls agents that cannot report them."""
+"""Tells each agent which of its pods autoscalers follow, and asks for their loads at a steady pace."""
 
 import asyncio
 from typing import Final
 
+from orchestra.control.agents.load_recounts import Recounts
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.agents.usage import UsageQueries
@@ -11,8 +12,11 @@ from orchestra.pb import agent_v1_pb2 as agent
 
 # Changes within this time share one list, because a workload grows by many pods at once.
 GATHER_SECONDS: Final = 0.1
-# An agent of 0.4.0 is polled at the pace at which a newer one reports, and sooner for the first window.
+# It is the pace of metrics-server.
 POLL_SECONDS: Final = 15
+# All nodes are asked together, so that their windows match. Their answers get this time each.
+NODE_SECONDS: Final = 0.001
+# The first window of an agent of 0.4.0, which knows only Measure.
 FIRST_POLL_SECONDS: Final = 5
 
 
@@ -25,7 +29,17 @@ class LoadFeed:
         self._queries = queries
         # By node: the task that is about to send its list, or that polls it.
         self._tasks: dict[str, asyncio.Task[None]] = {}
+        # The sessions that have been sent a list with pods, and the task that asks them.
+        self._following: dict[str, AgentSession] = {}
+        self._pace: asyncio.Task[None] | None = None
+        self._recounts = Recounts(loads, sessions)
         loads.on_followed = self._changed
+
+    def stop(self) -> None:
+        """Ends all tasks."""
+        self._recounts.stop()
+        for task in filter(None, (self._pace, *self._tasks.values())):
+            task.cancel()
 
     def session_opened(self, node: str) -> None:
         """Tells an agent of its followed pods, if it has any."""
@@ -35,12 +49,13 @@ class LoadFeed:
     def session_closed(self, node: str) -> None:
         """Forgets what a node's agent has reported."""
         self._loads.forget(node)
+        self._following.pop(node, None)
         if (task := self._tasks.pop(node, None)) is not None:
             task.cancel()
 
     def take(self, node: str, report: agent.LoadReport) -> None:
         """Passes on what a node's agent reports."""
-        self._loads.take(node, report)
+        self._recounts.take(node, report)
 
     def _changed(self, node: str) -> None:
         session, task = self._sessions.get(node), self._tasks.get(node)
@@ -52,6 +67,22 @@ class LoadFeed:
         await asyncio.sleep(GATHER_SECONDS)
         uids = sorted(self._loads.followed_on(session.node))
         session.outbox.send(agent.MasterMessage(follow_loads=agent.FollowLoads(uids=uids)))
+        if not uids:
+            self._following.pop(session.node, None)
+            return
+        self._following[session.node] = session
+        if self._pace is None or self._pace.done():
+            self._pace = asyncio.get_running_loop().create_task(self._ask_steadily(), name="loads")
+
+    async def _ask_steadily(self) -> None:
+        loop, query = asyncio.get_running_loop(), agent.MasterMessage(load_query=agent.LoadQuery())
+        began = loop.time()
+        while self._following:
+            await asyncio.sleep(began + POLL_SECONDS - loop.time())
+            began = loop.time()
+            for number, session in enumerate(list(self._following.values())):
+                await asyncio.sleep(began + number * NODE_SECONDS - loop.time())
+                session.outbox.send(query)
 
     async def _poll(self, session: AgentSession) -> None:
         """Asks an agent of 0.4.0 for its usage while it has followed pods.

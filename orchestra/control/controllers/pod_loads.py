@@ -4,7 +4,7 @@ Autoscalers say which pods they need, and the agents' hub passes that on and bri
 the liveness of nodes, all this is only in the leader's memory.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Set
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Final
 
@@ -13,7 +13,7 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
-# Agents report every 15 s, so that a measurement outlasts one late report.
+# Agents are asked every 15 s, so that a measurement outlasts one late report.
 EXPIRY_NS: Final = 40 * NS_PER_SECOND
 
 
@@ -94,6 +94,18 @@ class PodLoads:
     def followed_on(self, node: str) -> Set[str]:
         """The uids of the pods that a node's agent is to measure."""
         return self._by_node.get(node, frozenset())
+
+    def followers(self, node: str, uid: str) -> Sequence[Hashable]:
+        """The keys of the autoscalers that follow a pod. There are none unless it is on this node."""
+        followed = self._pods.get(uid)
+        return followed.keys if followed is not None and followed.node == node else ()
+
+    def pods_of(self, key: Hashable) -> dict[str, list[str]]:
+        """The uids of an autoscaler's pods, by node."""
+        pods: dict[str, list[str]] = {}
+        for uid in sorted(self._by_key.get(key, ())):
+            pods.setdefault(self._pods[uid].node, []).append(uid)
+        return pods
 
     def take(self, node: str, report: agent.LoadReport) -> None:
         """Keeps what an agent reports about the followed pods of its own node, and ignores the rest."""

@@ -337,6 +337,10 @@ class Node:
         if self._loads is not None:
             self._loads[0].follow(uids)
 
+    def ask_loads(self, query: wire.LoadQuery) -> None:
+        if self._loads is not None:
+            self._loads[0].answer(query)
+
     def _load_now(self, pod: core.Pod, container: str) -> tuple[int, int]:
         return self.load(pod, container)
 

@@ -1,5 +1,7 @@
 """The way of measurements from followed pods to the leader, through new leaders and lost nodes."""
 
+import pytest
+
 from orchestra.control.controllers.pod_loads import PodLoads
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.scenes import play, pods, wants
@@ -45,5 +47,33 @@ def test_loads_reach_each_leader_and_end_with_their_node() -> None:
         lost = [pod.metadata.uid for pod in pods(world, "web") if pod.spec.nodeName == "n2"]
         await world.nodes["n2"].lose_power(silently=False)
         await world.until(wants(lambda: _cpu(loads, lost) == {None}, "still measured"), 0.2)
+
+    play(story, seeds=range(1, 2))
+
+
+def test_load_that_moves_between_pods_is_never_counted_twice() -> None:
+    async def story(world: World) -> None:
+        await world.user.create(builders.deployment("web", 4))
+        await world.converge()
+        every = pods(world, "web")
+        uids, busy = [pod.metadata.uid for pod in every], {every[0].metadata.uid: 600}
+        for node in world.nodes.values():
+            node.load = lambda pod, container: (busy.get(pod.metadata.uid, 0), 1 << 24)
+        loads = world.masters.leader().control_plane.controllers.context.loads
+        loads.follow("web", every[:3])
+
+        async def highest_sum(seconds: int) -> int:
+            sums = []
+            for _ in range(seconds * 10):
+                await world.sleep(0.1)
+                sums.append(sum(load.containers["main"][0] for load in map(loads.of, uids) if load))
+            return max(sums)
+
+        assert await highest_sum(17) == pytest.approx(600, rel=0.05)
+        # To a pod that has never been busy, back to one that has, and to one that is measured for the first time.
+        for uid in (uids[1], uids[0], uids[3]):
+            busy = {uid: 600}
+            loads.follow("web", every if uid == uids[3] else every[:3])
+            assert await highest_sum(21) == pytest.approx(600, rel=0.05)
 
     play(story, seeds=range(1, 2))

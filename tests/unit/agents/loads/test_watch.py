@@ -7,6 +7,7 @@ from typing import NamedTuple
 import pytest
 
 from orchestra.base.units import NS_PER_MS
+from orchestra.pb.agent_v1_pb2 import LoadQuery, LoadReport
 from orchestra_agent.loads.watch import LoadWatch, Sample
 
 MIB = 1 << 20
@@ -26,7 +27,7 @@ class Told(NamedTuple):
 
 
 class Pod:
-    """A followed pod whose container "main" has a load. Its counter advances in steps of 10 ms."""
+    """A followed pod whose container "main" has a load, in steps of 10 ms. It is asked every 15 s."""
 
     def __init__(self, cpu: Shape, memory: Shape = lambda ms: 50 * MIB, *, age_ms: int = 60_000) -> None:
         self.watch = LoadWatch()
@@ -47,10 +48,19 @@ class Pod:
             age_ns = (self.now_ms - self.started_ms) * NS_PER_MS
             main = Sample(self.run, age_ns, self.cpu_ns, self.memory(self.now_ms))
             samples = {"p": {"main": main, **self.others}} if self.is_running else {}
-            report = self.watch.step(self.now_ms * NS_PER_MS, samples)
-            for pod in report.pods:
-                used = {c.name: (c.usage.cpu_millis, c.usage.memory_bytes) for c in pod.containers}
-                told.append(Told(self.now_ms, pod.window_ms, used, "p" in report.risen))
+            told += self._told(self.watch.step(self.now_ms * NS_PER_MS, samples))
+            if self.now_ms % 15_000 == 500:
+                told += self.ask()
+        return told
+
+    def ask(self, window_ms: int = 0) -> list[Told]:
+        return self._told(self.watch.answer(self.now_ms * NS_PER_MS, LoadQuery(window_ms=window_ms)))
+
+    def _told(self, report: LoadReport) -> list[Told]:
+        told = []
+        for pod in report.pods:
+            used = {c.name: (c.usage.cpu_millis, c.usage.memory_bytes) for c in pod.containers}
+            told.append(Told(self.now_ms, pod.window_ms, used, "p" in report.risen))
         return told
 
 
@@ -58,7 +68,7 @@ def rises(told: list[Told]) -> list[Told]:
     return [each for each in told if each.has_risen]
 
 
-def test_a_steady_load_is_reported_every_15_seconds_in_windows_without_gaps() -> None:
+def test_a_steady_load_is_reported_in_windows_without_gaps() -> None:
     told = Pod(lambda ms: 200).until(61_000)
     assert [(each.at_ms, each.window_ms) for each in told] == [
         (5500, 5000),
@@ -133,7 +143,7 @@ def test_a_restart_withdraws_the_whole_pod_until_the_new_run_is_measured() -> No
     pod.until(18_000)
     pod.restart()
     whole = {"main": (300, 50 * MIB), "side": (0, MIB)}
-    assert [(each.at_ms, each.containers) for each in pod.until(31_000)] == [(18_500, {}), (28_000, whole)]
+    assert [(each.at_ms, each.containers) for each in pod.until(30_000)] == [(18_500, {}), (28_000, whole)]
 
 
 def test_a_pod_that_runs_nothing_is_withdrawn_once_and_never_reported_as_zero() -> None:
@@ -157,3 +167,19 @@ def test_the_sampling_of_a_pod_that_nobody_follows_ends() -> None:
     pod.watch.follow(0, [])
     assert pod.until(30_000) == []
     assert pod.watch.uids == []
+
+
+def test_a_query_with_a_window_shows_that_the_load_has_gone() -> None:
+    pod = Pod(lambda ms: 0 if ms >= 20_000 else 800)
+    pod.until(21_500)
+    assert [(each.window_ms, each.cpu) for each in (*pod.ask(1020), *pod.ask(4990))] == [
+        (1000, 0),
+        (5000, 560),
+    ]
+
+
+def test_old_samples_answer_no_query() -> None:
+    pod = Pod(lambda ms: 800)
+    pod.until(20_000)
+    pod.now_ms += 6000
+    assert pod.ask() == []

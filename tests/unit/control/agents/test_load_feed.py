@@ -25,16 +25,17 @@ def pod(uid: str, node: str = "n1") -> core.Pod:
 
 def usage(uid: str, millis: int) -> metrics.PodUsage:
     used = metrics.ContainerUsage(name="main", usage=metrics.Usage(cpu_millis=millis, memory_bytes=7))
-    return metrics.PodUsage(uid=uid, containers=[used])
+    return metrics.PodUsage(uid=uid, containers=[used], window_ms=1500)
 
 
 class Agent:
-    """The far end of a session. It answers Measure with `usage`."""
+    """The far end of a session. It answers Measure and LoadQuery with `usage`, unless that is empty."""
 
     def __init__(self, hub: AgentHub, register: agent.Register) -> None:
         self.lists: list[list[str]] = []
         self.usage: list[metrics.PodUsage] = []
         self.polls = 0
+        self.queries: list[tuple[list[str], int]] = []
         self._hub = hub
         self._up: asyncio.Queue[agent.AgentMessage] = asyncio.Queue()
         self._up.put_nowait(agent.AgentMessage(register=register))
@@ -47,6 +48,11 @@ class Agent:
         async for sent in self._hub.Session(self._requests(), None):
             if not isinstance(sent, bytes) and sent.HasField("follow_loads"):
                 self.lists.append(list(sent.follow_loads.uids))
+            elif not isinstance(sent, bytes) and sent.HasField("load_query"):
+                self.queries.append((list(sent.load_query.uids), sent.load_query.window_ms))
+                if self.usage:
+                    answer = agent.LoadReport(id=sent.load_query.id, pods=self.usage)
+                    self._up.put_nowait(agent.AgentMessage(load_report=answer))
             elif not isinstance(sent, bytes) and sent.HasField("measure"):
                 self.polls += 1
                 self._hub.usage_queries.answered(agent.UsageReport(id=sent.measure.id, pods=self.usage))
@@ -89,6 +95,7 @@ async def leader() -> AsyncIterator[Leader]:
         await made.informers.wait_synced()
         made.hub.start()
         yield made
+        made.hub.stop()
 
 
 async def test_an_agent_hears_only_of_changes_among_its_own_pods(leader: Leader) -> None:
@@ -109,8 +116,31 @@ async def test_autoscalers_hear_of_first_measurements_and_rises_only(leader: Lea
     await one.report(usage("p1", 1), usage("p2", 1))
     await one.report(usage("p1", 2), usage("p2", 2))
     assert (leader.news, leader.cpu("p1")) == (["a", "b"], 2)
-    await one.report(usage("p1", 900), usage("p2", 2), risen=("p1",))
-    assert leader.news == ["a", "b", "a"]
+    one.usage = [usage("p1", 900), usage("p2", 2)]
+    await one.report(usage("p1", 900), risen=("p1",))
+    assert (leader.news, leader.cpu("p1")) == (["a", "b", "a"], 900)
+
+
+async def test_a_rise_waits_only_briefly_for_a_silent_node(leader: Leader) -> None:
+    one, silent = await leader.connect("n1"), await leader.connect("n2")
+    await leader.follow("a", pod("p1"), pod("p2", "n2"))
+    await one.report(usage("p1", 1))
+    await silent.report(usage("p2", 5))
+    one.usage = [usage("p1", 900)]
+    await one.report(usage("p1", 900), risen=("p1",))
+    assert (one.queries, silent.queries) == ([(["p1"], 1500)], [(["p2"], 1000)])
+    assert leader.cpu("p1") == 1
+    await asyncio.sleep(0.5)
+    assert (leader.cpu("p1"), leader.cpu("p2")) == (900, 5)
+
+
+async def test_agents_are_asked_steadily_only_while_they_have_followed_pods(leader: Leader) -> None:
+    one, other = await leader.connect("n1"), await leader.connect("n2")
+    await leader.follow("a", pod("p1"))
+    await asyncio.sleep(31)
+    await leader.follow("a")
+    await asyncio.sleep(60)
+    assert (one.queries, other.queries) == ([([], 0)] * 2, [])
 
 
 async def test_an_agent_cannot_report_the_pods_of_another_node(leader: Leader) -> None:
