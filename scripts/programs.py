@@ -45,6 +45,7 @@ DEBIAN = {
         "dig": "bind9-dnsutils",
         "nc.openbsd": "netcat-openbsd",
         "openssl": "openssl",
+        "stress": "stress",
     },
     "ssh": {"ssh": "openssh-client", "sshd": "openssh-server", "sudo": "sudo", "tcsh": "tcsh"},
     "vm": {

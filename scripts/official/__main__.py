@@ -22,6 +22,7 @@ _INSIDE = "ORCHESTRA_CONFORMANCE_INSIDE"
 # For each option that chooses other specs than those of [Conformance]: what they are, and Ginkgo's filter for them.
 _OTHER_SPECS = {
     "--scheduling": ("the specs of [sig-scheduling]", "sig-scheduling"),
+    "--autoscaling": ("the specs of autoscalers for cpu and memory", "Feature:HPA"),
 }
 
 
