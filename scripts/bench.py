@@ -12,6 +12,7 @@ import uvloop
 import orchestra.aio.rpc  # noqa: F401 - sets the environment that gRPC reads when it is imported
 from orchestra.base import log as logging
 from scripts.benchmarks import (
+    autoscaling,
     definitions,
     dns,
     etcd_benchmark,
@@ -59,6 +60,8 @@ BENCHMARKS: dict[str, Benchmark] = {
     "pod_overhead_mb": node.pod_overhead_mb,
     "pods_per_s": pods.pods_per_s,
     "schedule_per_s": placement.schedule_per_s,
+    "scale_up_ms": autoscaling.scale_up_ms,
+    "agent_measuring_cpu_pct": autoscaling.agent_measuring_cpu_pct,
     "rolling_failed_requests": rolling.rolling_failed_requests,
     "new_service_failed_requests": rolling.new_service_failed_requests,
     "wake_ms": waking.wake_ms,
