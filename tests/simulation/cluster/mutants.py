@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from orchestra.api.grpc.agent_service import AgentsService
+from orchestra.control.agents.load_recounts import Recounts
 from orchestra.control.controllers import node_health
 from orchestra.control.controllers.definitions import CleanupReconciler, DefinitionsReconciler
 from orchestra.control.controllers.garbage import GarbageCollector
@@ -94,7 +95,11 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
         (node_health, "disruption_of", lambda real: lambda total, lost: Disruption.NONE),
     ),
     "a deposed leader keeps its agents": ((AgentsService, "close", lambda real: _doors_stay_open),),
-    "new pods count beside old measurements": ((proposals, "_latecomers", lambda real: lambda *_: []),),
+    "new pods count beside old measurements": (
+        (proposals, "_latecomers", lambda real: lambda *_: []),
+        # A recount would replace the old ones.
+        (Recounts, "take", lambda real: lambda self, node, report: self._loads.take(node, report)),
+    ),
     "pods that have left are forgotten": (
         (History, "with_serving", lambda real: lambda *given: replace(real(*given), left=())),
     ),
