@@ -22,7 +22,6 @@ from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.edge.waking import EdgeWaker
 from orchestra.control.scheduling.scheduler import Scheduler
-from orchestra.control.scheduling.trial import why_unplaced
 from orchestra.master.unreached_leader import leave_when_unreached
 from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES
@@ -73,6 +72,9 @@ class ControlPlane:
         # No agent has connected yet: every node gets the full grace period to do so.
         self.liveness = Liveness()
         self.recorder = EventRecorder(self.objects, "master", host=name)
+        self.scheduler = Scheduler(
+            self.objects, self.informers, self.recorder.for_component("default-scheduler"), clock
+        )
         self.controllers = ControllerGroup(
             self.objects,
             self.informers,
@@ -83,12 +85,9 @@ class ControlPlane:
             api_endpoints,
             authority,
             None if api_endpoints is None else lambda commands: run_commands(self.hub, commands),
-            lambda pods, node, present: why_unplaced(pods, node, present, self.scheduler.selections),
+            self.scheduler.why_unplaced,
         )
         self.recorder.shared_subject = self.controllers.sleepers.event_subject
-        self.scheduler: Scheduler = Scheduler(
-            self.objects, self.informers, self.recorder.for_component("default-scheduler"), clock
-        )
         self.hub: AgentHub = AgentHub(
             self.objects,
             self.informers,

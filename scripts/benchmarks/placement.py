@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from orchestra.control.scheduling.cycle import Cycle
-from orchestra.control.scheduling.view import ClusterView, shape_of
+from orchestra.control.scheduling.shape import shape_of
+from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects.codec import decode
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create

@@ -20,7 +20,16 @@ from orchestra.cli.session import Session
 from orchestra.client.waiting.replacements import WorkloadReader
 from orchestra.client.waiting.watches import gone
 from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
-from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
+from orchestra.objects.kinds import (
+    NAMESPACE,
+    NETWORK_POLICY,
+    NODE,
+    POD,
+    POD_DISRUPTION_BUDGET,
+    kind_of,
+    name_of,
+)
+from orchestra.objects.pods.label_keys import affinity_terms
 from orchestra.objects.workloads.replacements import owner_of
 
 
@@ -37,7 +46,13 @@ async def _plan(session: Session, left_alone: Collection[str], *, heeds_budgets:
     # Masters of 0.4.0 do not know the kind, and roles that were written for them do not name it.
     with suppress(BadRequest, Forbidden):
         policies = (await client.list(NETWORK_POLICY, namespace)).items
-    return filter(None, moves(nodes, (await client.list(POD, "")).items, owners, budgets, policies=policies))
+    pods = (await client.list(POD, "")).items
+    # Only a namespaceSelector needs them, and with it the right to list them.
+    needs_labels = any(
+        term.HasField("namespaceSelector") for pod in pods for term in affinity_terms(pod.spec)
+    )
+    namespaces = (await client.list(NAMESPACE, "")).items if needs_labels else []
+    return filter(None, moves(nodes, pods, owners, budgets, policies=policies, namespaces=namespaces))
 
 
 def _line(move: Move) -> str:

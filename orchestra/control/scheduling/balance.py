@@ -1,15 +1,21 @@
 """Finds pods that the scheduler would place better if they were created again.
 
-A move either spreads its workload more evenly, or leaves that spread as it is and lowers the load of the
-fuller of its two nodes. Neither can go on indefinitely, so pods never move in circles.
+A move mends a required rule of spread or anti-affinity that its pod breaks. Or it leaves the pod in no fuller
+domain for any of its rules, and in an emptier one for some. Or it leaves those as they are, and spreads its
+workload more evenly over the nodes, or else lowers the load of the fuller of its two nodes. None of that can
+go on indefinitely, so pods never move in circles.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
 
+from orchestra.control.scheduling.census import EACH_ZONE, Query, Tally
 from orchestra.control.scheduling.cycle import Cycle
-from orchestra.control.scheduling.view import SCHEDULER_NAME, ClusterView, NodeView, PodShape, shape_of
+from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.plugins.spreading import SKEWED, siblings, spreads_by_zone, tallies_of
+from orchestra.control.scheduling.shape import PodShape, is_for_this_scheduler, shape_of
+from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER, ApiObject, name_of
 from orchestra.objects.nodes.reboots import UNDER_WAY, reboot_of
 from orchestra.objects.pods.phases import FINISHED
@@ -24,6 +30,8 @@ OWNER_KINDS: Final = (REPLICA_SET, REPLICATION_CONTROLLER)
 ANNOTATION: Final = "orchestra.dev/rebalance"
 # A move that only balances load must lower the load to this share. A smaller gain is not worth a restart.
 _LOAD_SHARE: Final = 0.9
+# The pods of a workload are considered on this many nodes, where they have the most company.
+_SOURCES_TRIED: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +64,7 @@ def moves(
     budgets: Iterable[policy.PodDisruptionBudget],
     is_steady: Callable[[str], bool] = lambda node: True,
     policies: Iterable[networking.NetworkPolicy] = (),
+    namespaces: Iterable[core.Namespace] = (),
 ) -> Iterator[Move | None]:
     """Yields the moves that would improve the placement. Each assumes that the earlier ones were made.
 
@@ -64,6 +73,8 @@ def moves(
     """
     view, selections = ClusterView(), PolicySelections(policies)
     owned: dict[str, list[core.Pod]] = {}
+    for namespace in namespaces:
+        view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
     for node in nodes:
         view.set_node(node)
         yield None
@@ -87,7 +98,7 @@ def moves(
 
 def _movable(workload: Workload, spent: Iterable[policy.PodDisruptionBudget]) -> list[core.Pod]:
     spec = workload.owner.spec.template.spec
-    if spec.nodeName or spec.schedulingGates or spec.schedulerName not in ("", SCHEDULER_NAME):
+    if spec.nodeName or not is_for_this_scheduler(spec):
         return []
     if not workload.can_spare_one:
         return []
@@ -106,11 +117,11 @@ def _sweep(
     candidates: Sequence[tuple[ApiObject, list[core.Pod]]],
     is_steady: Callable[[str], bool],
 ) -> Iterator[Move | None]:
-    has_moved = True
+    cycle, has_moved = Cycle(view), True
     while has_moved:
         has_moved = False
         for owner, pods in candidates:
-            move = _best_move(view, owner, pods) if pods else None
+            move = _best_move(cycle, owner, pods) if pods else None
             if move is None or not all(map(is_steady, move.targets)):
                 yield None
                 continue
@@ -125,40 +136,79 @@ def _shape(view: ClusterView, pod: core.Pod) -> PodShape:
     return shape_of(pod) if shape is None else shape
 
 
-def _load(node: NodeView) -> float:
-    cpu = node.scored_cpu_millis / (node.allocatable.get("cpu") or 1)
-    return (cpu + node.scored_memory_bytes / (node.allocatable.get("memory") or 1)) / 2
+class _Standing(NamedTuple):
+    """How much company a pod has on a node. The pod itself does not count, except in the load."""
+
+    # For each of its rules of spread and anti-affinity, the other pods in the node's domain.
+    crowding: tuple[int, ...]
+    siblings: int
+    load: float
 
 
-def _changed(node: NodeView, shape: PodShape, sign: int) -> NodeView:
-    trial = node.copy()
-    trial.count_pod(shape, sign)
-    return trial
+def _tallies(view: ClusterView, shape: PodShape) -> list[Tally]:
+    """Returns the counts that the pod's rules want to be low."""
+    found = [each[2] for kind in (True, False) for each in tallies_of(view, shape, is_required=kind)]
+    found += [
+        view.census.tally(Query((term.scope,)), term.key) for term in shape.rules.terms if term.weight < 0
+    ]
+    return [*found, siblings(view, shape, EACH_ZONE)] if spreads_by_zone(view, shape) else found
 
 
-def _best_move(view: ClusterView, owner: ApiObject, pods: Sequence[core.Pod]) -> Move | None:
+def _standings(view: ClusterView, shape: PodShape, nodes: Iterable[NodeView]) -> list[_Standing]:
+    """Returns the standing that one more pod of the shape would have on each node."""
+    tallies, own, found = _tallies(view, shape), siblings(view, shape), []
+    for node in nodes:
+        cpu = (node.scored_cpu_millis + shape.scored_cpu_millis) / (node.allocatable.get("cpu") or 1)
+        memory = (node.scored_memory_bytes + shape.scored_memory_bytes) / (
+            node.allocatable.get("memory") or 1
+        )
+        crowding = tuple(each.count_at(node) for each in tallies)
+        found.append(_Standing(crowding, own.count_at(node), (cpu + memory) / 2))
+    return found
+
+
+def _is_better(new: _Standing, old: _Standing) -> bool:
+    if new.crowding != old.crowding:
+        return all(left <= right for left, right in zip(new.crowding, old.crowding, strict=True))
+    return (new.siblings, new.load) < (old.siblings, old.load * _LOAD_SHARE)
+
+
+def _best_move(cycle: Cycle, owner: ApiObject, pods: Sequence[core.Pod]) -> Move | None:
     # A replacement is most like the youngest pod. A pod of another shape, as after a resize, stays.
     by_age = sorted(pods, key=lambda pod: (pod.metadata.creationTimestamp.seconds, pod.metadata.name))
-    cycle, shape, uid = Cycle(view), _shape(view, by_age[-1]), owner.metadata.uid
-    scores = {
-        node: cycle.score(shape, node) for node in view.nodes.values() if not cycle.refusal(shape, node)
-    }
-    if not scores:
-        return None
-    best = max(scores.values())
-    targets = [node for node, score in scores.items() if score == best]
-    after = max((node.owners[uid] + 1, _load(_changed(node, shape, 1))) for node in targets)
+    view, shape = cycle.view, _shape(cycle.view, by_age[-1])
     sources = {view.nodes[p.spec.nodeName]: p for p in by_age if view.placed_shape(p.metadata.uid) == shape}
-    for node in sorted(sources, key=lambda node: (-node.owners[uid], -_load(node), node.name)):
-        if after >= (node.owners[uid], _load(node) * _LOAD_SHARE):
-            break
-        # Pods of a cordoned node stay. And the pod may be gone before its replacement is placed.
-        without = _changed(node, shape, -1)
-        if cycle.refusal(shape, without) or cycle.score(shape, without) >= best:
-            continue
-        reason = f"{node.name} is fuller"
-        if after[0] < node.owners[uid]:
-            reason = f"{node.name} has {node.owners[uid]} of {owner.spec.replicas} replicas"
-        names = sorted(each.name for each in targets)
-        return Move(sources[node], owner, names, sum(each.owners[uid] for each in targets), reason)
+    standings = dict(zip(sources, _standings(view, shape, sources), strict=True))
+    company = {node: (sum(each.crowding), each.siblings, each.load) for node, each in standings.items()}
+    ranked = sorted(sorted(sources, key=lambda node: node.name), key=company.__getitem__, reverse=True)
+    for node in ranked[:_SOURCES_TRIED]:
+        if move := _move_from(cycle, owner, sources[node], shape):
+            return move
     return None
+
+
+def _move_from(cycle: Cycle, owner: ApiObject, pod: core.Pod, shape: PodShape) -> Move | None:
+    view, uid, source = cycle.view, pod.metadata.uid, cycle.view.nodes[pod.spec.nodeName]
+    # The replacement may be placed while the pod is ending, or after it is gone.
+    view.place(uid, source.name, replace(shape, is_ending=True))
+    early = cycle.best(shape)
+    view.release(uid)
+    late, refusals = cycle.best(shape), cycle.refusals(shape, source)
+    broken = [bar.reason for bar in cycle.bars(shape) if bar.nodes & source.bit and bar.yields_to_eviction]
+    targets = sorted({*early, *late}, key=lambda node: node.name)
+    old, *new = _standings(view, shape, [source, *targets])
+    view.place(uid, source.name, shape)
+    # Pods stay on a node that is cordoned or would refuse them for another reason.
+    if not early or not late or source in targets or set(refusals) - set(broken):
+        return None
+    if broken:
+        reason = f"on {source.name} it breaks a rule of {'spread' if SKEWED in broken else 'anti-affinity'}"
+    elif not all(_is_better(each, old) for each in new):
+        return None
+    elif all(each.siblings < old.siblings for each in new):
+        reason = f"{source.name} has {old.siblings + 1} of {owner.spec.replicas} replicas"
+    elif all(each.crowding != old.crowding for each in new):
+        reason = f"it is spread better away from {source.name}"
+    else:
+        reason = f"{source.name} is fuller"
+    return Move(pod, owner, [each.name for each in targets], sum(each.siblings for each in new), reason)

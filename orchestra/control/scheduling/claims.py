@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass, field
 
-from orchestra.control.scheduling.view import ClusterView, NodeView
+from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects import volumes
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, storage

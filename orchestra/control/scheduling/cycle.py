@@ -1,26 +1,33 @@
 """The scheduling cycle: chooses the best node for a pod by filters and scores.
 
-Pods with equal needs have one PodShape. For each shape it keeps a heap of the nodes that fit, by score. A
-placed pod makes its node worse.
-That is noticed only when the node reaches the top of a heap, where it is scored again. So a pod costs the
-scores of one or two nodes and some heap operations, not a pass over all nodes.
+It visits almost no node, because filters and scores give sets of nodes (`node_sets.py`).
 """
 
-import heapq
-from collections import Counter, OrderedDict
+from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TypeAlias
+from functools import partial
+from itertools import islice
+from typing import Final
 
-from orchestra.control.scheduling.plugins import FILTERS, SCORES, affinity
-from orchestra.control.scheduling.plugins.contract import Filter, Score
-from orchestra.control.scheduling.view import ClusterView, NodeView, PodShape
+from orchestra.control.scheduling.node_sets import NodeSet, members, union
+from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.plugins import (
+    FILTERS_OF_NEIGHBOURS,
+    FILTERS_OF_NODE,
+    FILTERS_OF_ROOM,
+    SCORES,
+    affinity,
+)
+from orchestra.control.scheduling.plugins.contract import Bar, Candidates
+from orchestra.control.scheduling.room import Rooms, shortages
+from orchestra.control.scheduling.search import Search
+from orchestra.control.scheduling.shape import PodShape
+from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects.pods.placement import pinned_node
 
-# (-score, turn, node, version)
-_Entry: TypeAlias = tuple[int, int, str, int]
-
-# Heaps are kept for this many shapes, the least recently used is dropped.
-SHAPES_KEPT = 256
+# An Obstacle names at most this many pods.
+PODS_NAMED: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,133 +50,152 @@ class Decision:
         return f"0/{self.nodes} nodes are available: {reasons}."
 
 
-class _Ranking:
-    """The heap of the nodes that fit one shape, the best first.
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """A rule of affinity or spread that keeps a pod off one node."""
 
-    An entry has the version of its node. If the node has a newer version, its real score is at most that of
-    the entry. latest: the version of each node's valid entry. Others are dropped when they reach the top.
-    position: the view's `position` at the last refresh. refused: the version of the view at which no node
-    fitted, with the reasons, which all waiting pods of the shape share.
-    """
+    bar: Bar
+    # The node's value of the rule's topology key, or None if it lacks that label.
+    domain: str | None
+    # How many pods of the rule's scope the domain has, and the uids of some of them.
+    count: int
+    pods: tuple[str, ...]
 
-    __slots__ = ("heap", "latest", "position", "refused")
 
-    def __init__(self) -> None:
-        self.heap: list[_Entry] = []
-        self.latest: dict[str, int] = {}
-        self.position = -1
-        self.refused: tuple[int, tuple[tuple[str, int], ...]] | None = None
+def _unsuited(shape: PodShape, node: NodeView) -> str | None:
+    for plugin in FILTERS_OF_NODE:
+        if (reason := plugin.refusal(shape, node)) is not None:
+            return reason
+    return None
 
 
 class Cycle:
-    """Chooses nodes of one ClusterView.
+    """Chooses nodes of one ClusterView. `seed` varies the order of equally good nodes."""
 
-    `seed` varies the order of equally good nodes.
-    """
-
-    def __init__(
-        self,
-        view: ClusterView,
-        *,
-        filters: tuple[Filter, ...] = FILTERS,
-        scores: tuple[tuple[Score, int], ...] = SCORES,
-        seed: int = 0,
-    ) -> None:
-        self._view = view
-        self._filters = filters
-        self._scores = scores
+    def __init__(self, view: ClusterView, *, seed: int = 0) -> None:
+        self.view = view
+        self._rooms = Rooms(view)
         self._turn = seed
-        self._rankings: OrderedDict[PodShape, _Ranking] = OrderedDict()
 
     def choose(self, shape: PodShape) -> Decision:
         """Chooses the best node for a pod of this shape."""
-        if shape.affinity is not None and (pinned := pinned_node(shape.affinity)):
-            return self._check(shape, pinned)
-        ranking = self._rankings.get(shape)
-        if ranking is None:
-            ranking = self._rankings[shape] = _Ranking()
-            if len(self._rankings) > SHAPES_KEPT:
-                self._rankings.popitem(last=False)
-        else:
-            self._rankings.move_to_end(shape)
-        self._refresh(ranking, shape)
-        nodes, heap = self._view.nodes, ranking.heap
-        while heap:
-            _, _, name, version = heap[0]
-            node = nodes.get(name)
-            if node is not None and node.version == version:
-                return Decision(name)
-            heapq.heappop(heap)
-            # The node has changed since it was scored, so it may not be the best any more.
-            if node is not None and ranking.latest.get(name) == version:
-                self._rank(ranking, shape, node)
-        if ranking.refused is None or ranking.refused[0] != self._view.version:
-            ranking.refused = (self._view.version, self._refusals(shape))
-        return Decision(None, ranking.refused[1], len(nodes))
-
-    def _check(self, shape: PodShape, name: str) -> Decision:
-        """Checks the one node that a pod is pinned to, without a heap.
-
-        Each pod of a DaemonSet has a shape of its own. A heap for it would cost a pass over all nodes.
-        """
-        nodes = self._view.nodes
-        reasons = Counter({affinity.REFUSAL: len(nodes) - (name in nodes)})
-        if name in nodes:
-            reason = self.refusal(shape, nodes[name])
-            if reason is None:
-                return Decision(name)
-            reasons[reason] += 1
-        return Decision(None, tuple((+reasons).most_common()), len(nodes))
-
-    def _refresh(self, ranking: _Ranking, shape: PodShape) -> None:
-        """Scores the nodes that may have become better since the last call."""
-        view = self._view
-        changed = view.changed_since(ranking.position) if ranking.position >= 0 else None
-        ranking.position = view.position
-        # Invalid entries stay in the heap. When they outnumber the nodes, a new heap is cheaper.
-        if changed is None or len(ranking.heap) > 2 * len(view.nodes) + 64:
-            entries = [entry for node in view.nodes.values() if (entry := self._entry(shape, node))]
-            ranking.latest = {entry[2]: entry[3] for entry in entries}
-            heapq.heapify(entries)
-            ranking.heap = entries
-            return
-        for name in changed:
-            node = view.nodes.get(name)
-            if node is not None:
-                self._rank(ranking, shape, node)
-
-    def _rank(self, ranking: _Ranking, shape: PodShape, node: NodeView) -> None:
-        entry = self._entry(shape, node)
-        if entry is None:
-            ranking.latest.pop(node.name, None)
-        elif ranking.latest.get(node.name) != node.version:
-            ranking.latest[node.name] = node.version
-            heapq.heappush(ranking.heap, entry)
-
-    def _entry(self, shape: PodShape, node: NodeView) -> _Entry | None:
-        if self.refusal(shape, node) is not None:
-            return None
         # A Weyl sequence breaks ties evenly over the nodes, and is deterministic.
         self._turn = (self._turn + 0x9E3779B1) & 0xFFFFFFFF
-        return (-self.score(shape, node), self._turn, node.name, node.version)
+        start = self._turn * len(self.view.numbered.by_number) >> 32
+        if (node := Search(self._candidates(shape), start).node) is not None:
+            return Decision(node.name)
+        return Decision(None, self._reasons(shape), len(self.view.nodes))
 
-    def score(self, shape: PodShape, node: NodeView) -> int:
-        """How well a node that fits suits the pod. More is better."""
-        score = 0
-        for plugin, weight in self._scores:
-            score += weight * plugin.score(shape, node)
-        return score
+    def fits(self, shape: PodShape) -> bool:
+        """Whether any node would take the pod."""
+        candidates = self._candidates(shape)
+        return candidates.find(candidates.nodes, 0) is not None
+
+    def best(self, shape: PodShape) -> list[NodeView]:
+        """Returns all nodes that `choose` might choose."""
+        tied = Search(self._candidates(shape), finds_ties=True).tied
+        return [node for node in self.listed(tied) if not shortages(shape, node)]
+
+    def listed(self, nodes: NodeSet) -> Iterator[NodeView]:
+        """Yields the nodes of a set."""
+        return map(self.view.numbered.__getitem__, members(nodes))
+
+    def _classes(self, shape: PodShape) -> dict[str | None, NodeSet]:
+        """Returns the nodes by the reason that their own properties or the pod's volumes give against it.
+
+        None stands for no reason.
+        """
+        nodes = self.view.numbered
+        if shape.affinity is not None and (name := pinned_node(shape.affinity)):
+            # Each pod of a DaemonSet has an affinity of its own, and must not cost a pass over all nodes.
+            classes: dict[str | None, NodeSet] = {affinity.REFUSAL: nodes.all}
+            if (node := nodes.by_name.get(name)) is not None and (
+                why := _unsuited(shape, node)
+            ) not in classes:
+                classes = {affinity.REFUSAL: nodes.all ^ node.bit, why: node.bit}
+        else:
+            needs = shape.isolation, shape.needs_pod_network, shape.policy
+            key = "suited", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
+            classes = nodes.divide(key, partial(_unsuited, shape))
+        for names, reason in shape.volume_nodes:
+            suited = classes.get(None, 0)
+            near = suited & union(nodes.by_name[name].bit for name in names if name in nodes.by_name)
+            classes = {**classes, None: near, reason: classes.get(reason, 0) | (suited ^ near)}
+        return classes
+
+    def suited(self, shape: PodShape) -> NodeSet:
+        """Returns the nodes that would take the pod if no other pod were in its way."""
+        nodes = self._classes(shape).get(None, 0)
+        return nodes & ~union(bar.nodes for bar in self.bars(shape) if not bar.yields_to_eviction)
+
+    def bars(self, shape: PodShape) -> list[Bar]:
+        """Returns the rules of affinity and spread that keep the pod off any node."""
+        return [bar for plugin in FILTERS_OF_NEIGHBOURS for bar in plugin.bars(self.view, shape) if bar.nodes]
+
+    def _candidates(self, shape: PodShape) -> Candidates:
+        nodes, room = self._classes(shape).get(None, 0), self._rooms.of(shape)
+        for bar in self.bars(shape) if nodes else ():
+            nodes &= ~bar.nodes
+        return Candidates(self.view, shape, nodes & ~room.full if room.full else nodes, room.find)
+
+    def _reasons(self, shape: PodShape) -> tuple[tuple[str, int], ...]:
+        classes = self._classes(shape)
+        reasons = Counter({reason: nodes.bit_count() for reason, nodes in classes.items() if reason})
+        rest = classes.get(None, 0)
+        # Kubernetes reports a lack of room before the rules of affinity and spread.
+        if rest:
+            lacking = self._rooms.of(shape).lacking()
+            reasons.update({reason: (nodes & rest).bit_count() for reason, nodes in lacking.items()})
+            rest &= ~union(lacking.values())
+        for bar in self.bars(shape) if rest else ():
+            reasons[bar.reason] += (rest & bar.nodes).bit_count()
+            rest &= ~bar.nodes
+        return tuple(sorted((+reasons).items(), key=lambda each: (-each[1], each[0])))
 
     def refusal(self, shape: PodShape, node: NodeView) -> str | None:
         """The reason of the first filter that refuses the node, None if the node fits."""
-        for plugin in self._filters:
-            reason = plugin.refusal(shape, node)
-            if reason is not None:
-                return reason
-        return None
+        return next(self._refusals(shape, node), None)
 
-    def _refusals(self, shape: PodShape) -> tuple[tuple[str, int], ...]:
-        reasons = Counter(
-            reason for node in self._view.nodes.values() if (reason := self.refusal(shape, node)) is not None
-        )
-        return tuple(reasons.most_common())
+    def refusals(self, shape: PodShape, node: NodeView) -> list[str]:
+        """Returns all reasons why the node does not fit."""
+        return list(dict.fromkeys(self._refusals(shape, node)))
+
+    def _refusals(self, shape: PodShape, node: NodeView) -> Iterator[str]:
+        yield from filter(None, (plugin.refusal(shape, node) for plugin in FILTERS_OF_NODE))
+        yield from (reason for names, reason in shape.volume_nodes if node.name not in names)
+        for plugin in FILTERS_OF_ROOM:
+            yield from plugin.refusals(shape, node)
+        yield from (bar.reason for bar in self.bars(shape) if bar.nodes & node.bit)
+
+    def has_room(self, shape: PodShape, node: NodeView) -> bool:
+        """Whether no other pod keeps the pod off a node."""
+        return not shortages(shape, node) and not any(bar.nodes & node.bit for bar in self.bars(shape))
+
+    def obstacles(self, shape: PodShape, node: NodeView) -> list[Obstacle]:
+        """Returns the rules of affinity and spread that keep the pod off a node, with the pods in its way."""
+        found = []
+        for bar in self.bars(shape):
+            if bar.nodes & node.bit:
+                tally, domain = bar.tally, node.labels.get(bar.key)
+                if tally is None or not tally.count_at(node):
+                    found.append(Obstacle(bar, domain, 0, ()))
+                    continue
+                uids = (
+                    uid
+                    for near in tally.nodes_in(node)
+                    for uid, other in self.view.pods_on(near.name).items()
+                    if self.view.census.answers(other, tally.query)
+                )
+                found.append(Obstacle(bar, domain, tally.count_at(node), tuple(islice(uids, PODS_NAMED))))
+        return found
+
+    def scores(self, shape: PodShape) -> dict[str, dict[str, int]]:
+        """Returns the weighted scores of each node that fits, by plugin. The highest sum wins."""
+        candidates = self._candidates(shape)
+        fitting = union(node.bit for node in self.listed(candidates.nodes) if not shortages(shape, node))
+        found = {node.name: {plugin.name: 0 for plugin, _ in SCORES} for node in self.listed(fitting)}
+        for plugin, weight in SCORES if fitting else ():
+            for score, nodes in plugin.levels(candidates).items():
+                for node in self.listed(nodes & fitting):
+                    found[node.name][plugin.name] += weight * score
+        return found

@@ -8,15 +8,14 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
-from orchestra.control.scheduling.plugins import FILTERS, FILTERS_OF_ROOM
-from orchestra.control.scheduling.plugins.contract import Filter
-from orchestra.control.scheduling.view import NodeView, PodShape
+from orchestra.control.scheduling.cycle import Cycle
+from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.shape import PodShape
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, policy
 
 # The search ends after this many nodes where preemption helps.
 CANDIDATES_MAX = 100
-_FILTERS_OF_NODE = tuple(each for each in FILTERS if each not in FILTERS_OF_ROOM)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,19 +41,16 @@ class Preemption:
 
 
 def choose(
-    shape: PodShape, nodes: Iterable[NodeView], occupants: Callable[[str], Sequence[Occupant]]
+    cycle: Cycle, shape: PodShape, occupants: Callable[[str], Sequence[Occupant]], first: str = ""
 ) -> Preemption | None:
     """Returns the least harmful preemption, or None if none helps.
 
-    `occupants` returns the pods of a lower priority on a node.
+    `occupants` returns the pods of a lower priority on a node. The search begins with the node `first`. As in
+    Kubernetes, all victims are on one node, even if a rule is about its whole zone.
     """
-    suited = (node for node in nodes if _passes(_FILTERS_OF_NODE, shape, node))
-    candidates = filter(None, (_on_node(shape, node, occupants(node.name)) for node in suited))
+    suited = sorted(cycle.listed(cycle.suited(shape)), key=lambda node: node.name != first)
+    candidates = filter(None, (_on_node(cycle, shape, node, occupants(node.name)) for node in suited))
     return min(islice(candidates, CANDIDATES_MAX), key=_harm, default=None)
-
-
-def _passes(filters: Iterable[Filter], shape: PodShape, node: NodeView) -> bool:
-    return all(each.refusal(shape, node) is None for each in filters)
 
 
 def _harm(preemption: Preemption) -> tuple[int, list[int], int, list[int]]:
@@ -62,21 +58,40 @@ def _harm(preemption: Preemption) -> tuple[int, list[int], int, list[int]]:
     return len(preemption.beyond_budget), priorities[:1], len(priorities), priorities
 
 
-def _on_node(shape: PodShape, node: NodeView, occupants: Sequence[Occupant]) -> Preemption | None:
-    """Takes all occupants off the node, then puts back those that fit, the most valuable first."""
-    trial = node.copy()
-    for each in occupants:
-        trial.count_pod(each.shape, -1)
-    if not _passes(FILTERS_OF_ROOM, shape, trial):
+def _on_node(
+    cycle: Cycle, shape: PodShape, node: NodeView, occupants: Sequence[Occupant]
+) -> Preemption | None:
+    """Takes all occupants off the node, then puts back those that fit, the most valuable first.
+
+    Occupants that the pod has a required affinity to are never taken off.
+    """
+    view, wanted = (
+        cycle.view,
+        [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0],
+    )
+    if wanted:
+        with view.without((node, each.shape) for each in occupants):
+            needs_them = any(bar.nodes & node.bit and not bar.yields_to_eviction for bar in cycle.bars(shape))
+        occupants = [
+            each for each in occupants if not (needs_them and view.census.is_in(each.shape, *wanted))
+        ]
+    if not occupants:
         return None
+    with view.without((node, each.shape) for each in occupants):
+        if not cycle.has_room(shape, node):
+            return None
     ranked = sorted(occupants, key=_rank)
     guarded = _beyond_budget(reversed(ranked))
     victims = []
+    for each in ranked:
+        view.count(node, each.shape, -1)
     for each in sorted(ranked, key=lambda each: each.pod.metadata.uid not in guarded):
-        trial.count_pod(each.shape, 1)
-        if not _passes(FILTERS_OF_ROOM, shape, trial):
-            trial.count_pod(each.shape, -1)
+        view.count(node, each.shape, 1)
+        if not cycle.has_room(shape, node):
+            view.count(node, each.shape, -1)
             victims.append(each)
+    for each in victims:
+        view.count(node, each.shape, 1)
     return Preemption(node.name, victims, _beyond_budget(victims))
 
 

@@ -4,8 +4,9 @@ from collections import Counter, defaultdict
 from collections.abc import Container
 
 from orchestra.base.errors import NotFound, PreconditionFailed
+from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.preemption import Occupant, Preemption, choose
-from orchestra.control.scheduling.view import ClusterView, PodShape
+from orchestra.control.scheduling.shape import PodShape
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.policies import budgets
@@ -26,7 +27,7 @@ class Preemptor:
         self._pods = informers.of(POD)
         self._priorities: Counter[int] = Counter()
         # The last search that found nothing. The next pod of the same template need not repeat it.
-        self._in_vain: tuple[ClusterView, int, int, PodShape] | None = None
+        self._in_vain: tuple[Cycle, int, int, PodShape] | None = None
         self._pods.subscribe(self._pod_changed)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -36,20 +37,20 @@ class Preemptor:
         elif new is None and old is not None:
             self._priorities -= Counter([old.spec.priority])
 
+    def may_preempt(self, pod: core.Pod) -> bool:
+        """Whether the pod is allowed to preempt, and there is any pod of a lower priority."""
+        return pod.spec.preemptionPolicy != "Never" and pod.spec.priority > min(self._priorities)
+
     def plan(
-        self, view: ClusterView, assumed: Container[str], pod: core.Pod, shape: PodShape
+        self, cycle: Cycle, assumed: Container[str], pod: core.Pod, shape: PodShape
     ) -> Preemption | None:
         """Returns a preemption that makes room for a pod that fits nowhere, or None.
 
         `assumed` has the uids of pods that are bound although the cache does not show it yet.
         """
-        priority = pod.spec.priority
-        search = (view, view.version, priority, shape)
-        if (
-            pod.spec.preemptionPolicy == "Never"
-            or priority <= min(self._priorities)
-            or search == self._in_vain
-        ):
+        view, priority = cycle.view, pod.spec.priority
+        search = (cycle, view.version, priority, shape)
+        if not self.may_preempt(pod) or search == self._in_vain:
             return None
         unbound = defaultdict(list)
         for each in self._pods.by_index(BY_NODE, ""):
@@ -68,8 +69,7 @@ class Preemptor:
 
         # The nominated node comes first, so that the search cannot end before the node whose victims are
         # leaving already.
-        nominated = pod.status.nominatedNodeName
-        found = choose(shape, sorted(view.nodes.values(), key=lambda node: node.name != nominated), occupants)
+        found = choose(cycle, shape, occupants, pod.status.nominatedNodeName)
         self._in_vain = None if found else search
         return found
 

@@ -1,7 +1,7 @@
 """The queue of pods without a node: by priority, then in order of arrival.
 
 As in Kubernetes a pod is in one of three places: active (to schedule now), in back-off (after a failure), or
-parked (no node fits: it is tried again when the cluster changes, and after PARKED_LIMIT_MS in any case).
+parked (no node fits: it is tried again when a change may help it, and after PARKED_LIMIT_MS in any case).
 """
 
 import heapq
@@ -20,8 +20,11 @@ class _Entry:
     priority: int
     arrival: int
     failures: int = 0
+    # When its back-off ends, and when it is tried again without a change.
     until_ns: int = 0
+    due_ns: int = 0
     stamp: int = 0
+    is_parked: bool = False
 
 
 class SchedulingQueue:
@@ -34,7 +37,8 @@ class SchedulingQueue:
         self._entries: dict[str, _Entry] = {}
         self._active: list[tuple[int, int, str, int]] = []
         self._timed: list[tuple[int, str, int]] = []
-        self._parked: set[str] = set()
+        # The parked pods that any change of the cluster may help.
+        self._parked: dict[str, None] = {}
         self._arrivals = 0
         self._stamps = 0
 
@@ -51,7 +55,7 @@ class SchedulingQueue:
     def remove(self, key: str) -> None:
         """Removes a pod that has a node or is gone."""
         self._entries.pop(key, None)
-        self._parked.discard(key)
+        self._parked.pop(key, None)
 
     def pop(self, now_ns: int) -> str | None:
         """The next pod to schedule, None if none is due. remove() or failed() must follow."""
@@ -68,8 +72,12 @@ class SchedulingQueue:
                 return key
         return None
 
-    def failed(self, key: str, now_ns: int, *, parked: bool) -> None:
-        """Scheduling the pod has failed. parked: no node fits, so that only a change of the cluster helps."""
+    def failed(self, key: str, now_ns: int, *, parked: bool, is_watched: bool = False) -> None:
+        """Notes that scheduling the pod has failed.
+
+        `parked` says that no node fits. `is_watched` says that the caller will know when a change helps, so
+        that `retry_parked` leaves the pod alone.
+        """
         entry = self._entries.get(key)
         if entry is None:
             return
@@ -77,27 +85,36 @@ class SchedulingQueue:
         entry.failures += 1
         self._restamp(entry)
         entry.until_ns = now_ns + backoff_ms * NS_PER_MS
+        entry.is_parked = parked
         if parked:
-            self._parked.add(key)
+            if not is_watched:
+                self._parked[key] = None
             self._wait(entry, now_ns + PARKED_LIMIT_MS * NS_PER_MS)
         else:
             self._wait(entry, entry.until_ns)
 
     def retry_parked(self, now_ns: int) -> None:
         """Activates parked pods, each at the end of its back-off, because the cluster may have more room."""
-        parked, self._parked = self._parked, set()
+        parked, self._parked = self._parked, {}
         for key in parked:
-            entry = self._entries[key]
+            self.retry_soon(key, now_ns)
+
+    def retry_soon(self, key: str, now_ns: int) -> None:
+        """Activates a parked pod at the end of its back-off."""
+        entry = self._entries.get(key)
+        if entry is None or not entry.is_parked:
+            return
+        if entry.until_ns <= now_ns:
+            self._activate(entry)
+        elif entry.due_ns > entry.until_ns:
             self._restamp(entry)
-            if entry.until_ns <= now_ns:
-                self._activate(entry)
-            else:
-                self._wait(entry, entry.until_ns)
+            self._wait(entry, entry.until_ns)
 
     def retry(self, key: str) -> None:
         """Activates a parked pod at once, because something that it waits for has changed."""
-        if key in self._parked:
-            self._activate(self._entries[key])
+        entry = self._entries.get(key)
+        if entry is not None and entry.is_parked:
+            self._activate(entry)
 
     def next_ns(self) -> int | None:
         """When the next pod is due, None if no pod waits for a time."""
@@ -115,9 +132,11 @@ class SchedulingQueue:
         entry.stamp = self._stamps
 
     def _activate(self, entry: _Entry) -> None:
-        self._parked.discard(entry.key)
+        self._parked.pop(entry.key, None)
+        entry.is_parked = False
         self._restamp(entry)
         heapq.heappush(self._active, (-entry.priority, entry.arrival, entry.key, entry.stamp))
 
     def _wait(self, entry: _Entry, until_ns: int) -> None:
+        entry.due_ns = until_ns
         heapq.heappush(self._timed, (until_ns, entry.key, entry.stamp))

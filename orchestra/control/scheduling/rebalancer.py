@@ -9,7 +9,15 @@ from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.balance import OWNER_KINDS, Move, moves, rebooting
-from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, POD_DISRUPTION_BUDGET, kind_of, name_of
+from orchestra.objects.kinds import (
+    NAMESPACE,
+    NETWORK_POLICY,
+    NODE,
+    POD,
+    POD_DISRUPTION_BUDGET,
+    kind_of,
+    name_of,
+)
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads.replacements import Workload
 from orchestra.pb import core, meta
@@ -105,6 +113,7 @@ class Rebalancer:
             budgets,
             lambda node: node in self._steady,
             policies,
+            of(NAMESPACE).list(),
         ):
             if move is not None:
                 return move

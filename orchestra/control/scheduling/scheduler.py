@@ -1,7 +1,7 @@
 """The scheduler: binds pods to nodes, and reports why others cannot be scheduled."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -15,9 +15,12 @@ from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.preemption import Preemption
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.queue import SchedulingQueue
-from orchestra.control.scheduling.view import SCHEDULER_NAME, ClusterView, shape_of
+from orchestra.control.scheduling.shape import PodShape, is_for_this_scheduler, labels_of, shape_of
+from orchestra.control.scheduling.trial import why_unplaced
+from orchestra.control.scheduling.view import ClusterView
+from orchestra.control.scheduling.waiting import WaitingPods
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, ApiObject, Kind, name_of
+from orchestra.objects.kinds import NAMESPACE, NETWORK_POLICY, NODE, POD, ApiObject, Kind, name_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.objects.traffic.selecting import PolicySelections
@@ -47,6 +50,7 @@ class Scheduler:
         self._objects = objects
         self._pods = informers.of(POD)
         self._nodes = informers.of(NODE)
+        self._namespaces = informers.of(NAMESPACE)
         self._recorder = recorder
         self._clock = clock
         self._dirty: dict[tuple[int, str, str], None] = {}
@@ -61,13 +65,18 @@ class Scheduler:
         self._volumes.volumes.subscribe(partial(self._storage_changed, reservation_key))
         self._volumes.classes.subscribe(lambda old, new: self._retry_users(UNBOUND))
         self._pods.subscribe(self._pod_changed)
-        self._nodes.subscribe(lambda old, new: self._mark_dirty(NODE, new if new is not None else old))
+        for kind, informer in ((NODE, self._nodes), (NAMESPACE, self._namespaces)):
+            informer.subscribe(partial(self._changed, kind))
 
     def _reset(self) -> None:
         self._view = ClusterView()
         self._cycle = Cycle(self._view, seed=self._clock.monotonic_ns() & 0xFFFFFFFF)
         self._claims = PodClaims(self._volumes, self._view)
         self._queue = SchedulingQueue()
+        self._waiting = WaitingPods(self._cycle)
+        # The version of the view when parked pods were last considered.
+        self._version = self._view.version
+        self._has_node_changed = False
         self._uids: dict[str, str] = {}
         # The uids of pods whose binding is being written, or is not in the cache yet.
         self._assumed: set[str] = set()
@@ -78,8 +87,12 @@ class Scheduler:
         """Starts the scheduler under a supervisor."""
         supervisor.start("scheduler", self.run, queue_length=lambda: len(self._queue))
 
+    def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
+        """Says why pods could not move to a node that has the pods `present`; "" if they could."""
+        return why_unplaced(pods, node, present, self.selections, self._cycle)
+
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Ignores status updates of running pods: only their end, their owner and their spec matter here."""
+        """Ignores status updates of running pods: only their end, labels, owner and spec matter here."""
         if (
             old is None
             or new is None
@@ -87,11 +100,14 @@ class Scheduler:
             or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
             or old.metadata.uid != new.metadata.uid
             or old.metadata.ownerReferences != new.metadata.ownerReferences
+            or old.metadata.HasField("deletionTimestamp") != new.metadata.HasField("deletionTimestamp")
             or old.spec != new.spec
+            or labels_of(old) != labels_of(new)
         ):
-            self._mark_dirty(POD, new if new is not None else old)
-            if old is not None and new is not None and old.metadata.labels != new.metadata.labels:
-                # Other policies may select it now.
+            self._changed(POD, old, new)
+            if old is None or new is None or new.spec.nodeName:
+                return
+            if old.spec != new.spec or labels_of(old) != labels_of(new):
                 self._queue.retry(name_of(new))
 
     def _policy_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
@@ -110,17 +126,20 @@ class Scheduler:
                 self._queue.retry(f"{pod.metadata.namespace}/{pod.metadata.name}")
                 self._wake.set()
 
-    def _mark_dirty(self, kind: Kind, obj: core.Pod | core.Node | None) -> None:
-        if obj is not None:
+    def _changed(self, kind: Kind, old: ApiObject | None, new: ApiObject | None) -> None:
+        if (obj := old if new is None else new) is not None:
             self._dirty[(kind.number, obj.metadata.namespace, obj.metadata.name)] = None
             self._wake.set()
 
     async def run(self) -> None:
         """Schedules pods until cancelled."""
-        for informer in (self._nodes, self._policies, self._preemptor.budgets, *self._volumes.informers):
+        others = self._policies, self._preemptor.budgets, *self._volumes.informers
+        for informer in (self._nodes, self._namespaces, *others):
             await informer.synced.wait()
         self._reset()
         self._dirty.clear()
+        for namespace in self._namespaces.list():
+            self._update_namespace(namespace.metadata.name)
         for node in self._nodes.list():
             self._update_node(node.metadata.name)
         for pod in self._pods.list():
@@ -129,12 +148,17 @@ class Scheduler:
 
     async def _round(self) -> None:
         """The next round begins early if a write of this one waits for a webhook."""
-        # A policy that was stored before a pod counts for it.
-        await self._policies.catch_up(self._pods.revision)
+        # A policy or a namespace that was stored before a pod counts for it.
+        revision = self._pods.revision
+        await self._policies.catch_up(revision)
+        await self._namespaces.catch_up(revision)
         self._wake.clear()
         self._update()
+        self._retry_helped()
         if await self._schedule():
             self._wake.set()
+        elif self._waiting.has_work or self._version != self._view.version:
+            await asyncio.sleep(0)
         else:
             await self._idle()
 
@@ -152,14 +176,32 @@ class Scheduler:
         for number, namespace, name in dirty:
             if number == NODE.number:
                 self._update_node(name)
+            elif number == NAMESPACE.number:
+                self._update_namespace(name)
             else:
                 self._update_pod(namespace, name)
 
+    def _retry_helped(self) -> None:
+        """Activates the parked pods that the changes since the last round may have helped."""
+        now_ns = self._clock.monotonic_ns()
+        self._version = self._view.version
+        if self._has_node_changed:
+            self._has_node_changed = False
+            self._waiting.nodes_changed()
+        for key, fits in self._waiting.helped():
+            if fits:
+                self._queue.retry(key)
+            else:
+                self._queue.retry_soon(key, now_ns)
+
+    def _update_namespace(self, name: str) -> None:
+        namespace = self._namespaces.get("", name)
+        self._view.set_namespace(name, {} if namespace is None else dict(namespace.metadata.labels))
+
     def _update_node(self, name: str) -> None:
         node = self._nodes.get("", name)
-        if node is None:
-            self._view.remove_node(name)
-        elif self._view.set_node(node):
+        if self._view.remove_node(name) if node is None else self._view.set_node(node):
+            self._has_node_changed = True
             self._queue.retry_parked(self._clock.monotonic_ns())
 
     def _update_pod(self, namespace: str, name: str) -> None:
@@ -173,20 +215,31 @@ class Scheduler:
         uid = pod.metadata.uid
         self._uids[key] = uid
         if pod.status.phase in FINISHED:
-            self._queue.remove(key)
+            self._dequeue(key)
             self._release(uid)
             self._count_failure(pod)
         elif pod.spec.nodeName:
-            self._queue.remove(key)
-            is_expected = uid in self._assumed and self._view.node_of(uid) == pod.spec.nodeName
-            if not is_expected and self._view.place(uid, pod.spec.nodeName, shape_of(pod)):
+            self._dequeue(key)
+            if not self._is_as_assumed(pod) and self._view.place(uid, pod.spec.nodeName, shape_of(pod)):
                 self._queue.retry_parked(self._clock.monotonic_ns())
             self._assumed.discard(uid)
-        elif pod.metadata.HasField("deletionTimestamp") or not _is_schedulable(pod):
-            self._queue.remove(key)
+        elif pod.metadata.HasField("deletionTimestamp") or not is_for_this_scheduler(pod.spec):
+            self._dequeue(key)
             self._release(uid)
         elif uid not in self._assumed:
             self._queue.add(key, pod.spec.priority)
+
+    def _is_as_assumed(self, pod: core.Pod) -> bool:
+        """Whether the view has a pod already that has just been bound. That saves making its shape again."""
+        uid = pod.metadata.uid
+        if uid not in self._assumed or self._view.node_of(uid) != pod.spec.nodeName:
+            return False
+        placed, is_ending = self._view.placed_shape(uid), pod.metadata.HasField("deletionTimestamp")
+        return placed is not None and placed.labels == labels_of(pod) and not is_ending
+
+    def _dequeue(self, key: str) -> None:
+        self._queue.remove(key)
+        self._waiting.remove(key)
 
     def _count_failure(self, pod: core.Pod) -> None:
         if any(each.reason == BY_API.reason for each in pod.status.conditions):
@@ -201,7 +254,7 @@ class Scheduler:
     def _forget(self, key: str, uid: str) -> None:
         del self._uids[key]
         self._assumed.discard(uid)
-        self._queue.remove(key)
+        self._dequeue(key)
         self._release(uid)
 
     def _release(self, uid: str) -> None:
@@ -216,15 +269,23 @@ class Scheduler:
         while len(writes) < BATCH and (key := self._queue.pop(now_ns)) is not None:
             pod = self._pods.get(*key.split("/", 1))
             if pod is None:
-                self._queue.remove(key)
+                self._dequeue(key)
                 continue
-            node, needs, preemption = self._place(pod)
+            node, needs, preemption, refused = self._place(pod)
+            if (following := self._waiting.tried(key)) is not None:
+                self._queue.retry(following)
+            if refused is None:
+                self._waiting.remove(key)
+            else:
+                self._waiting.add(key, pod.spec.priority, refused)
             if node is not None and preemption is None and not needs.unbound:
                 self._assumed.add(pod.metadata.uid)
                 writes.append(partial(self._bind, pod, node))
                 continue
             # With unbound claims it keeps its room on the node while the binder works.
-            self._queue.failed(key, now_ns, parked=True)
+            is_plain = refused is not None and not refused.volume_nodes and not refused.policy
+            is_watched = is_plain and not self._preemptor.may_preempt(pod)
+            self._queue.failed(key, now_ns, parked=True, is_watched=is_watched)
             if pod.metadata.uid not in self._awaited:
                 self._awaited.add(pod.metadata.uid)
                 writes.append(partial(self._prepare, pod, node, needs, preemption))
@@ -250,8 +311,10 @@ class Scheduler:
         finally:
             self._awaited.discard(pod.metadata.uid)
 
-    def _place(self, pod: core.Pod) -> tuple[str | None, VolumeNeeds, Preemption | None]:
+    def _place(self, pod: core.Pod) -> tuple[str | None, VolumeNeeds, Preemption | None, PodShape | None]:
         """Puts a pod on a node of the view. Without a node, the needs' obstacle says why.
+
+        The last result is the shape that no node takes, if that is why.
 
         With a preemption the pod does not fit yet, but keeps others from taking the room of its victims.
         """
@@ -260,6 +323,7 @@ class Scheduler:
         before = self._view.node_of(uid)
         self._view.release(uid)
         needs, node, preemption = self._claims.needs(pod), None, None
+        refused = None
         if not needs.obstacle:
             limited = shape
             if needs.nodes or policy:
@@ -272,13 +336,13 @@ class Scheduler:
                 decision = self._cycle.choose(limited)
                 node, needs.obstacle = decision.node, "" if decision.node else decision.message
             if node is None:
-                preemption = self._preemptor.plan(self._view, self._assumed, pod, limited)
-                node = preemption.node if preemption else None
+                preemption = self._preemptor.plan(self._cycle, self._assumed, pod, limited)
+                node, refused = (preemption.node, None) if preemption else (None, limited)
         if node is not None:
             self._view.place(uid, node, shape)
         if before not in (None, node):
             self._queue.retry_parked(self._clock.monotonic_ns())
-        return node, needs, preemption
+        return node, needs, preemption, refused
 
     async def _preempt(self, pod: core.Pod, preemption: Preemption, obstacle: str) -> None:
         for victim in preemption.victims:
@@ -327,7 +391,7 @@ class Scheduler:
         self._assumed.discard(pod.metadata.uid)
         self._view.release(pod.metadata.uid)
         self._queue.failed(key, self._clock.monotonic_ns(), parked=False)
-        self._mark_dirty(POD, pod)
+        self._changed(POD, pod, pod)
 
     async def _report_unschedulable(self, pod: core.Pod, message: str, nominated: str = "") -> None:
         """Sets the condition PodScheduled to False, and the nominated node, unless they are so already."""
@@ -363,7 +427,3 @@ class Scheduler:
             )
         except ApiError as error:
             log.debug("the condition PodScheduled could not be written", pod=key, error=error)
-
-
-def _is_schedulable(pod: core.Pod) -> bool:
-    return pod.spec.schedulerName in ("", SCHEDULER_NAME) and not pod.spec.schedulingGates

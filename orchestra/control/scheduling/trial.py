@@ -1,9 +1,12 @@
 """Asks the scheduler's filters whether pods would fit a node to which their volumes might go."""
 
 from collections.abc import Sequence
+from contextlib import ExitStack
+from dataclasses import replace
 
-from orchestra.control.scheduling.plugins import FILTERS
-from orchestra.control.scheduling.view import NodeView, shape_of
+from orchestra.control.scheduling.cycle import Cycle
+from orchestra.control.scheduling.shape import shape_of, without_neighbours
+from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.pb import core
@@ -14,27 +17,45 @@ def why_unplaced(
     node: core.Node,
     present: Sequence[core.Pod],
     policies: PolicySelections | None = None,
+    cluster: Cycle | None = None,
 ) -> str:
     """Names a pod that would not fit beside the others and the node's `present` ones, and why; else "".
 
     Pods that are being deleted count only until they have replacements. Pods that would be preempted do not.
+    The rules of affinity and spread are checked only with the cycle of the whole `cluster`.
     """
     staying = [pod for pod in pods if not pod.metadata.HasField("deletionTimestamp")] or pods
     uids, priority = {pod.metadata.uid for pod in pods}, min(map(_preempts_below, staying), default=0)
-    view = NodeView(node.metadata.name)
-    view.update(node)
+    view, name = ClusterView(), node.metadata.name
+    view.set_node(node)
     for pod in present:
         if (
             pod.metadata.uid not in uids
             and pod.status.phase not in FINISHED
             and pod.spec.priority >= priority
         ):
-            view.count_pod(shape_of(pod), 1)
+            view.place(pod.metadata.uid, name, shape_of(pod))
     for pod in staying:
-        shape = shape_of(pod, "" if policies is None else policies.first_of(pod))
-        if why := next(filter(None, (plugin.refusal(shape, view) for plugin in FILTERS)), ""):
+        shape = without_neighbours(shape_of(pod, "" if policies is None else policies.first_of(pod)))
+        if why := Cycle(view).refusal(shape, view.nodes[name]):
             return f'pod "{pod.metadata.name}" ({why})'
-        view.count_pod(shape, 1)
+        view.place(pod.metadata.uid, name, shape)
+    return _why_barred(cluster, pods, staying, name) if cluster and name in cluster.view.nodes else ""
+
+
+def _why_barred(cycle: Cycle, pods: Sequence[core.Pod], staying: Sequence[core.Pod], name: str) -> str:
+    view, target = cycle.view, cycle.view.nodes[name]
+    placed = [(view.node_of(pod.metadata.uid), view.placed_shape(pod.metadata.uid)) for pod in pods]
+    with (
+        view.without((view.nodes[node], shape) for node, shape in placed if node and shape),
+        ExitStack() as undo,
+    ):
+        for pod in staying:
+            shape = replace(shape_of(pod), is_ending=False)
+            if why := next((bar.reason for bar in cycle.bars(shape) if bar.nodes & target.bit), ""):
+                return f'pod "{pod.metadata.name}" ({why})'
+            view.count(target, shape, 1)
+            undo.callback(view.count, target, shape, -1)
     return ""
 
 

@@ -11,8 +11,7 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
     "PodSpec": {
         "": "The containers of a pod, and how they are scheduled and run.",
         "activeDeadlineSeconds": "The pod fails if it runs longer than this.",
-        "affinity": "Rules about the nodes that the pod is scheduled to. The scheduler ignores those about "
-        "other pods.",
+        "affinity": "Rules about the pod's node, and about the pods that it is to be near or far from.",
         "automountServiceAccountToken": "Whether the service account's token is mounted into the containers.",
         "containers": "The pod's containers, at least one.",
         "dnsConfig": "Name servers, search domains and options, added to those of dnsPolicy.",
@@ -49,8 +48,8 @@ POD_DOCS: Mapping[str, Mapping[str, str]] = {
         "terminationGracePeriodSeconds": "How long containers have to exit after SIGTERM, before SIGKILL. "
         "Default 30.",
         "tolerations": "Taints that the pod tolerates.",
-        "topologySpreadConstraints": "How evenly pods are spread over nodes or zones. The scheduler ignores "
-        "it, and spreads the pods of one owner over nodes.",
+        "topologySpreadConstraints": "How evenly pods are spread over nodes or zones. Without any, the "
+        "scheduler spreads the pods of one owner over both.",
         "volumes": "The volumes that containers can mount.",
         "evictionResponders": "Programs that are asked to end the pod when its eviction is requested.",
         "hostUsers": "Whether the pod shares the node's users and groups. Default true. With false it gets "

@@ -154,17 +154,9 @@ def _security(spec: core.PodSpec, container: core.Container, path: str) -> Itera
 
 
 def _placement(spec: core.PodSpec, path: str) -> Iterator[Violation]:
-    """Only rules that must hold: the scheduler's own spreading does what most preferences ask for."""
     yield from node_label_warnings(spec, path)
     if spec.os.name == "windows":
         yield Violation(f"{path}.os.name", "every node runs Linux, and refuses the pod")
-    ignored = "the scheduler ignores this rule. It prefers nodes with fewer pods of the same owner"
-    for field in ("podAffinity", "podAntiAffinity"):
-        if getattr(spec.affinity, field).requiredDuringSchedulingIgnoredDuringExecution:
-            yield Violation(f"{path}.affinity.{field}", ignored)
-    for index, constraint in enumerate(spec.topologySpreadConstraints):
-        if constraint.whenUnsatisfiable == "DoNotSchedule":
-            yield Violation(f"{path}.topologySpreadConstraints[{index}]", ignored)
 
 
 def _names(spec: core.PodSpec, path: str) -> Iterator[Violation]:

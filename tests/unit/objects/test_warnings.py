@@ -61,18 +61,9 @@ def test_volumes(volume, said):
     assert list(map(str, warnings_of(pod({"volumes": [{"name": "v", **volume}]})))) == [said]
 
 
-IGNORED = "the scheduler ignores this rule. It prefers nodes with fewer pods of the same owner"
-TERM = {"topologyKey": "kubernetes.io/hostname"}
-SPREAD = {**TERM, "maxSkew": 1}
-
-
 @pytest.mark.parametrize(
     ("spec", "said"),
     [
-        ({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [TERM]}}},
-         f"spec.affinity.podAntiAffinity: {IGNORED}"),
-        ({"topologySpreadConstraints": [{**SPREAD, "whenUnsatisfiable": each} for each in ("ScheduleAnyway", "DoNotSchedule")]},
-         f"spec.topologySpreadConstraints[1]: {IGNORED}"),
         ({"dnsConfig": {"options": [{"name": "edns0"}, {"name": "ndots", "value": "2 3"}]}},
          "spec.dnsConfig.options[1]: it is left out: use no blanks"),
         ({"nodeSelector": {"beta.kubernetes.io/os": "linux"}},

@@ -1,14 +1,18 @@
 """nodeSelector and node affinity."""
 
-from orchestra.control.scheduling.view import NodeView, PodShape
+from orchestra.control.scheduling.node_sets import Levels, rescaled
+from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
+from orchestra.control.scheduling.shape import PodShape
 from orchestra.objects.pods.placement import affinity_allows, term_matches
 
-MAX_SCORE = 100
 REFUSAL = "node(s) didn't match Pod's node affinity/selector"
 
 
 class NodeAffinity:
     """Refuses nodes that do not match the nodeSelector or the required terms, and scores preferred terms."""
+
+    name = "NodeAffinity"
 
     def refusal(self, shape: PodShape, node: NodeView) -> str | None:
         """`node(s) didn't match Pod's node affinity/selector`."""
@@ -17,11 +21,16 @@ class NodeAffinity:
                 return REFUSAL
         return None if shape.affinity is None or affinity_allows(shape.affinity, node) else REFUSAL
 
-    def score(self, shape: PodShape, node: NodeView) -> int:
-        """The weight of the preferred terms that the node matches, in percent of all."""
-        if shape.affinity is None or not shape.affinity.preferredDuringSchedulingIgnoredDuringExecution:
-            return 0
-        preferences = shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
-        total = sum(preference.weight for preference in preferences)
-        met = sum(p.weight for p in preferences if term_matches(p.preference, node))
-        return met * MAX_SCORE // total if total else 0
+    def levels(self, candidates: Candidates) -> Levels:
+        """Scores the weight of the preferred terms that a node matches, in percent of the best node's."""
+        view, shape, nodes, _ = candidates
+        if shape.affinity is None or not (
+            wishes := shape.affinity.preferredDuringSchedulingIgnoredDuringExecution
+        ):
+            return {}
+        weights = view.numbered.divide(
+            ("preferred", shape.affinity_bytes),
+            lambda node: sum(each.weight for each in wishes if term_matches(each.preference, node)),
+        )
+        _, most = candidates.span({weight: level & nodes for weight, level in weights.items()})
+        return rescaled(weights, lambda weight: MAX_SCORE * weight // most) if most else {}

@@ -1,21 +1,89 @@
-"""The two kinds of scheduler plugins, which the Cycle calls."""
+"""The kinds of scheduler plugins, which the Cycle calls."""
 
-from typing import Protocol
+from collections.abc import Callable, Iterable
+from typing import Final, NamedTuple, Protocol
 
-from orchestra.control.scheduling.view import NodeView, PodShape
+from orchestra.control.scheduling.census import Tally
+from orchestra.control.scheduling.node_sets import Levels, NodeSet
+from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.rules import Spread, Term
+from orchestra.control.scheduling.shape import PodShape
+from orchestra.control.scheduling.view import ClusterView
+
+MAX_SCORE: Final = 100
 
 
-class Filter(Protocol):
-    """Excludes nodes that cannot run a pod."""
+class NodeFilter(Protocol):
+    """Excludes nodes for what they are, whichever pods they have.
+
+    The Cycle keeps its answers. A filter that reads a further field of the shape adds it to the key there.
+    """
 
     def refusal(self, shape: PodShape, node: NodeView) -> str | None:
-        """Why the node cannot run the pod, for people (`Insufficient cpu`). None if it can."""
+        """Why the node cannot run the pod, for people (`node(s) were not ready`). None if it can."""
         ...
+
+
+class RoomFilter(Protocol):
+    """Excludes nodes whose own pods leave no room. It reads only the shape's requests and host ports."""
+
+    def refusals(self, shape: PodShape, node: NodeView) -> list[str]:
+        """Returns all that the node lacks, such as `Insufficient cpu`."""
+        ...
+
+
+class Bar(NamedTuple):
+    """A rule of affinity or spread, and the nodes that it keeps a pod from."""
+
+    nodes: NodeSet
+    reason: str
+    # Whether the end of pods on such a node may lift the bar.
+    yields_to_eviction: bool = False
+    # The rule, which is another pod's for the reason "existing pods anti-affinity", and its counts. A pod
+    # with an invalid selector has neither.
+    rule: Term | Spread | None = None
+    tally: Tally | None = None
+    # For a spread: the count of the emptiest domain.
+    fewest: int = 0
+
+    @property
+    def key(self) -> str:
+        """The topology key of the rule."""
+        return "" if self.rule is None else self.rule.key
+
+
+class NeighbourFilter(Protocol):
+    """Excludes nodes because of the pods in their domain."""
+
+    def bars(self, view: ClusterView, shape: PodShape) -> Iterable[Bar]:
+        """Yields a bar for each required rule that concerns the pod."""
+        ...
+
+
+class Candidates(NamedTuple):
+    """The nodes among which a pod's node is chosen. They pass all filters, but some may lack room."""
+
+    view: ClusterView
+    shape: PodShape
+    nodes: NodeSet
+    # Returns a node of a set that has room. The number tells where to begin.
+    find: Callable[[NodeSet, int], NodeView | None]
+
+    def span(self, levels: Levels) -> tuple[int, int]:
+        """Returns the lowest and the highest level that has a node with room; zeros if none has."""
+        rising = sorted(levels)
+        low = next((each for each in rising if self.find(levels[each], 0)), 0)
+        return low, next((each for each in reversed(rising) if self.find(levels[each], 0)), 0)
 
 
 class Score(Protocol):
     """Compares nodes for a pod."""
 
-    def score(self, shape: PodShape, node: NodeView) -> int:
-        """How well the node suits the pod, from 0 (worst) to 100 (best)."""
+    @property
+    def name(self) -> str:
+        """The name under which people see the score."""
+        ...
+
+    def levels(self, candidates: Candidates) -> Levels:
+        """Returns nodes by their score, in a range of MAX_SCORE. More is better, and other nodes have 0."""
         ...

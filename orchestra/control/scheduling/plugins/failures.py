@@ -1,8 +1,7 @@
 """Keeps pods away from nodes where pods of the same owner have failed."""
 
-from orchestra.control.scheduling.view import NodeView, PodShape
-
-MAX_SCORE = 100
+from orchestra.control.scheduling.node_sets import Levels, union
+from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
 
 
 class RecentFailures:
@@ -11,6 +10,10 @@ class RecentFailures:
     It is a score and no filter: there may be no other node, and the cause may be gone.
     """
 
-    def score(self, shape: PodShape, node: NodeView) -> int:
-        """0 after a failure, else 100."""
-        return 0 if shape.owner in node.failures else MAX_SCORE
+    name = "RecentFailures"
+
+    def levels(self, candidates: Candidates) -> Levels:
+        """Scores -100 after a failure."""
+        view = candidates.view
+        failed = view.failures.get(candidates.shape.owner)
+        return {-MAX_SCORE: union(view.nodes[n].bit for n in failed if n in view.nodes)} if failed else {}

@@ -2,12 +2,15 @@
 
 from functools import lru_cache
 
-from orchestra.control.scheduling.view import NodeView, PodShape
+from orchestra.control.scheduling.node_sets import Levels
+from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.plugins.contract import Candidates
+from orchestra.control.scheduling.plugins.spreading import siblings
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference
 
 # Kubernetes multiplies the score by the share of nodes that have the image, so that pods do not heap up on
-# one node. Cycle needs scores that depend on no other node, so that share is fixed here at one node in three.
+# one node. That share is fixed here at one node in three, so that a pull changes only one node's score.
 MAX_SCORE = 33
 _BYTES_MIN = 23 << 20
 _BYTES_MAX_PER_IMAGE = 1000 << 20
@@ -19,15 +22,28 @@ class ImageLocality:
     Only nodes without a pod of the same owner score, so that this plugin never works against OwnerSpread.
     """
 
-    def score(self, shape: PodShape, node: NodeView) -> int:
-        """Returns a score that grows with the bytes that the node need not pull."""
-        if not shape.images or not node.images or shape.owner in node.owners:
-            return 0
-        present = sum(max(node.images.get(name, 0) for name in _names(each)) for each in shape.images)
-        if present <= _BYTES_MIN:
-            return 0
-        most = _BYTES_MAX_PER_IMAGE * len(shape.images)
-        return max(1, MAX_SCORE * (min(present, most) - _BYTES_MIN) // (most - _BYTES_MIN))
+    name = "ImageLocality"
+
+    def levels(self, candidates: Candidates) -> Levels:
+        """Returns scores that grow with the bytes that a node need not pull."""
+        view, shape, _, _ = candidates
+        if not shape.images:
+            return {}
+        scores = view.numbered.divide(("images", shape.images), lambda node: _score(shape.images, node))
+        if not any(scores):
+            return {}
+        taken = siblings(view, shape).occupied if shape.owner else 0
+        return {score: nodes & ~taken for score, nodes in scores.items() if score}
+
+
+def _score(images: tuple[str, ...], node: NodeView) -> int:
+    if not node.images:
+        return 0
+    present = sum(max(node.images.get(name, 0) for name in _names(each)) for each in images)
+    if present <= _BYTES_MIN:
+        return 0
+    most = _BYTES_MAX_PER_IMAGE * len(images)
+    return max(1, MAX_SCORE * (min(present, most) - _BYTES_MIN) // (most - _BYTES_MIN))
 
 
 @lru_cache(maxsize=1024)

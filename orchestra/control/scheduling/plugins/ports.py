@@ -1,17 +1,18 @@
 """Host ports."""
 
-from orchestra.control.scheduling.view import ANY_ADDRESS, NodeView, PodShape
+from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.shape import ANY_ADDRESS, PodShape
 
 
 class NodePorts:
     """Refuses a node where a hostPort of the pod is in use."""
 
-    def refusal(self, shape: PodShape, node: NodeView) -> str | None:
+    def refusals(self, shape: PodShape, node: NodeView) -> list[str]:
         """`node(s) didn't have free ports for the requested pod ports`."""
         for wanted in shape.host_ports:
             if any(_conflict(wanted, taken) for taken in node.host_ports):
-                return "node(s) didn't have free ports for the requested pod ports"
-        return None
+                return ["node(s) didn't have free ports for the requested pod ports"]
+        return []
 
 
 def _conflict(left: tuple[str, str, int], right: tuple[str, str, int]) -> bool:

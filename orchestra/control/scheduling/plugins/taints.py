@@ -1,12 +1,15 @@
 """Taints and tolerations."""
 
-from orchestra.control.scheduling.view import NodeView, PodShape
-
-MAX_SCORE = 100
+from orchestra.control.scheduling.node_sets import Levels, rescaled
+from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
+from orchestra.control.scheduling.shape import PodShape
 
 
 class TaintToleration:
     """Refuses nodes with an untolerated NoSchedule or NoExecute taint, and scores PreferNoSchedule."""
+
+    name = "TaintToleration"
 
     def refusal(self, shape: PodShape, node: NodeView) -> str | None:
         """`node(s) had untolerated taint {key: value}`."""
@@ -15,9 +18,16 @@ class TaintToleration:
                 return f"node(s) had untolerated taint {{{taint.key}: {taint.value}}}"
         return None
 
-    def score(self, shape: PodShape, node: NodeView) -> int:
-        """100 divided by 1 + the number of untolerated PreferNoSchedule taints."""
-        if not node.taints:
-            return MAX_SCORE
-        untolerated = sum(t.effect == "PreferNoSchedule" and not shape.tolerates(t) for t in node.taints)
-        return MAX_SCORE // (1 + untolerated)
+    def levels(self, candidates: Candidates) -> Levels:
+        """Scores 100 for no untolerated PreferNoSchedule taint, and 0 for as many as the worst node has."""
+        view, shape, nodes, _ = candidates
+        counts = view.numbered.divide(
+            ("disliked", shape.tolerations),
+            lambda node: sum(t.effect == "PreferNoSchedule" and not shape.tolerates(t) for t in node.taints),
+        )
+        most = (
+            candidates.span({count: level & nodes for count, level in counts.items()})[1]
+            if any(counts)
+            else 0
+        )
+        return rescaled(counts, lambda count: MAX_SCORE - MAX_SCORE * count // most) if most else {}

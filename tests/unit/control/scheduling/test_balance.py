@@ -1,13 +1,17 @@
 """Which pods rebalancing moves."""
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.control.scheduling.balance import ANNOTATION, moves
 from orchestra.control.scheduling.cycle import Cycle
-from orchestra.control.scheduling.view import ClusterView, shape_of
+from orchestra.control.scheduling.shape import shape_of
+from orchestra.control.scheduling.view import ClusterView
 from orchestra.pb import meta, policy
+from tests.unit.control.scheduling.making import HOST, ZONE, apart, near, spread
 from tests.unit.objects.traffic import making
 from tests.unit.objects.workloads import node, workload
 
@@ -57,16 +61,78 @@ def test_what_keeps_a_pod(obstacle: str) -> None:
     assert not list(cluster.plan())
 
 
-@given(st.lists(st.text("abc", max_size=7), max_size=4), st.tuples(*[st.integers(1, 8)] * 3), st.booleans())
-def test_the_scheduler_agrees_and_no_state_comes_twice(places, cpus, is_gone_first) -> None:
+def ruled(cluster: Cluster, *rules) -> Cluster:
+    """Puts the nodes a and b into one zone and c into another, and gives the rules to the first workloads."""
+    for each, zone in zip(cluster.nodes, "xxy", strict=True):
+        each.metadata.labels.update({HOST: each.metadata.name, ZONE: zone})
+    for owner, its in zip(cluster.owners, rules, strict=False):
+        for pod in cluster.pods:
+            if pod.metadata.ownerReferences[0].uid == owner.metadata.uid:
+                pod.metadata.labels["app"] = "web"
+                for rule in its:
+                    pod.spec.MergeFrom(rule)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("places", "rules", "expected"),
+    [
+        (
+            "aabb",
+            [spread("web", ZONE)],
+            ["on a it breaks a rule of spread", "on b it breaks a rule of spread"],
+        ),
+        (
+            "ab",
+            [spread("web", ZONE, whenUnsatisfiable="ScheduleAnyway")],
+            ["it is spread better away from a"],
+        ),
+        ("ab", [apart("web", ZONE)], ["on a it breaks a rule of anti-affinity"]),
+        ("ab", [], ["it is spread better away from a"]),
+        ("abc", [spread("web", ZONE)], []),
+        ("ab", [near("web", ZONE)], []),
+    ],
+)
+def test_a_spread_is_restored(places, rules, expected) -> None:
+    planned = list(ruled(Cluster(places), rules).plan())
+    assert [move.reason for move in planned] == expected
+    assert all(move.targets == ["c"] for move in planned)
+
+
+RULES = st.lists(
+    st.sampled_from(
+        [
+            *(
+                spread("web", key, whenUnsatisfiable=how)
+                for key in (HOST, ZONE)
+                for how in ("DoNotSchedule", "ScheduleAnyway")
+            ),
+            *(apart("web", key, weight) for key in (HOST, ZONE) for weight in (0, 50)),
+        ]
+    ),
+    max_size=2,
+)
+
+
+@given(
+    st.lists(st.text("abc", max_size=7), max_size=4),
+    st.tuples(*[st.integers(1, 8)] * 3),
+    st.booleans(),
+    st.none() | RULES,
+)
+def test_the_scheduler_agrees_and_no_state_comes_twice(places, cpus, is_gone_first, rules) -> None:
     cluster, seen = Cluster(*places, cpus=cpus), set()
+    if rules is not None:
+        ruled(cluster, rules)
     while move := next(cluster.plan(), None):
         view = ClusterView()
         for each in cluster.nodes:
             view.set_node(each)
         for pod in cluster.pods:
             if pod is not move.pod or not is_gone_first:
-                view.place(pod.metadata.uid, pod.spec.nodeName, shape_of(pod))
+                view.place(
+                    pod.metadata.uid, pod.spec.nodeName, replace(shape_of(pod), is_ending=pod is move.pod)
+                )
         move.pod.spec.nodeName = Cycle(view, seed=len(seen) << 30).choose(shape_of(move.pod)).node
         assert move.pod.spec.nodeName in move.targets
         state = tuple(pod.spec.nodeName for pod in cluster.pods)

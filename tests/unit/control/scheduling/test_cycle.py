@@ -1,13 +1,10 @@
 """The scheduling cycle and its plugins."""
 
-from collections import Counter
-
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from orchestra.control.scheduling.cycle import Cycle
-from orchestra.control.scheduling.view import ClusterView, NodeView, PodShape, shape_of
+from orchestra.control.scheduling.shape import shape_of
+from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects.generic.validation import validate_create
 from orchestra.pb import core
 
@@ -65,23 +62,13 @@ def test_the_message_counts_reasons_as_in_kubernetes() -> None:
     assert decision.message == "0/3 nodes are available: 3 Insufficient cpu."
 
 
-def test_refusals_are_computed_once_per_change() -> None:
-    asked: list[str] = []
-
-    class Never:
-        def refusal(self, shape: PodShape, node: NodeView) -> str | None:
-            asked.append(node.name)
-            return f"no room on {len(asked)}"
-
-    view, _ = cluster(node("a"))
-    cycle = Cycle(view, filters=(Never(),), scores=())
-    shape = shape_of(pod())
-    first = cycle.choose(shape)
-    known = len(asked)
-    assert cycle.choose(shape) == first
-    assert len(asked) == known
-    view.set_node(node("a", cpu="2"))
-    assert cycle.choose(shape) != first
+def test_the_message_has_each_resource_that_a_node_lacks_and_follows_changes() -> None:
+    view, cycle = cluster(node("a", cpu="1", memory="1Gi"), node("b", cpu="1"))
+    shape = shape_of(pod(cpu="2", memory="2Gi"))
+    assert cycle.choose(shape).reasons == (("Insufficient cpu", 2), ("Insufficient memory", 1))
+    view.place("other", "b", shape_of(pod(memory="7Gi")))
+    view.set_node(node("a", cpu="2", memory="1Gi"))
+    assert cycle.choose(shape).reasons == (("Insufficient memory", 2), ("Insufficient cpu", 1))
 
 
 @pytest.mark.parametrize(
@@ -177,7 +164,7 @@ def test_pods_of_one_owner_are_spread() -> None:
         chosen = cycle.choose(shape).node
         assert chosen is not None
         view.place(str(uid), chosen, shape)
-    assert {name: view.nodes[name].owners["rs"] for name in "abc"} == {"a": 3, "b": 3, "c": 3}
+    assert {name: view.nodes[name].pod_count for name in "abc"} == {"a": 3, "b": 3, "c": 3}
 
 
 def test_the_emptier_node_is_preferred() -> None:
@@ -205,58 +192,6 @@ def test_a_node_that_returns_smaller_is_scored_again() -> None:
     view.remove_node("a")
     view.set_node(node("a", cpu="1"))
     assert cycle.choose(shape).node is None
-
-
-SHAPES = [
-    PodShape(requests=(("cpu", 500),), scored_cpu_millis=500, owner="x"),
-    PodShape(requests=(("cpu", 250), ("memory", 1 << 28)), scored_cpu_millis=250, owner="y"),
-    PodShape(owner="z"),
-]
-
-
-@given(
-    st.lists(
-        st.one_of(
-            st.tuples(st.just("place"), st.sampled_from(SHAPES)),
-            st.tuples(st.just("release"), st.integers(0, 20)),
-            st.tuples(st.just("toggle"), st.integers(0, 3)),
-        ),
-        max_size=60,
-    )
-)
-def test_a_kept_heap_chooses_as_well_as_a_new_one(steps: list[tuple[str, object]]) -> None:
-    """After any changes its choice has the highest score of all nodes."""
-    view, cycle = cluster(*(node(f"n{i}", cpu="2") for i in range(4)))
-    up = [True] * 4
-    placed: list[str] = []
-    for number, (what, value) in enumerate(steps):
-        if what == "place":
-            assert isinstance(value, PodShape)
-            fresh = Cycle(view)
-            expected = fresh.choose(value).node
-            chosen = cycle.choose(value).node
-            assert (chosen is None) == (expected is None)
-            if chosen is None or expected is None:
-                continue
-            scores = {name: fresh._entry(value, view.nodes[name]) for name in (chosen, expected)}
-            left, right = scores[chosen], scores[expected]
-            assert left is not None
-            assert right is not None
-            assert left[0] == right[0]
-            view.place(str(number), chosen, value)
-            placed.append(str(number))
-        elif what == "release" and placed:
-            assert isinstance(value, int)
-            view.release(placed.pop(value % len(placed)))
-        elif what == "toggle":
-            assert isinstance(value, int)
-            up[value] = not up[value]
-            view.set_node(node(f"n{value}", cpu="2", unschedulable=not up[value]))
-    requested = Counter[str]()
-    for each in view.nodes.values():
-        assert each.requested["cpu"] <= 2000
-        requested.update(each.owners)
-    assert sum(requested.values()) == len(placed)
 
 
 def test_an_infeasible_resize_counts_as_the_allocated_resources() -> None:

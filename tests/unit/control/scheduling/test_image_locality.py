@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from orchestra.control.scheduling.view import shape_of
+from orchestra.control.scheduling.shape import shape_of
 from tests.unit.control.scheduling.test_cycle import cluster, node, pod
 
 DIGEST = "sha256:" + "a" * 64
@@ -34,7 +34,7 @@ def test_the_node_that_gets_the_image_wins(written, listed):
     view, cycle = cluster(having("a", "other:1"), having("b", "other:1"))
     loser = "b" if cycle.choose(shape(written)).node == "a" else "a"
     view.place("busy", loser, shape(""))
-    assert view.set_node(having(loser, listed))
+    assert not view.set_node(having(loser, listed)), "an image lets no waiting pod fit"
     assert cycle.choose(shape(written)).node == loser
     assert cycle.choose(shape("Not An Image")).node != loser
 

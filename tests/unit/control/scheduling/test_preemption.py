@@ -3,11 +3,13 @@
 import pytest
 
 from orchestra.control.scheduling.preemption import Occupant, choose
-from orchestra.control.scheduling.view import NodeView, PodShape
+from orchestra.control.scheduling.shape import PodShape
 from orchestra.objects.kinds import POD
 from orchestra.pb import core, meta, policy
 from tests.conformance.place import SLEEP, container, is_deleting, message, names, pod
 from tests.conformance.policies import budget
+from tests.unit.control.scheduling.making import HOST, ZONE, apart, near, shape, spread, zoned
+from tests.unit.control.scheduling.test_cycle import cluster, node
 from tests.unit.control.scheduling.test_scheduler import add_node, bound, refused, scheduling
 from tests.unit.store.objects.test_admission import priority_class
 
@@ -37,14 +39,41 @@ def of(name, cpu, priority=0, *budgets, ending=False):
     ],
 )
 def test_victims_on_full_nodes(cpu, nodes, victims):
-    views = [NodeView(str(number)) for number in range(len(nodes))]
-    for view, occupants in zip(views, nodes, strict=True):
-        view.ready, view.allocatable = True, {"cpu": 4}
+    view, cycle = cluster(*(node(str(number), cpu="4m") for number in range(len(nodes))))
+    for number, occupants in enumerate(nodes):
         for each in occupants:
-            view.count_pod(each.shape, 1)
-    found = choose(PodShape(requests=(("cpu", cpu),)), views, lambda name: nodes[int(name)])
+            view.place(each.pod.metadata.uid, str(number), each.shape)
+    found = choose(cycle, PodShape(requests=(("cpu", cpu),)), lambda name: nodes[int(name)])
     assert (found and "".join(each.pod.metadata.uid for each in found.victims)) == victims
-    assert all(view.requested["cpu"] == 4 for view in views)
+    assert all(each.requested["cpu"] == 4 for each in view.nodes.values())
+
+
+@pytest.mark.parametrize(
+    ("wanting", "present", "victims"),
+    [
+        (shape("web", apart("db")), {"db": shape("db"), "log": shape("log")}, {"db"}),
+        (shape("web"), {"db": shape("db", apart("web", ZONE)), "log": shape("log")}, {"db"}),
+        (shape("web", spread("web", HOST)), {"old": shape("web"), "log": shape("log")}, {"old"}),
+        (
+            shape("web", near("db"), cpu="2"),
+            {"db": shape("db", cpu="2"), "log": shape("log", cpu="2")},
+            {"log"},
+        ),
+        (shape("web", near("db"), cpu="3"), {"db": shape("db", cpu="2")}, None),
+        (shape("web", near("db"), cpu="3"), {"log": shape("log", cpu="2")}, None),
+    ],
+)
+def test_victims_under_the_rules_of_affinity_and_spread(wanting, present, victims):
+    view, cycle = zoned("a1", "b1")
+    view.place("fixed", "b1", shape("fixed", apart("web"), cpu="4"))
+    for uid, each in present.items():
+        view.place(uid, "a1", each)
+    before = cycle.choose(wanting)
+    occupants = [Occupant(core.Pod(metadata={"uid": uid}), each) for uid, each in present.items()]
+    found = choose(cycle, wanting, lambda name: occupants if name == "a1" else [])
+    assert before.node is None
+    assert (found and {each.pod.metadata.uid for each in found.victims}) == victims
+    assert cycle.choose(wanting) == before
 
 
 async def add(objects, name, cpu, priority, outcome, policy="PreemptLowerPriority", **spec):

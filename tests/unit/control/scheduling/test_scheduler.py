@@ -1,5 +1,6 @@
 """The scheduler on a store in memory."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -8,12 +9,13 @@ import pytest
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
 from orchestra.control.scheduling.scheduler import Scheduler
-from orchestra.objects.kinds import EVENT, NETWORK_POLICY, NODE, POD, ApiObject
+from orchestra.objects.kinds import EVENT, NAMESPACE, NETWORK_POLICY, NODE, POD, ApiObject
 from orchestra.pb import core, meta
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.unit.control.scheduling.making import HOST, apart, labelled, near, spread
 from tests.unit.objects.traffic import making
 from tests.waiting import until
 
@@ -35,7 +37,7 @@ async def scheduling() -> AsyncIterator[tuple[ObjectStore, Scheduler]]:
 
 async def add_node(objects: ObjectStore, name: str, cpu: str = "1") -> None:
     node = core.Node()
-    node.metadata.name = name
+    node.metadata.name = node.metadata.labels[HOST] = name
     await objects.create(node)
 
     def ready(fresh: core.Node) -> None:
@@ -140,3 +142,100 @@ async def test_a_selected_pod_waits_for_a_node_that_enforces_policies(remedy: st
         else:
             await objects.mutate(POD, "default", "db", lambda pod: pod.metadata.labels.clear())
         await bound(objects, "db")
+
+
+async def add_ruled(objects: ObjectStore, name: str, app: str, *rules: core.PodSpec) -> None:
+    made = labelled(app, *rules)
+    made.metadata.name = name
+    await objects.create(made)
+
+
+async def failures(objects: ObjectStore) -> int:
+    """Lets the scheduler come to rest, and counts its tries that have failed."""
+    await asyncio.sleep(30)
+    events = (await objects.list(EVENT)).items
+    return sum(each.count for each in events if each.reason == "FailedScheduling")
+
+
+async def test_a_pod_follows_the_pod_that_it_waits_for() -> None:
+    async with scheduling() as (objects, _):
+        for name in "abc":
+            await add_node(objects, name)
+        await add_ruled(objects, "web", "web", near("db"))
+        await refused(objects, "web")
+        await add_ruled(objects, "db", "db")
+        assert (await bound(objects, "web")).spec.nodeName == (await bound(objects, "db")).spec.nodeName
+
+
+@pytest.mark.parametrize("remedy", ["label", "end", "namespace", "node"])
+async def test_anti_affinity_ends(remedy: str) -> None:
+    async with scheduling() as (objects, _):
+        await add_node(objects, "a")
+        await objects.mutate(NAMESPACE, "", "default", lambda it: it.metadata.labels.update(team="x"))
+        await add_ruled(objects, "db", "db", apart("web", namespaceSelector={"matchLabels": {"team": "x"}}))
+        await bound(objects, "db")
+        await add_ruled(objects, "web", "web")
+        assert "existing pods anti-affinity" in (await refused(objects, "web")).status.conditions[0].message
+        if remedy == "label":
+            await objects.mutate(POD, "default", "web", lambda pod: pod.metadata.labels.clear())
+        elif remedy == "end":
+            await objects.delete(POD, "default", "db", meta.DeleteOptions(gracePeriodSeconds=0))
+        elif remedy == "namespace":
+            await objects.mutate(NAMESPACE, "", "default", lambda it: it.metadata.labels.update(team="y"))
+        else:
+            await add_node(objects, "b")
+        await bound(objects, "web")
+
+
+async def test_a_pod_that_is_ending_no_longer_counts_for_a_spread() -> None:
+    async with scheduling() as (objects, _):
+        await add_node(objects, "a")
+        for name, outcome in (("old", bound), ("new", refused)):
+            await add_ruled(objects, name, "web", spread("web", HOST, minDomains=2))
+            await outcome(objects, name)
+        await objects.delete(POD, "default", "old")
+        await bound(objects, "new")
+
+
+async def test_waiting_pods_are_tried_only_as_far_as_a_change_helps() -> None:
+    async with scheduling() as (objects, _):
+        await add_node(objects, "a")
+        for name in ("first", "second", "third", "fourth"):
+            await add_pod(objects, name)
+            await failures(objects)
+        await add_pod(objects, "small", cpu="100m")
+        assert await failures(objects) == 3
+        await objects.delete(POD, "default", "small", meta.DeleteOptions(gracePeriodSeconds=0))
+        await objects.mutate(NODE, "", "a", lambda node: node.metadata.labels.update(rack="1"))
+        await objects.delete(POD, "default", "first", meta.DeleteOptions(gracePeriodSeconds=0))
+        await bound(objects, "second")
+        assert await failures(objects) == 3
+        await add_node(objects, "tiny", cpu="100m")
+        await failures(objects)
+        assert (await refused(objects, "fourth")).status.conditions[0].message == (
+            "0/2 nodes are available: 2 Insufficient cpu."
+        )
+        await add_node(objects, "large", cpu="2")
+        await bound(objects, "third")
+        await bound(objects, "fourth")
+
+
+async def test_gated_pods_and_those_of_another_scheduler_are_left_alone() -> None:
+    async with scheduling() as (objects, _):
+        await add_node(objects, "a")
+        await add_ruled(objects, "gated", "web", core.PodSpec(schedulingGates=[{"name": "example.com/wait"}]))
+        await add_ruled(objects, "foreign", "web", core.PodSpec(schedulerName="other"))
+        assert await failures(objects) == 0
+        assert not any(pod.spec.nodeName for pod in (await objects.list(POD)).items)
+        await objects.mutate(POD, "default", "gated", lambda pod: pod.spec.ClearField("schedulingGates"))
+        await bound(objects, "gated")
+
+
+async def test_a_new_toleration_has_the_pod_tried_at_once() -> None:
+    async with scheduling() as (objects, _):
+        await add_node(objects, "a")
+        await objects.mutate(NODE, "", "a", lambda node: node.spec.taints.add(key="k", effect="NoSchedule"))
+        await add_pod(objects, "p")
+        await refused(objects, "p")
+        await objects.mutate(POD, "default", "p", lambda pod: pod.spec.tolerations.add(operator="Exists"))
+        await bound(objects, "p")

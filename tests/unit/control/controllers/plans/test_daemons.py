@@ -5,8 +5,8 @@ import pytest
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.daemon_rollouts import DaemonRollout
 from orchestra.control.controllers.plans.daemons import Daemon, node_of, plan
-from orchestra.control.scheduling.cycle import Cycle
-from orchestra.control.scheduling.view import shape_of
+from orchestra.control.scheduling import cycle as cycle_module
+from orchestra.control.scheduling.shape import shape_of
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import apps
 from tests.unit.control.scheduling.test_cycle import cluster, node
@@ -144,15 +144,16 @@ def test_a_plan_is_stale_when_its_pod_becomes_available():
     assert (rollout.next_ns(), rollout.status(owner.status, None, NOW).numberAvailable) == (None, 1)
 
 
-def test_the_scheduler_checks_only_the_pods_own_node():
+def test_the_scheduler_checks_only_the_pods_own_node(monkeypatch):
     asked = []
 
     class Asked:
         def refusal(self, shape, node):
             asked.append(node.name)
 
-    view, cycle = cluster(node("a"), node("b", pods="0"), node("c"))
-    assert Cycle(view, filters=(Asked(),)).choose(shape_of(pod("new", "c"))).node == "c"
+    _, cycle = cluster(node("a"), node("b", pods="0"), node("c"))
+    monkeypatch.setattr(cycle_module, "FILTERS_OF_NODE", (Asked(), *cycle_module.FILTERS_OF_NODE))
+    assert cycle.choose(shape_of(pod("new", "c"))).node == "c"
     assert asked == ["c"]
     assert "1 Too many pods, 2 node(s) didn't match" in cycle.choose(shape_of(pod("new", "b"))).message
     assert ": 3 node(s) didn't match" in cycle.choose(shape_of(pod("new", "gone"))).message

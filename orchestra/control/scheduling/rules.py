@@ -1,0 +1,171 @@
+"""The rules by which a pod's place depends on other pods: affinity, anti-affinity and topology spread."""
+
+from collections.abc import Hashable, Mapping
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from orchestra.base.errors import BadRequest
+from orchestra.objects.selectors import IN, NOTHING, Requirement, Selector, selector_from
+from orchestra.pb import core, meta
+
+# The tag that every pod has.
+ANY_POD: Final = "*"
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """The pods that a rule is about. Scopes are compared by `text`, which is quick to hash."""
+
+    text: str
+    selector: Selector = field(compare=False)
+    namespaces: frozenset[str] = field(compare=False)
+    # Adds the namespaces with these labels.
+    namespace_selector: Selector = field(compare=False)
+
+    def has(self, namespace: str, labels: Mapping[str, str], namespace_labels: Mapping[str, str]) -> bool:
+        """Whether a pod is in the scope."""
+        is_near = namespace in self.namespaces or self.namespace_selector.matches(namespace_labels)
+        return is_near and self.selector.matches(labels)
+
+    def tags(self) -> list[Hashable]:
+        """Returns keys for an index. Each pod in the scope has one of them among its `tags_of`."""
+        if self.selector.nothing:
+            return []
+        if not self.namespace_selector.nothing:
+            return [ANY_POD]
+        for each in self.selector.requirements:
+            if each.operator == IN:
+                return [(space, each.key, value) for space in self.namespaces for value in each.values]
+        return [(space,) for space in self.namespaces]
+
+
+def tags_of(namespace: str, labels: tuple[tuple[str, str], ...]) -> list[Hashable]:
+    """Returns the keys under which an index of scopes has those that a pod may be in."""
+    return [ANY_POD, (namespace,), *[(namespace, key, value) for key, value in labels]]
+
+
+def _scope(selector: Selector, namespaces: frozenset[str], namespace_selector: Selector = NOTHING) -> Scope:
+    return Scope(
+        repr((selector, sorted(namespaces), namespace_selector)), selector, namespaces, namespace_selector
+    )
+
+
+class Term(NamedTuple):
+    """One term of pod affinity or anti-affinity."""
+
+    scope: Scope
+    # The label whose values divide the nodes into domains.
+    key: str
+    is_required: bool
+    # Negative for anti-affinity. A required term has 1 or -1.
+    weight: int
+
+
+class Spread(NamedTuple):
+    """One topology spread constraint."""
+
+    scope: Scope
+    key: str
+    is_required: bool
+    max_skew: int
+    min_domains: int
+    # Whether nodes do not count that the pod's node affinity or selector, or their taints, keep it from.
+    honors_affinity: bool
+    honors_taints: bool
+    # matchLabelKeys
+    label_keys: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """All rules of one pod. They are compared by `source`, which is quick to hash."""
+
+    source: Hashable = None
+    terms: tuple[Term, ...] = field(default=(), compare=False)
+    spreads: tuple[Spread, ...] = field(default=(), compare=False)
+    # What is wrong with a selector, or "". Validation lets some faults pass, as Kubernetes' does.
+    fault: str = field(default="", compare=False)
+
+
+NO_RULES: Final = Rules()
+
+
+def rules_of(pod: core.Pod) -> Rules:
+    """Returns the rules of a pod. The API server has merged its terms' label keys into their selectors."""
+    spec = pod.spec
+    affinity = spec.affinity
+    if not (
+        affinity.HasField("podAffinity")
+        or affinity.HasField("podAntiAffinity")
+        or spec.topologySpreadConstraints
+    ):
+        return NO_RULES
+    rules = _parsed(
+        pod.metadata.namespace,
+        affinity.podAffinity.SerializeToString(deterministic=True),
+        affinity.podAntiAffinity.SerializeToString(deterministic=True),
+        *[each.SerializeToString(deterministic=True) for each in spec.topologySpreadConstraints[:]],
+    )
+    labels = pod.metadata.labels
+    own = [(key, labels[key]) for each in rules.spreads for key in each.label_keys if key in labels]
+    return _with_labels(rules, tuple(own)) if own else rules
+
+
+@lru_cache(1024)
+def _parsed(namespace: str, affinity: bytes, anti_affinity: bytes, *constraints: bytes) -> Rules:
+    faults: list[str] = []
+
+    def selector(holder: core.PodAffinityTerm | core.TopologySpreadConstraint, name: str) -> Selector:
+        given: meta.LabelSelector = getattr(holder, name)
+        try:
+            return selector_from(given if holder.HasField(name) else None)  # type: ignore[arg-type]
+        except BadRequest as error:
+            faults.append(error.message)
+            return NOTHING
+
+    def term(given: core.PodAffinityTerm, weight: int, *, is_required: bool) -> Term:
+        is_own = not given.namespaces and not given.HasField("namespaceSelector")
+        namespaces = frozenset([namespace] if is_own else given.namespaces)
+        scope = _scope(selector(given, "labelSelector"), namespaces, selector(given, "namespaceSelector"))
+        return Term(scope, given.topologyKey, is_required, weight)
+
+    terms: list[Term] = []
+    sides: tuple[tuple[core.PodAffinity | core.PodAntiAffinity, int], ...] = (
+        (core.PodAffinity.FromString(affinity), 1),
+        (core.PodAntiAffinity.FromString(anti_affinity), -1),
+    )
+    for side, sign in sides:
+        for required in side.requiredDuringSchedulingIgnoredDuringExecution:
+            terms.append(term(required, sign, is_required=True))
+        for preferred in side.preferredDuringSchedulingIgnoredDuringExecution:
+            terms.append(term(preferred.podAffinityTerm, sign * preferred.weight, is_required=False))
+    spreads = [
+        Spread(
+            _scope(selector(each, "labelSelector"), frozenset([namespace])),
+            each.topologyKey,
+            is_required=each.whenUnsatisfiable != "ScheduleAnyway",
+            max_skew=each.maxSkew,
+            min_domains=each.minDomains or 1,
+            honors_affinity=each.nodeAffinityPolicy != "Ignore",
+            honors_taints=each.nodeTaintsPolicy == "Honor",
+            label_keys=tuple(each.matchLabelKeys),
+        )
+        for each in map(core.TopologySpreadConstraint.FromString, constraints)
+    ]
+    if not terms and not spreads:
+        return NO_RULES
+    source = (namespace, affinity, anti_affinity, constraints)
+    return Rules(source, tuple(terms), tuple(spreads), faults[0] if faults else "")
+
+
+@lru_cache(1024)
+def _with_labels(rules: Rules, labels: tuple[tuple[str, str], ...]) -> Rules:
+    """Narrows each spread by the pod's present values of its label keys, as kube-scheduler does."""
+    spreads = []
+    for each in rules.spreads:
+        selector = each.scope.selector
+        own = [Requirement(key, IN, (value,)) for key, value in labels if key in each.label_keys]
+        selector = replace(selector, requirements=tuple(dict.fromkeys([*selector.requirements, *own])))
+        spreads.append(each._replace(scope=_scope(selector, each.scope.namespaces)))
+    return replace(rules, source=(rules.source, labels), spreads=tuple(spreads))

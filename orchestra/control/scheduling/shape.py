@@ -1,0 +1,161 @@
+"""The shape of a pod: all that the scheduler reads of it, as one value that can be compared and hashed."""
+
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
+from typing import NamedTuple
+
+from orchestra.control.scheduling.rules import NO_RULES, Rules, rules_of
+from orchestra.objects.pods.images import images_of
+from orchestra.objects.pods.isolation import needs, why_own_network
+from orchestra.objects.pods.resources import pod_amounts
+from orchestra.pb import core
+
+SCHEDULER_NAME = "default-scheduler"
+# Requests that scores assume for a pod without requests, so that such pods spread too.
+# Source: Kubernetes' DefaultMilliCPURequest and DefaultMemoryRequest.
+DEFAULT_CPU_MILLIS = 100
+DEFAULT_MEMORY_BYTES = 200 * 1024 * 1024
+# The address of a hostPort without hostIP. It conflicts with every address.
+ANY_ADDRESS = "0.0.0.0"
+# The namespace of a shape that is in the scope of no rule.
+NOWHERE = " "
+
+
+class Taint(NamedTuple):
+    """One taint of a node."""
+
+    key: str
+    value: str
+    effect: str
+
+
+class Toleration(NamedTuple):
+    """One toleration of a pod. An empty key tolerates every key, an empty effect every effect."""
+
+    key: str
+    exists: bool
+    value: str
+    effect: str
+
+    def tolerates(self, taint: Taint) -> bool:
+        """Whether this toleration matches the taint. Source: Kubernetes' Toleration.ToleratesTaint."""
+        if self.effect and self.effect != taint.effect:
+            return False
+        if self.key and self.key != taint.key:
+            return False
+        return self.exists or self.value == taint.value
+
+
+@dataclass(frozen=True, slots=True)
+class PodShape:
+    """Everything about a pod that scheduling depends on. Pods of one template have equal shapes."""
+
+    # (resource, amount): cpu in millicores, everything else in units.
+    requests: tuple[tuple[str, int], ...] = ()
+    # The requests for scores, with a default for pods without requests.
+    scored_cpu_millis: int = DEFAULT_CPU_MILLIS
+    scored_memory_bytes: int = DEFAULT_MEMORY_BYTES
+    node_selector: tuple[tuple[str, str], ...] = ()
+    tolerations: tuple[Toleration, ...] = ()
+    # (protocol, address, port)
+    host_ports: tuple[tuple[str, str, int], ...] = ()
+    # The uid of the controller.
+    owner: str = ""
+    # What the pod needs of the node's runtime.
+    isolation: tuple[str, ...] = ()
+    # For what the pod needs a pod network, or "".
+    needs_pod_network: str = ""
+    # The name of a NetworkPolicy that selects the pod, or "". Only a pod to be placed needs it.
+    policy: str = ""
+    images: tuple[str, ...] = ()
+    # For each need of its claims, the nodes that meet it, and why the others do not.
+    volume_nodes: tuple[tuple[frozenset[str], str], ...] = ()
+    # The node affinity is compared by its encoding.
+    affinity_bytes: bytes = b""
+    affinity: core.NodeAffinity | None = field(default=None, compare=False, hash=False)
+    namespace: str = ""
+    labels: tuple[tuple[str, str], ...] = ()
+    rules: Rules = NO_RULES
+    # The pod is being deleted. It keeps its room, but no longer counts for a spread.
+    is_ending: bool = False
+
+    def tolerates(self, taint: Taint) -> bool:
+        """Whether the pod tolerates the taint."""
+        return any(toleration.tolerates(taint) for toleration in self.tolerations)
+
+
+# Pods that request or limit resources tolerate memory pressure. Source: Kubernetes, "Taints and Tolerations".
+_MEMORY_PRESSURE = Toleration("node.kubernetes.io/memory-pressure", True, "", "NoSchedule")
+
+
+def _requests(pod: core.Pod) -> dict[str, int]:
+    """The pod's requests. After a resize that its node can never grant, the allocated resources."""
+    refused = any(c.type == "PodResizePending" and c.reason == "Infeasible" for c in pod.status.conditions)
+    if not refused:
+        return pod_amounts(pod.spec)
+    spec = core.PodSpec()
+    spec.CopyFrom(pod.spec)
+    allocated = {status.name: status.allocatedResources for status in pod.status.containerStatuses}
+    for container in spec.containers:
+        if container.name in allocated:
+            container.resources.ClearField("requests")
+            for name, quantity in allocated[container.name].items():
+                container.resources.requests[name].CopyFrom(quantity)
+    return pod_amounts(spec)
+
+
+@lru_cache(1024)
+def _shared(shape: PodShape) -> PodShape:
+    """Returns an equal shape that was seen lately, so that the pods of a template share its memory."""
+    return shape
+
+
+def labels_of(pod: core.Pod) -> tuple[tuple[str, str], ...]:
+    """Returns a pod's labels as its shape has them."""
+    labels = pod.metadata.labels
+    return tuple([(key, labels[key]) for key in sorted(labels)])
+
+
+def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
+    """The shape of a pod that `policy` selects."""
+    requests, spec, metadata = _requests(pod), pod.spec, pod.metadata
+    owners = [reference.uid for reference in metadata.ownerReferences[:] if reference.controller]
+    affinity = spec.affinity.nodeAffinity if spec.affinity.HasField("nodeAffinity") else None
+    shape = PodShape(
+        requests=tuple(sorted([each for each in requests.items() if each[1]])),
+        scored_cpu_millis=requests.get("cpu") or DEFAULT_CPU_MILLIS,
+        scored_memory_bytes=requests.get("memory") or DEFAULT_MEMORY_BYTES,
+        node_selector=tuple(sorted(spec.nodeSelector.items())) if spec.nodeSelector else (),
+        tolerations=(
+            *[Toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in spec.tolerations[:]],
+            *(() if pod.status.qosClass in ("", "BestEffort") else (_MEMORY_PRESSURE,)),
+        ),
+        host_ports=tuple(
+            (port.protocol or "TCP", port.hostIP or ANY_ADDRESS, port.hostPort)
+            for container in (*spec.containers[:], *(c for c in spec.initContainers[:] if c.restartPolicy))
+            for port in container.ports[:]
+            if port.hostPort
+        ),
+        owner=owners[0] if owners else "",
+        isolation=needs(pod),
+        needs_pod_network=why_own_network(pod),
+        policy=policy,
+        images=tuple(images_of(spec)),
+        affinity_bytes=affinity.SerializeToString(deterministic=True) if affinity is not None else b"",
+        affinity=affinity,
+        namespace=metadata.namespace,
+        labels=labels_of(pod),
+        rules=rules_of(pod),
+        is_ending=metadata.HasField("deletionTimestamp"),
+    )
+    return _shared(shape)
+
+
+def without_neighbours(shape: PodShape) -> PodShape:
+    """Returns the shape of a pod with the same needs, which no rule of affinity or spread concerns."""
+    return replace(shape, namespace=NOWHERE, labels=(), rules=NO_RULES, owner="", images=())
+
+
+def is_for_this_scheduler(spec: core.PodSpec) -> bool:
+    """Whether a pod is for this scheduler to place now: it names no other one, and has no gate."""
+    return spec.schedulerName in ("", SCHEDULER_NAME) and not spec.schedulingGates

@@ -1,0 +1,114 @@
+"""Pods that fit no node, in groups of equal needs, and the decision when one of them is worth another try."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from heapq import heappop, heappush
+from itertools import count, islice
+from typing import Final
+
+from orchestra.control.scheduling.cycle import Cycle
+from orchestra.control.scheduling.shape import PodShape, without_neighbours
+
+# One round checks at most this many groups.
+GROUPS_PER_ROUND: Final = 256
+
+
+@dataclass(slots=True, eq=False)
+class _Group:
+    shape: PodShape
+    # Why no node took the shape when that was last reported.
+    reasons: tuple[tuple[str, int], ...]
+    # The item of each pod in `order`, by the pod's key.
+    pods: dict[str, tuple[int, int, str]] = field(default_factory=dict)
+    # A heap of (-priority, arrival, key). Items that `pods` does not have are skipped.
+    order: list[tuple[int, int, str]] = field(default_factory=list)
+
+
+class WaitingPods:
+    """Asks the cycle once for each group whether a change has helped, instead of trying each pod again.
+
+    A group that fits gives up one pod at a time, so that room for one costs one try, however many wait.
+    """
+
+    def __init__(self, cycle: Cycle) -> None:
+        self._cycle = cycle
+        self._groups: dict[PodShape, _Group] = {}
+        self._group_of: dict[str, _Group] = {}
+        # The groups that the rules of affinity and spread hold back. Any placed pod may help them.
+        self._barred: dict[_Group, None] = {}
+        # The groups to check, each with whether its reasons may be out of date.
+        self._due: dict[_Group, bool] = {}
+        # For each pod that has been given up and not tried yet, its group.
+        self._ahead: dict[str, _Group] = {}
+        self._version, self._openings = cycle.view.version, cycle.view.openings.position
+        self._arrivals = count()
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `helped` has more to do at once."""
+        return bool(self._due)
+
+    def add(self, key: str, priority: int, shape: PodShape) -> None:
+        """Adds a pod that the cycle has just refused."""
+        self._leave(key)
+        plain = without_neighbours(shape)
+        is_barred = self._cycle.fits(plain)
+        shape = shape if is_barred else plain
+        group = self._groups.get(shape)
+        if group is None:
+            group = self._groups[shape] = _Group(shape, self._cycle.choose(shape).reasons)
+        if is_barred:
+            self._barred[group] = None
+        item = group.pods[key] = (-priority, next(self._arrivals), key)
+        heappush(group.order, item)
+        self._group_of[key] = group
+        if len(group.order) > 2 * len(group.pods):
+            group.order = sorted(group.pods.values())
+
+    def remove(self, key: str) -> None:
+        """Removes a pod that needs no node any more."""
+        self._leave(key)
+        if (group := self._ahead.pop(key, None)) is not None and group.pods:
+            self._due.setdefault(group, False)
+
+    def tried(self, key: str) -> str | None:
+        """Notes that a pod had its try. Returns the pod that is next, if its group still fits."""
+        group = self._ahead.pop(key, None)
+        return None if group is None else self._next_of(group)
+
+    def nodes_changed(self) -> None:
+        """Notes that a node has come, gone or changed, so that the pods' messages may be out of date."""
+        self._due = dict.fromkeys([*self._due, *self._groups.values()], True)
+
+    def helped(self) -> Iterator[tuple[str, bool]]:
+        """Yields the pods to try again, each with whether it fits now. The others have new reasons."""
+        view = self._cycle.view
+        if self._version != view.version:
+            for group in self._barred if self._openings == view.openings.position else self._groups.values():
+                self._due.setdefault(group, False)
+            self._version, self._openings = view.version, view.openings.position
+        for group in list(islice(self._due, GROUPS_PER_ROUND)):
+            may_be_outdated = self._due.pop(group)
+            if (key := self._next_of(group)) is not None:
+                yield key, True
+            if may_be_outdated and group.pods:
+                before, group.reasons = group.reasons, self._cycle.choose(group.shape).reasons
+                if group.reasons != before:
+                    yield from ((key, False) for key in list(group.pods))
+
+    def _next_of(self, group: _Group) -> str | None:
+        if not group.pods or not self._cycle.fits(group.shape):
+            return None
+        while (item := heappop(group.order)) != group.pods.get(item[2]):
+            continue
+        self._leave(item[2])
+        self._ahead[item[2]] = group
+        return item[2]
+
+    def _leave(self, key: str) -> None:
+        group = self._group_of.pop(key, None)
+        if group is not None:
+            del group.pods[key]
+            if not group.pods:
+                del self._groups[group.shape]
+                self._barred.pop(group, None)
