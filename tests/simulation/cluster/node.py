@@ -71,6 +71,9 @@ class Node:
         # Called when a pod changes.
         self.began: Callable[[ModelPod, str, int], None] = lambda pod, container, run: None
         self.told_to_stop: Callable[[ModelPod], None] = lambda pod: None
+        # Called with each batch of orders once it is applied, and with each query about idle Services.
+        self.routed: Callable[[wire.Orders], None] = lambda orders: None
+        self.ask_idle: Callable[[wire.IdleQuery], None] = lambda query: None
         # Since when neither the machine nor its network has had a fault; None during one.
         self.well_since: float | None = None
         self._skewed = skewed
@@ -271,6 +274,7 @@ class Node:
                 pod.step(events.Delete(pod.machine.state.plan.grace_ns, undrained=True))
         if routes:
             await asyncio.sleep(self.work_seconds(2.0))
+        self.routed(orders)
 
     def _pod_order(self, pod: core.Pod, removed: bool) -> None:
         uid = pod.metadata.uid
