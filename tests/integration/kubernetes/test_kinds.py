@@ -71,7 +71,7 @@ async def test_both_doors_store_warn_and_print_alike(tmp_path):
             ("hpa first", ".spec.metrics[0].resource.target.averageUtilization", "40"),
             (f"{FIRST} first", ".spec.targetCPUUtilizationPercentage", "40"),
             ("events said", ".message", "hello"),
-            ("events.events.k8s.io --field-selector regarding.name=web", ".items[*].note", "hello"),
+            ("events.events.k8s.io --field-selector regarding.kind=Pod", ".items[*].note", "hello"),
             ("ingress classless", ".spec.ingressClassName", "usual"),
         ):
             asked = f"get {line} -o {json.dumps(f'jsonpath={{{path}}}')}"

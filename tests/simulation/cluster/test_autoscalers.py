@@ -4,6 +4,7 @@ A workload's load is spread over its ready pods, which the real code of agents m
 the stories about faults have no stabilization window, which would hide a wrong recommendation.
 """
 
+import asyncio
 import math
 
 import pytest
@@ -12,6 +13,7 @@ from orchestra.objects.kinds import DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER
 from orchestra.objects.strategies.horizontal_pod_autoscaler import cpu_target
 from orchestra.pb import autoscaling_v2 as v2
 from tests.simulation.cluster import builders
+from tests.simulation.cluster.faults import Faults, MasterFaults
 from tests.simulation.cluster.mutants import planted
 from tests.simulation.cluster.scenes import deployment, pods, ready, wants
 from tests.simulation.cluster.state import Violation, is_ready
@@ -113,6 +115,23 @@ async def faults(world: World) -> None:
     assert not traffic.sizes
 
 
+async def turbulence(world: World) -> None:
+    """The load stays the same, under random faults of nodes, pods and masters."""
+    traffic = await _begin(world, 6, 510)
+    chaos, pace, end = Faults(world), world.chance("pace"), world.now() + 25.0
+    of_masters = world.driver.start(MasterFaults(world, end).run(), "master faults")
+    while world.now() < end:
+        await chaos.act()
+        await world.sleep(pace.expovariate(0.5))
+    await asyncio.wait((of_masters,))
+    of_masters.result()
+    chaos.heal()
+    world.masters.heal()
+    await world.start_master()
+    await traffic.met(120.0)
+    await world.sleep(35.0)
+
+
 async def silence(world: World) -> None:
     """The only busy pod is on a node whose agent is away."""
     traffic = await _begin(world, 3, 290)
@@ -136,7 +155,9 @@ async def idle(world: World) -> None:
     assert world.state.get(HORIZONTAL_POD_AUTOSCALER, "default", "web") == before
 
 
-@pytest.mark.parametrize(("story", "masters"), [(steps, 1), (faults, 3), (silence, 1), (idle, 1)])
+@pytest.mark.parametrize(
+    ("story", "masters"), [(steps, 1), (faults, 3), (turbulence, 3), (silence, 1), (idle, 1)]
+)
 def test_an_autoscaler_follows_its_load_and_nothing_else(story, masters: int) -> None:
     simulate(1, story, masters=masters, nodes=3)
 

@@ -176,7 +176,7 @@ class AutoscalersReconciler:
         }
         rivals = {name for pod in pods for _, name in self._selections.of(pod)} - {key[1]}
         kind = context.objects.kinds.in_group(group_of(target), target.kind)
-        cached = self._caches[kind].get(key[0], target.name) if kind in self._caches else None
+        cached = self._caches[kind].get(key[0], target.name) if kind and kind in self._caches else None
         is_asleep = cached is not None and ASLEEP in cached.metadata.annotations
         return Observed(autoscaler, scale, now_ns, wall_ns, pods, loads, readings, sorted(rivals), is_asleep)
 
