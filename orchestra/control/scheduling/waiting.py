@@ -18,6 +18,8 @@ class _Group:
     shape: PodShape
     # Why no node took the shape when that was last reported.
     reasons: tuple[tuple[str, int], ...]
+    # Whether nodes have changed since then.
+    is_outdated: bool = False
     # The item of each pod in `order`, by the pod's key.
     pods: dict[str, tuple[int, int, str]] = field(default_factory=dict)
     # A heap of (-priority, arrival, key). Items that `pods` does not have are skipped.
@@ -36,8 +38,8 @@ class WaitingPods:
         self._group_of: dict[str, _Group] = {}
         # The groups that the rules of affinity and spread hold back. Any placed pod may help them.
         self._barred: dict[_Group, None] = {}
-        # The groups to check, each with whether its reasons may be out of date.
-        self._due: dict[_Group, bool] = {}
+        # The groups to check.
+        self._due: dict[_Group, None] = {}
         # For each pod that has been given up and not tried yet, its group.
         self._ahead: dict[str, _Group] = {}
         self._version, self._openings = cycle.view.version, cycle.view.openings.position
@@ -69,29 +71,36 @@ class WaitingPods:
         """Removes a pod that needs no node any more."""
         self._leave(key)
         if (group := self._ahead.pop(key, None)) is not None and group.pods:
-            self._due.setdefault(group, False)
+            self._due[group] = None
 
     def tried(self, key: str) -> str | None:
         """Notes that a pod had its try. Returns the pod that is next, if its group still fits."""
         group = self._ahead.pop(key, None)
-        return None if group is None else self._next_of(group)
+        if group is None:
+            return None
+        following = self._next_of(group)
+        if following is None and group.is_outdated:
+            self._due[group] = None
+        return following
 
     def nodes_changed(self) -> None:
         """Notes that a node has come, gone or changed, so that the pods' messages may be out of date."""
-        self._due = dict.fromkeys([*self._due, *self._groups.values()], True)
+        for group in self._groups.values():
+            group.is_outdated, self._due[group] = True, None
 
     def helped(self) -> Iterator[tuple[str, bool]]:
         """Yields the pods to try again, each with whether it fits now. The others have new reasons."""
         view = self._cycle.view
         if self._version != view.version:
             for group in self._barred if self._openings == view.openings.position else self._groups.values():
-                self._due.setdefault(group, False)
+                self._due[group] = None
             self._version, self._openings = view.version, view.openings.position
         for group in list(islice(self._due, GROUPS_PER_ROUND)):
-            may_be_outdated = self._due.pop(group)
+            del self._due[group]
             if (key := self._next_of(group)) is not None:
                 yield key, True
-            if may_be_outdated and group.pods:
+            elif group.is_outdated and group.pods:
+                group.is_outdated = False
                 before, group.reasons = group.reasons, self._cycle.choose(group.shape).reasons
                 if group.reasons != before:
                     yield from ((key, False) for key in list(group.pods))
