@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from orchestra.api.grpc.agent_service import AgentsService
+from orchestra.control.agents import load_feed
 from orchestra.control.agents.load_recounts import Recounts
 from orchestra.control.controllers import node_health
 from orchestra.control.controllers.definitions import CleanupReconciler, DefinitionsReconciler
@@ -97,7 +98,8 @@ _MUTANTS: dict[str, tuple[_Patch, ...]] = {
     "a deposed leader keeps its agents": ((AgentsService, "close", lambda real: _doors_stay_open),),
     "new pods count beside old measurements": (
         (proposals, "_latecomers", lambda real: lambda *_: []),
-        # A recount would replace the old ones.
+        # A recount or a steady report would replace the old ones.
+        (load_feed, "POLL_SECONDS", lambda real: 2 * real),
         (Recounts, "take", lambda real: lambda self, node, report: self._loads.take(node, report)),
     ),
     "pods that have left are forgotten": (
