@@ -138,6 +138,12 @@ async def _one(
             "merge",
             dry_run=changes.server_only,
         )
+    if kind.is_built_in:
+        from orchestra.objects.validation.sleeping import sleeping_warnings
+
+        for warning in sleeping_warnings(answer):
+            if warning.path in (f"metadata.{field}[{key}]" for key in patch):
+                session.warn(f"Warning: {warning}")
     if what == "annotate":
         changes.report(answer, "annotated")
     else:

@@ -1,5 +1,6 @@
 """Rules of the annotations by which a workload sleeps, and warnings where they cannot work."""
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
@@ -21,8 +22,16 @@ from orchestra.pb import core
 
 SLEEPING_KINDS: Final = (DEPLOYMENT, STATEFUL_SET, REPLICA_SET, REPLICATION_CONTROLLER)
 _IDLE_NS_MIN: Final = 10 * NS_PER_MS
+_DAYS: Final = re.compile(r"([0-9]{1,5})d(.*)")
 _WHERE: Final = "put it into metadata.annotations of"
 _WORKLOADS: Final = "a Deployment, StatefulSet, ReplicaSet or ReplicationController"
+
+
+def parse_idle_ns(text: str) -> int:
+    """Parses an idle time: a duration as Go writes it, which may begin with days. Raises: ValueError."""
+    if (found := _DAYS.fullmatch(text)) is None:
+        return parse_duration_ns(text)
+    return parse_duration_ns(f"{int(found[1]) * 24}h{found[2]}")
 
 
 def validate_sleeping(found: Findings, obj: ApiObject) -> None:
@@ -35,10 +44,10 @@ def validate_sleeping(found: Findings, obj: ApiObject) -> None:
         return
     path, text = f"metadata.annotations[{SLEEP_AFTER}]", annotations[SLEEP_AFTER]
     try:
-        if parse_duration_ns(text) < _IDLE_NS_MIN:
+        if parse_idle_ns(text) < _IDLE_NS_MIN:
             found.invalid(path, text, "must be at least 10ms; remove the annotation to keep the pods running")
     except ValueError:
-        found.invalid(path, text, "must be a duration in the units ms, s, m and h, such as 10m or 1h30m")
+        found.invalid(path, text, "must be a duration in the units ms, s, m, h and d, such as 10m or 1h30m")
     if kind_of(obj) is STATEFUL_SET and obj.spec.persistentVolumeClaimRetentionPolicy.whenScaled == "Delete":
         policy = "spec.persistentVolumeClaimRetentionPolicy.whenScaled"
         found.forbidden(path, f"falling asleep would delete the set's claims, because {policy} is Delete")

@@ -2,9 +2,11 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.base.errors import Conflict
+from orchestra.base.errors import BadRequest, Conflict, Forbidden, InternalError, Invalid
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.base.versions import release_in
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, cooldown_for, until
 from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
@@ -34,6 +36,9 @@ from orchestra.objects.workloads.sleeping import ASLEEP, SLEEP_AFTER, wake, waki
 from orchestra.pb import core, discovery
 from orchestra.store.informer import BY_CONTROLLER
 from orchestra.store.objects.options import WriteOptions
+
+# After a webhook or a policy has refused the write, an unused workload tries to sleep again this much later.
+_REFUSED_NS: Final = 600 * NS_PER_SECOND
 
 
 @dataclass(slots=True)
@@ -154,10 +159,18 @@ class SleepReconciler:
             self.surveys.ask(key, self._addressed(sleeper))
         elif not plan.memory.is_asking:
             self.surveys.cancel(key)
-        if plan.action is Action.SLEEP:
-            await self._put_to_sleep(workload)
-        elif plan.action is Action.WAKE:
-            await self._wake(workload, observed)
+        try:
+            if plan.action is Action.SLEEP:
+                await self._put_to_sleep(workload)
+            elif plan.action is Action.WAKE:
+                await self._wake(workload, observed)
+        except (BadRequest, Forbidden, InternalError, Invalid) as error:
+            if plan.action is Action.WAKE:
+                self._recorder.record(workload, "Warning", "FailedWake", f"It cannot be scaled up: {error}")
+                raise
+            self._recorder.record(workload, "Warning", "CannotSleep", f"It cannot be scaled to 0: {error}")
+            known.memory = Memory(now_ns, retry_ns=now_ns + _REFUSED_NS)
+            return Outcome(0)
         # A cooldown would delay a wake, or the return of withdrawn endpoints.
         is_starting = not observed.is_asleep and not observed.is_settled
         cooldown_ns = cooldown_for(len(pods)) if is_starting else 0

@@ -20,8 +20,7 @@ from orchestra.objects.kinds import (
     Kind,
     kind_of,
 )
-from orchestra.objects.times import parse_duration_ns
-from orchestra.objects.validation.sleeping import SLEEPING_KINDS
+from orchestra.objects.validation.sleeping import SLEEPING_KINDS, parse_idle_ns
 from orchestra.objects.workloads.sleeping import SLEEP_AFTER, waking_replicas
 from orchestra.pb import core
 from orchestra.store.informer import Informers
@@ -49,7 +48,7 @@ def idle_ns_of(kind: Kind, workload: ApiObject) -> int:
         return 0
     # Earlier versions have stored any text.
     with suppress(ValueError):
-        return max(0, parse_duration_ns(text))
+        return max(0, parse_idle_ns(text))
     return 0
 
 

@@ -2,16 +2,22 @@
 
 import asyncio
 from collections.abc import Callable
+from itertools import product
 from typing import Any
 
 import pytest
 
 from orchestra.control.controllers.endpoints import BY_SERVICE
 from orchestra.control.controllers.plans.pods import is_ready
-from orchestra.objects.kinds import DEPLOYMENT, ENDPOINT_SLICE, NODE, SERVICE, kind_of
-from orchestra.objects.workloads.sleeping import ASLEEP, SLEEP_AFTER, WAKES, waking_replicas
+from orchestra.objects.aggregation import is_available
+from orchestra.objects.codec import to_json
+from orchestra.objects.kinds import API_SERVICE, DEPLOYMENT, ENDPOINT_SLICE, NODE, SERVICE, kind_of
+from orchestra.objects.workloads.sleeping import ASLEEP, HOLD_SECONDS, SLEEP_AFTER, WAKES, waking_replicas
+from orchestra.pb import admissionregistration, apps, autoscaling, core, meta
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import apps, core, meta
+from orchestra.store.events import BURST, EventRecorder
+from orchestra.store.objects.options import WriteOptions
+from tests.aggregated_server import NAME, Things, api_service
 from tests.unit.control.controllers.cluster import World, deployment, replica_set, template
 
 WEB = "default/web"
@@ -287,3 +293,109 @@ async def test_it_wakes_when_the_annotation_goes(world: World, agents: dict[str,
     await world.objects.mutate(DEPLOYMENT, "default", "web", remove)
     await asyncio.sleep(5)
     assert (len(listed(world)), wakes(world)) == (2, {False})
+
+
+def manifest(replicas: int | None) -> apps.Deployment:
+    made = deployment("web", replicas or 0)
+    made.metadata.annotations[SLEEP_AFTER] = "2s"
+    if replicas is None:
+        made.spec.ClearField("replicas")
+    return made
+
+
+async def scale(world: World, replicas: int) -> None:
+    wanted = autoscaling.Scale(metadata={"namespace": "default", "name": "web"}, spec={"replicas": replicas})
+    await world.objects.update_scale(DEPLOYMENT, wanted)
+
+
+async def apply(world: World, replicas: int | None) -> None:
+    await world.objects.apply(manifest(replicas))
+
+
+async def server_apply(world: World, replicas: int | None) -> None:
+    body = {"apiVersion": "apps/v1", "kind": "Deployment", **to_json(manifest(replicas))}
+    await world.objects.server_apply(
+        DEPLOYMENT, "default", "web", body, force=False, how=WriteOptions("helm")
+    )
+
+
+@pytest.mark.parametrize(("write", "replicas"), list(product((scale, apply, server_apply), (3, 0))))
+async def test_a_user_s_replicas_end_its_sleep(world: World, agents, write: Any, replicas: int) -> None:
+    await world.objects.create(service())
+    await (apply if write is scale else write)(world, 2)
+    await asleep(world, manifest(2))
+    await write(world, replicas)
+    stored = await world.objects.get(DEPLOYMENT, "default", "web")
+    assert (stored.spec.replicas, ASLEEP in stored.metadata.annotations) == (replicas, False)
+    world.group.service_use.want(WEB)
+    await asyncio.sleep(1)
+    assert (len(listed(world)), wakes(world)) == (replicas, {bool(replicas)})
+
+
+@pytest.mark.parametrize("write", [apply, server_apply])
+async def test_an_apply_without_replicas_lets_it_sleep(world: World, agents, write: Any) -> None:
+    await world.objects.create(service())
+    await write(world, None)
+    await asleep(world, manifest(None))
+    await write(world, None)
+    assert waking_replicas(await world.objects.get(DEPLOYMENT, "default", "web")) == 1
+
+
+async def test_an_undo_wakes_it_although_it_replaces_the_annotations(world: World, agents) -> None:
+    await asleep(world, await create(world))
+
+    def undo(found: apps.Deployment) -> None:
+        del found.metadata.annotations[ASLEEP]
+        found.spec.template.CopyFrom(template("web", "0"))
+
+    assert (await world.objects.mutate(DEPLOYMENT, "default", "web", undo)).spec.replicas == 2
+
+
+async def test_the_events_of_many_cycles_do_not_pile_up(world: World, agents) -> None:
+    recorder = EventRecorder(world.objects, "test")
+    recorder.shared_subject = world.group.sleepers.event_subject
+    web = await create(world, deployment("web", BURST + 5))
+    await serving(world, BURST + 5)
+    for pod in world.active():
+        recorder.record(pod, "Normal", "Started", "")
+        recorder.record(web, "Normal", "Woke", "")
+    recorder.record(web, "Warning", "FailedWake", "")
+    assert recorder.status().limited == 5 + 5
+
+
+async def test_an_api_is_unavailable_only_if_its_server_fails_to_wake(world: World, agents) -> None:
+    world.objects.remote.transport = Things()
+    api = api_service()
+    api.spec.service.port = 8080
+    await world.objects.create(api)
+    shop = await create(world, deployment("shop", 1))
+    available = await world.until(API_SERVICE, "", NAME, is_available)
+    await asleep(world, shop)
+    await asyncio.sleep(2 * HOLD_SECONDS)
+    world.is_broken = lambda pod: True
+    world.group.service_use.want("default/shop")
+    await asyncio.sleep(HOLD_SECONDS - 1)
+    assert await world.objects.get(API_SERVICE, "", NAME) == available
+    await world.until(API_SERVICE, "", NAME, lambda found: not is_available(found))
+
+
+async def test_a_refused_sleep_is_reported_and_not_repeated_at_once(world: World, agents) -> None:
+    rule = {
+        "operations": ["UPDATE"],
+        "rule": {"apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["deployments"]},
+    }
+    policy = {
+        "matchConstraints": {"resourceRules": [{"ruleWithOperations": rule}]},
+        "validations": [{"expression": "object.spec.replicas > 0", "message": "keep one"}],
+    }
+    await world.objects.create(
+        admissionregistration.ValidatingAdmissionPolicy(metadata={"name": "one"}, spec=policy)
+    )
+    binding = {"policyName": "one", "validationActions": ["Deny"]}
+    await world.objects.create(
+        admissionregistration.ValidatingAdmissionPolicyBinding(metadata={"name": "one"}, spec=binding)
+    )
+    await create(world)
+    await asyncio.sleep(60)
+    assert ["keep one" in each for each in said(world, "CannotSleep")] == [True]
+    assert len(listed(world)) == 2
