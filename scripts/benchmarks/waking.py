@@ -5,17 +5,16 @@ import os
 import random
 import tempfile
 import time
-from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from statistics import median
 
-from orchestra.client import Client
+from orchestra.client import Client, Credentials
 from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.client.waiting.watches import follow, gone, until
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.objects.kinds import DEPLOYMENT, POD, ApiObject
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, ApiObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.workloads.sleeping import SLEEP_AFTER, waking_replicas
 from orchestra.pb import apps, core
@@ -34,7 +33,7 @@ CROWD = 100
 APPLICATIONS = 6
 _IMAGE = "library/nginx:1.29"
 _IDLE_MS = 200
-_LEADER_SECONDS = 3.0
+_CYCLES_PER_LEADER = 12
 _WAIT_SECONDS = 60
 
 # A server's address, and the network namespace of its caller.
@@ -132,9 +131,9 @@ class _Cycles:
 
         await follow(self._client, DEPLOYMENT, "default", note, None)
 
-    async def run(self, cycles: int, callers: int) -> tuple[Tally, int]:
+    async def run(self, cycles: int, callers: int, earlier: Tally | None = None) -> tuple[Tally, int]:
         """Calls until there were so many cycles. Returns the results, and the number of cycles."""
-        tally, first = Tally(), self._count
+        tally, first = earlier or Tally(), self._count
 
         async def call(name: str) -> None:
             while self._count < first + cycles:
@@ -171,15 +170,17 @@ async def wake_failed_requests() -> list[Figure]:
             spec = (await _deploy(client, name)).spec
             ways[name] = [(spec.clusterIP, PORT, each) for each in networks]
             ways[name] += [(cluster.address(node), spec.ports[0].nodePort, None) for node in cluster.agents]
-        cycles, killed, runs = _Cycles(client, ways), Counter[str](), []
+        cycles, runs = _Cycles(client, ways), []
         async with asyncio.TaskGroup() as tasks:
             watching = tasks.create_task(cycles.watch())
             runs.append((1, 0, *await cycles.run(CYCLES, 1)))
             runs.append((CROWD, 0, *await cycles.run(CYCLES // 10, CROWD)))
-            killing = tasks.create_task(_kill_leaders(cluster, killed))
-            tally, count = await cycles.run(CYCLES // 5, 3)
-            runs.append((3, killed.total(), tally, count))
-            killing.cancel()
+            tally, count, leaders = Tally(), 0, max(CYCLES // 100, 2)
+            for _ in range(leaders):
+                killing = tasks.create_task(_kill_leader(cluster))
+                count += (await cycles.run(_CYCLES_PER_LEADER, 3, tally))[1]
+                await killing
+            runs.append((3, leaders, tally, count))
             watching.cancel()
     return [
         failures("wake_failed_requests", tally, cycles=count, callers=callers, leaders_killed=leaders)
@@ -187,12 +188,12 @@ async def wake_failed_requests() -> list[Figure]:
     ]
 
 
-async def _kill_leaders(cluster: LocalCluster, killed: Counter[str]) -> None:
-    """Kills one leader after another, each once the one before it has started again."""
-    while True:
-        leader = await cluster.leader()
-        leader.started.clear()
-        cluster.kill(leader)
-        killed[leader.name] += 1
-        await leader.started.wait()
-        await asyncio.sleep(_LEADER_SECONDS)
+async def _kill_leader(cluster: LocalCluster) -> None:
+    """Kills the leader amid the cycles, and returns when it serves again."""
+    leader = await cluster.leader()
+    await asyncio.sleep(random.uniform(0, 2 * _IDLE_MS) / 1000)
+    leader.started.clear()
+    cluster.kill(leader)
+    await leader.started.wait()
+    async with Client(cluster.servers[leader.name], credentials=Credentials()) as alone:
+        await follow(alone, NODE, "", bool, _WAIT_SECONDS)
