@@ -1,8 +1,8 @@
 """Runs a container's probes on schedule. The state machine applies the thresholds.
 
 Startup and readiness probes run first after initialDelaySeconds. Until they succeed once, the interval grows
-from 25 ms by half each time up to periodSeconds, so that a container which is ready after 80 ms is known to
-be after 100 ms. A failure counts at most once per period, as failureThreshold is meant in periods. Liveness
+from 10 ms by half each time up to periodSeconds, so that a container which is ready after 20 ms is known to
+be after 25 ms. A failure counts at most once per period, as failureThreshold is meant in periods. Liveness
 probes begin after their delay, or without one after a period.
 """
 
@@ -19,7 +19,7 @@ from orchestra_agent.pods.handlers import HandlerRunner, Outcome
 
 log = get_logger("agent.probe")
 
-_FIRST_WAIT_S = 0.025
+_FIRST_WAIT_S = 0.01
 _FIRST_EXEC_WAIT_S = 0.2
 _GROWTH = 1.5
 # Regular network probes run together at these ticks, because waking up costs more than a probe.
