@@ -30,7 +30,7 @@ from tests.images import registry, usual_images
 CYCLES = int(os.environ.get("ORCHESTRA_BENCH_CYCLES", "1000"))
 CROWD = 100
 # So many applications go through their cycles side by side.
-APPLICATIONS = 6
+APPLICATIONS = 4
 _IMAGE = "library/nginx:1.29"
 _IDLE_MS = 200
 _CYCLES_PER_LEADER = 12
@@ -131,9 +131,9 @@ class _Cycles:
 
         await follow(self._client, DEPLOYMENT, "default", note, None)
 
-    async def run(self, cycles: int, callers: int, earlier: Tally | None = None) -> tuple[Tally, int]:
-        """Calls until there were so many cycles. Returns the results, and the number of cycles."""
-        tally, first = earlier or Tally(), self._count
+    async def run(self, cycles: int, callers: int, tally: Tally) -> int:
+        """Calls until there were so many cycles. Returns how many there were in the end."""
+        first = self._count
 
         async def call(name: str) -> None:
             while self._count < first + cycles:
@@ -142,7 +142,7 @@ class _Cycles:
                 await asyncio.gather(*(tally.count(Caller(*way[:2], network=way[2])) for way in ways))
 
         await asyncio.gather(*map(call, self._ways))
-        return tally, self._count - first
+        return self._count - first
 
     async def _wait(self, name: str) -> None:
         """Waits for one of the moments at which a caller may arrive."""
@@ -156,9 +156,10 @@ class _Cycles:
             await _without_pods(self._client, name)
 
 
-async def wake_failed_requests() -> list[Figure]:
-    """Three masters and two nodes. The machine calls cluster IPs and node ports, and pods call cluster IPs."""
-    async with _cluster(2, 3) as (cluster, client), AsyncExitStack() as stack:
+@asynccontextmanager
+async def _applications(masters: int) -> AsyncIterator[tuple[LocalCluster, _Cycles]]:
+    """Two nodes. The machine calls cluster IPs and node ports, and a pod on each node calls cluster IPs."""
+    async with _cluster(2, masters) as (cluster, client), AsyncExitStack() as stack:
         networks: list[int | None] = [None]
         for node in cluster.agents:
             pod = sleeper(f"client-{node}")
@@ -170,22 +171,27 @@ async def wake_failed_requests() -> list[Figure]:
             spec = (await _deploy(client, name)).spec
             ways[name] = [(spec.clusterIP, PORT, each) for each in networks]
             ways[name] += [(cluster.address(node), spec.ports[0].nodePort, None) for node in cluster.agents]
-        cycles, runs = _Cycles(client, ways), []
+        cycles = _Cycles(client, ways)
         async with asyncio.TaskGroup() as tasks:
             watching = tasks.create_task(cycles.watch())
-            runs.append((1, 0, *await cycles.run(CYCLES, 1)))
-            runs.append((CROWD, 0, *await cycles.run(CYCLES // 10, CROWD)))
-            tally, count, leaders = Tally(), 0, max(CYCLES // 100, 2)
-            for _ in range(leaders):
-                killing = tasks.create_task(_kill_leader(cluster))
-                count += (await cycles.run(_CYCLES_PER_LEADER, 3, tally))[1]
-                await killing
-            runs.append((3, leaders, tally, count))
+            yield cluster, cycles
             watching.cancel()
-    return [
-        failures("wake_failed_requests", tally, cycles=count, callers=callers, leaders_killed=leaders)
-        for callers, leaders, tally, count in runs
-    ]
+
+
+async def wake_failed_requests() -> list[Figure]:
+    """Cycles with one caller, with a crowd, and with three masters whose leader is killed again and again."""
+    name, figures = "wake_failed_requests", []
+    async with _applications(1) as (_, cycles):
+        for wanted, callers in ((CYCLES, 1), (CYCLES // 10, CROWD)):
+            tally = Tally()
+            count = await cycles.run(wanted, callers, tally)
+            figures.append(failures(name, tally, cycles=count, callers=callers))
+    tally, count, leaders = Tally(), 0, max(CYCLES // 100, 2)
+    async with _applications(3) as (cluster, cycles):
+        for _ in range(leaders):
+            both = await asyncio.gather(cycles.run(_CYCLES_PER_LEADER, 3, tally), _kill_leader(cluster))
+            count += both[0]
+    return [*figures, failures(name, tally, cycles=count, callers=3, leaders_killed=leaders)]
 
 
 async def _kill_leader(cluster: LocalCluster) -> None:

@@ -74,6 +74,9 @@ def routes_of(
     for place, port in node_ports(service) if places is None else places:
         local = (spec.internalTrafficPolicy if place.host else spec.externalTrafficPolicy) == "Local"
         addresses = endpoints_of(service, port, slices, node, zone=zone, local_only=local, offline=offline)
+        if local and not addresses and wakes(slices):
+            # A pod may wake on another node than the one that holds its client.
+            addresses = endpoints_of(service, port, slices, node, zone=zone, offline=offline)
         routes.append(Route(place, key, addresses, affinity_seconds(service)))
     return routes
 

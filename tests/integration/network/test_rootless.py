@@ -220,6 +220,21 @@ def test_images_have_their_users_and_owners(laptop: Laptop) -> None:
     assert folder.stat().st_uid == as_nobody.FIRST_ID + 998
 
 
+def test_a_pod_wakes_a_sleeping_workload(laptop: Laptop) -> None:
+    template = {"metadata": {"labels": {"app": "lazy"}}, "spec": {"containers": [{"name": "main", **NGINX}]}}
+    lazy = manifest("Deployment", "lazy", selector={"matchLabels": {"app": "lazy"}}, template=template)
+    lazy["apiVersion"], lazy["metadata"]["annotations"] = "apps/v1", {"orchestra.dev/sleep-after": "200ms"}
+    path = laptop.folder / "lazy.json"
+    path.write_text(
+        json.dumps({"apiVersion": "v1", "kind": "List", "items": [service("lazy", 80, 80), lazy]})
+    )
+    laptop.orchestra("apply", "-f", str(path))
+    until(lambda: laptop.orchestra("get", "deploy", "lazy", "-o", "jsonpath={.spec.replicas}") == "0")
+    assert laptop.sh("web-1", "wget -qO- lazy") == WELCOME
+    laptop.orchestra("delete", "-f", str(path))
+    until(laptop.pods, lambda pods: not any(name.startswith("lazy") for name in pods))
+
+
 def test_a_pod_reaches_pods_services_the_masters_and_the_outside(laptop: Laptop, local_port: int) -> None:
     pods = laptop.pods()
     hosts = [pods["web-1"]["podIP"], pods["web-2"]["podIP"], "web", "$WEB_SERVICE_HOST", "own:8000"]

@@ -24,6 +24,7 @@ from orchestra_agent.network.peers import PeerRoutes
 from orchestra_agent.services.catalog import ServiceCatalog
 from orchestra_agent.services.routes import SERVICE_NAME_LABEL
 from orchestra_agent.sleep_switch import SleepSwitch
+from orchestra_agent.sleepers.packet_queue import PacketQueue
 from orchestra_agent.sleepers.waiting_room import SERVICE_PACKETS_MAX
 from tests.integration import netns_cluster
 from tests.integration.clusters import PATIENT
@@ -241,6 +242,20 @@ async def test_the_client_of_a_dead_agent_is_served_by_the_next(node: Node) -> N
     assert await until(node.woken) == [WEB]
     await node.set_pod(is_ready=True)
     await node.accept()
+
+
+async def test_a_node_that_gets_no_queue_says_so_and_keeps_workloads_awake(node: Node) -> None:
+    await node.kernel.use(None)
+    with contextlib.suppress(OSError):
+        while True:
+            node.stack.enter_context(PacketQueue(LAYOUT))
+    node.start_agent()
+    await node.set_pod(is_ready=False)
+    assert [event.reason for event in node.events] == ["CannotHoldConnections"]
+    assert await until(node.woken) == [WEB]
+    await node.set_pod(is_ready=True)
+    await asyncio.sleep(0.3)
+    assert await node.idle_ms() == 0
 
 
 @pytest.mark.parametrize("host", ["10.96.0.9", "fd02::9"])
