@@ -56,6 +56,7 @@ from orchestra_agent.settings import AgentSettings
 from orchestra_agent.shutdown import RESTART_SECONDS, AgentShutdown
 from orchestra_agent.sleep_switch import SleepSwitch
 from orchestra_agent.streams.server import StreamServer
+from orchestra_agent.volumes.disk_meter import DiskMeter
 from orchestra_agent.volumes.folders import DiskFolders
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
 from orchestra_agent.volumes.held import HeldVolumes
@@ -171,6 +172,7 @@ class Agent:
                     "identity", partial(self._identity.run, self._session, self._tokens.renew)
                 )
                 self._supervisor.start("volumes", self._keeper.run)
+                self._supervisor.start("disks", self._disks.run)
                 self._supervisor.start("held-volumes", self._held.run)
                 self._supervisor.start("bridge", self._orders.run)
                 self._supervisor.start("sleepers", self._sleep.run)
@@ -315,6 +317,7 @@ class Agent:
         self._keeper = VolumeKeeper(
             settings.name, self._context.volumes, folders, self._session.outbox.report_volume
         )
+        self._disks = DiskMeter(self._session.outbox.report_disks)
         self._held = HeldVolumes(
             settings.name, settings.data_dir, self._context.volumes, self._session.outbox.report_volume
         )
@@ -382,6 +385,10 @@ class Agent:
         """Carries out orders. Returns what NodeNetwork.sync returns."""
         self._memory.schedule()
         self._images.follow_tags(orders, self._registry)
+        for order in orders.orders:
+            if order.object.HasField("node_resources"):
+                self._allocatable.set_extended(order.object.node_resources.extended)
+                self._disks.follow(order.object.node_resources.folders)
         settling = await self._orders.handle(orders)
         if orders.synced:
             self._store.delete_other_pods(self._registry.uids())

@@ -99,6 +99,7 @@ class ControlPlane:
             eviction_grace_ms=settings.node_eviction_grace_ms,
             service_use=self.controllers.service_use,
             loads=self.controllers.context.loads,
+            space=self.scheduler.space,
         )
         self.edge_waker = EdgeWaker(self.controllers.context, self.hub.routes)
 

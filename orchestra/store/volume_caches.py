@@ -7,6 +7,7 @@ from orchestra.store.informer import Informers
 
 _BY_CLAIM = "volume-claim"
 _BY_VOLUME = "volume-name"
+_FREE_BY_CLASS = "free-class"
 
 
 class VolumeCaches:
@@ -23,6 +24,9 @@ class VolumeCaches:
         self.informers = (self.pods, self.claims, self.volumes, self.classes)
         self.pods.add_index(_BY_CLAIM, matching.claim_keys, sparse=True)
         self.volumes.add_index(_BY_CLAIM, lambda volume: [matching.reservation_key(volume)])
+        self.volumes.add_index(
+            _FREE_BY_CLASS, lambda each: [] if each.spec.claimRef.name else [class_of(each)]
+        )
         self.claims.add_index(_BY_VOLUME, lambda claim: [claim.spec.volumeName or matching.UNBOUND])
 
     def claim(self, key: str) -> storage.PersistentVolumeClaim | None:
@@ -45,6 +49,10 @@ class VolumeCaches:
     def volumes_for(self, key: str) -> list[storage.PersistentVolume]:
         """The volumes that name a claim; for UNBOUND, those that name none."""
         return self.volumes.by_index(_BY_CLAIM, key)
+
+    def free_volumes(self, storage_class: str) -> list[storage.PersistentVolume]:
+        """The volumes of a class that name no claim."""
+        return self.volumes.by_index(_FREE_BY_CLASS, storage_class)
 
     def claims_for(self, volume: str) -> list[storage.PersistentVolumeClaim]:
         """The claims that name a volume; for UNBOUND, those that name none."""

@@ -28,6 +28,7 @@ class Outbox:
         self._volumes: dict[str, wire.VolumeReport] = {}
         self._events: deque[core.Event] = deque(maxlen=_EVENTS_MAX)
         self._node: wire.NodeReport | None = None
+        self._disks: wire.DiskReport | None = None
         # When the machine is down (loop time), and how many of the seconds until then critical pods get.
         self._shutdown: tuple[float, float] | None = None
         self._shutdown_sent = False
@@ -56,6 +57,11 @@ class Outbox:
     def report_node(self, report: wire.NodeReport) -> None:
         """Queues the node's conditions and addresses, in place of older unsent ones."""
         self._node = report
+        self._changed.set()
+
+    def report_disks(self, report: wire.DiskReport) -> None:
+        """Queues the free space of the classes' folders, in place of an older unsent report."""
+        self._disks = report
         self._changed.set()
 
     def report_proxy(self, report: bytes) -> None:
@@ -117,6 +123,9 @@ class Outbox:
         node, self._node = self._node, None
         if node is not None:
             await write(wire.AgentMessage(node_report=node))
+        disks, self._disks = self._disks, None
+        if disks is not None:
+            await write(wire.AgentMessage(disk_report=disks))
         if self._proxy is not None and not self._proxy_sent:
             self._proxy_sent = True
             await write(wire.AgentMessage(proxy_report=self._proxy))

@@ -186,6 +186,12 @@ def memory() -> tuple[int, int]:
     return found["MemTotal"], found["MemAvailable"]
 
 
+def disk_free_bytes(folder: Path) -> int:
+    """The bytes that an ordinary user can still write to a folder's disk."""
+    disk = os.statvfs(folder)
+    return disk.f_bavail * disk.f_frsize
+
+
 class LoadMeter:
     """Reads the machine's usage. That of the processors is the mean since the previous reading."""
 
@@ -207,9 +213,8 @@ class LoadMeter:
         share = (busy - self._busy) / (total - self._total) if total > self._total else 0.0
         self._busy, self._total = busy, total
         total, free = memory()
-        disk = os.statvfs(self._data_dir)
         return Load(
             int(share * 1000 * (os.cpu_count() or 1)),
             total - free,
-            disk.f_bavail * disk.f_frsize,
+            disk_free_bytes(self._data_dir),
         )

@@ -61,6 +61,7 @@ class NodeStatus:
             addresses=self._addresses(),
             pod_cidrs=self._network.topology.node(settings.name).pod_cidrs,
             images=self._images(self._address.value),
+            disk_free_bytes=facts.disk_free_bytes(settings.data_dir),
         )
         message.labels[NETWORK_LABEL] = self._network.label
         if not self._runtime.lacks.user_namespaces:

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Mapping
 
 from orchestra.base.log import get_logger
-from orchestra.objects.pods.resources import amount_of
+from orchestra.objects.pods.resources import amount_of, is_extended
 from orchestra.objects.pods.static_pods import PROXY_UID, is_proxy
 from orchestra_agent.life.resize import NodeResources
 from orchestra_agent.node import facts
@@ -27,6 +27,11 @@ class Allocatable:
         self.quantities = facts.allocatable(capacity, reserved)
         self.amounts = {name: amount_of(name, text) for name, text in self.quantities.items()}
         self._registry = registry
+
+    def set_extended(self, amounts: Mapping[str, int]) -> None:
+        """Takes the extended resources from the Node object, where anybody may have written them."""
+        self.amounts = {name: amount for name, amount in self.amounts.items() if not is_extended(name)}
+        self.amounts.update(amounts)
 
     def resources_for(self, uid: str) -> NodeResources:
         """What is allocatable, and what other pods than this one have of it."""

@@ -222,14 +222,16 @@ def _pairs(flag: str, words: list[str]) -> dict[str, str]:
 
 
 def _quantities(flag: str, words: list[str]) -> dict[str, str]:
-    from orchestra.objects.quantity import parse_quantity
+    from orchestra.objects.quantity import NANO, parse_quantity
 
     found = _pairs(flag, words)
     for name, text in found.items():
         try:
-            parse_quantity(text)
+            amount = parse_quantity(text)
         except ValueError as error:
             raise UsageError(f"{flag} {name}: {error}") from None
+        if "/" in name and (amount.nanos < 0 or amount.nanos % NANO):
+            raise UsageError(f'{flag} {name}: an extended resource is counted in whole numbers, got "{text}"')
     return found
 
 
@@ -302,7 +304,8 @@ FLAGS = (
     Flag("address", "The node's address (default: the local address of its connection to the master)."),
     Flag(
         "capacity",
-        "The node's capacity (cpu=4,memory=8Gi,pods=110; default: the machine's).",
+        "The node's capacity, also of extended resources (cpu=4,memory=8Gi,pods=110,example.com/dongle=2; "
+        "default: the machine's).",
         shape="list",
         pair="=",
         check=partial(_quantities, "--capacity"),

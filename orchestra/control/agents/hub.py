@@ -26,6 +26,7 @@ from orchestra.control.agents.pod_reports import WRITES_AT_ONCE, PodReportWriter
 from orchestra.control.agents.reach import Reach
 from orchestra.control.agents.registration import refusal, refused_message, write_node
 from orchestra.control.agents.relays import Relays
+from orchestra.control.agents.resource_feed import ResourceFeed
 from orchestra.control.agents.restores import restore_orders
 from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.control.agents.session import AgentSession
@@ -47,6 +48,7 @@ from orchestra.security.auth.machines import CONNECT_AGENT
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
+from orchestra.store.space import Space
 
 log = get_logger("agents")
 
@@ -78,6 +80,7 @@ class AgentHub:
         eviction_grace_ms: int = 0,
         service_use: ServiceUse | None = None,
         loads: PodLoads | None = None,
+        space: Space | None = None,
     ) -> None:
         self.informers = informers
         self.liveness = liveness
@@ -102,6 +105,7 @@ class AgentHub:
         self.tags = TagFeed(objects.store, self._sessions)
         self.routes = RouteFeed(self._sessions)
         self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
+        self.resources = ResourceFeed(informers, self._sessions, space or Space())
         self._ranges = NodeRanges(objects, informers)
         self._vouching = Vouching(liveness, eviction_grace_ms / 1000)
         self._writes = asyncio.Semaphore(WRITES_AT_ONCE)
@@ -112,6 +116,7 @@ class AgentHub:
         """Follows the cluster, and accepts agents."""
         self.liveness.opened_ns = self._objects.clock.monotonic_ns()
         self._feed.start()
+        self.resources.start()
         self._unsubscribe = self.informers.of(NODE).subscribe(self._node_changed)
 
     def stop(self) -> None:
@@ -120,6 +125,7 @@ class AgentHub:
         self._vouching.close()
         self.service_use.closed.set()
         self._feed.stop()
+        self.resources.stop()
         if self._unsubscribe is not None:
             self._unsubscribe()
         self._draining.stop()
@@ -237,6 +243,7 @@ class AgentHub:
         self.image_peers.take(session.node, register.images)
         self._draining.drains.session_opened(session.node)
         restored = restore_orders(self.restored_ns, self._objects.clock.wall_ns())
+        self.resources.begin(session, register)
         routes = self.routes.snapshot(session.node)
         self._feed.policies.send_all(session.node)
         session.outbox.begin(
@@ -297,6 +304,7 @@ class AgentHub:
         session.clock.translate_received(message, self._objects.clock.wall_ns())
         if kind == "heartbeat":
             session.heartbeat = message.heartbeat
+            self.resources.take_heartbeat(session, message.heartbeat)
             if message.heartbeat.tried_masters:
                 session.has_tried_masters.set()
             self.liveness.heartbeat(node, self._objects.clock.monotonic_ns())
@@ -332,6 +340,8 @@ class AgentHub:
             self.service_use.on_report(node, message.idle_report)
         elif kind == "load_report":
             self._loads.take(node, message.load_report)
+        elif kind == "disk_report":
+            self.resources.take_report(node, message.disk_report)
         elif kind == "proxy_report":
             self.routes.take_report(node, message.proxy_report)
         elif kind == "event_report":

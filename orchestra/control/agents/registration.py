@@ -11,6 +11,7 @@ from orchestra.objects.names import dns_subdomain, own_node_label
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
+from orchestra.objects.pods.resources import is_extended
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
 from orchestra.store.objects import ObjectStore, authors
@@ -23,6 +24,8 @@ LABEL_ARCH: Final = "kubernetes.io/arch"
 LABEL_OS: Final = "kubernetes.io/os"
 # Names the labels that the agent set, so that it can remove them later without touching a user's.
 ANNOTATION_LABELS: Final = "orchestra.dev/agent-labels"
+# The same for extended resources.
+ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
 # Node conditions that agents may set. Ready is the node controller's.
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",
@@ -56,7 +59,20 @@ def node_of(register: agent.Register) -> core.Node:
     node = core.Node(metadata=meta.ObjectMeta(name=register.name))
     update_node(node, register)
     update_node_status(node, register)
+    _note_resources(node, register)
     return node
+
+
+def _note_resources(node: ApiObject, register: agent.Register) -> bool:
+    """Records which extended resources the agent declares. Returns whether that has changed."""
+    declared, annotations = (
+        ",".join(sorted(filter(is_extended, register.capacity))),
+        node.metadata.annotations,
+    )
+    before = annotations.pop(ANNOTATION_RESOURCES, "")
+    if declared:
+        annotations[ANNOTATION_RESOURCES] = declared
+    return bool(before != declared)
 
 
 def update_node(node: ApiObject, register: agent.Register) -> bool:
@@ -85,14 +101,19 @@ def update_node(node: ApiObject, register: agent.Register) -> bool:
 
 
 def update_node_status(node: ApiObject, register: agent.Register) -> bool:
-    """Sets addresses, capacity, system information and the agent's conditions. Whether anything changed."""
+    """Sets addresses, capacity, system information and the agent's conditions. Whether anything changed.
+
+    Extended resources that somebody else has written stay.
+    """
+    declared = node.metadata.annotations.get(ANNOTATION_RESOURCES, "").split(",")
     before = core.NodeStatus()
     before.CopyFrom(node.status)
     status = node.status
     del status.addresses[:]
     status.addresses.extend(register.addresses)
     for field in ("capacity", "allocatable"):
-        status.ClearField(field)
+        for name in [name for name in getattr(status, field) if name in declared or not is_extended(name)]:
+            del getattr(status, field)[name]
         for name, quantity in getattr(register, field).items():
             getattr(status, field)[name].CopyFrom(quantity)
     status.nodeInfo.CopyFrom(register.node_info)
@@ -193,6 +214,8 @@ async def write_node(objects: ObjectStore, register: agent.Register) -> str:
                 except AlreadyExists:
                     await update(update_node)
             await update(update_node_status, "status")
+            # Only now, because the status drops the resources that the agent has declared before.
+            await update(_note_resources)
     except ApiError as error:
         if not (isinstance(error, Invalid) or error.is_from_review):
             raise

@@ -35,6 +35,7 @@ class AgentSession:
         self.attended = register.attended
         self.has_images = register.HasField("images")
         self.follows_loads = register.follows_loads
+        self.follows_resources = register.HasField("disk_free_bytes")
         self.clock = clock
         self.outbox = outbox
         self.pod_reports = pod_reports

@@ -1,13 +1,20 @@
 """Works out on which nodes a pod's PersistentVolumeClaims allow it to run."""
 
+from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from orchestra.control.scheduling.nodes import NodeView
 from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects import volumes
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, storage
+from orchestra.store.space import UNLIMITED, Demand, Space
 from orchestra.store.volume_caches import VolumeCaches
+
+NO_VOLUME: Final = "node(s) didn't find available persistent volumes to bind"
+NO_SPACE: Final = "node(s) did not have enough free storage"
 
 
 @dataclass(slots=True)
@@ -20,6 +27,10 @@ class VolumeNeeds:
     nodes: list[tuple[frozenset[str], str]] = field(default_factory=list)
     # The claims that the binder completes once they have a node. The pod waits for them.
     unbound: list[storage.PersistentVolumeClaim] = field(default_factory=list)
+    # What the claims want of each disk that has too little room.
+    refused: list[Demand] = field(default_factory=list)
+    # For which program of others an unbound claim waits once it has a node, or "".
+    awaited: str = ""
 
     @property
     def selected(self) -> str:
@@ -30,9 +41,14 @@ class VolumeNeeds:
 
 
 class PodClaims:
-    """Derives the VolumeNeeds of pods from the caches and the scheduler's view, and changes neither."""
+    """Derives the VolumeNeeds of pods from the caches and the scheduler's view, and changes neither.
 
-    def __init__(self, caches: VolumeCaches, view: ClusterView) -> None:
+    Without `space` it makes one of what the caches hold now. That knows the nodes' sizes, but neither their
+    free space nor CSI's objects until it is told of them.
+    """
+
+    def __init__(self, caches: VolumeCaches, view: ClusterView, space: Space | None = None) -> None:
+        self.space = space or Space([*caches.classes.list(), *caches.volumes.list(), *caches.claims.list()])
         self._caches = caches
         self._view = view
 
@@ -100,30 +116,84 @@ class PodClaims:
         return ""
 
     def _add_unreserved(self, needs: VolumeNeeds, claims: list[storage.PersistentVolumeClaim]) -> None:
-        free = self._caches.volumes_for(matching.UNBOUND)
-        offers = [(claim, matching.suitable(claim, free)) for claim in claims]
-        for claim, offered in offers:
-            storage_class = self._caches.class_of(claim)
-            if not offered and storage_class and (why := matching.why_not_provisioned(claim, storage_class)):
-                needs.obstacle = f'no persistentvolume suits the claim "{claim.metadata.name}", and {why}'
+        wishes = [self._wish(needs, claim) for claim in claims]
+        served, roomy = set(), set()
+        for node in self._view.nodes.values():
+            if (to_make := _to_make(wishes, node)) is not None:
+                served.add(node.name)
+                if self._has_room(needs, to_make, node):
+                    roomy.add(node.name)
+        needs.nodes.append((frozenset(served), NO_VOLUME))
+        if len(roomy) < len(served):
+            needs.nodes.append((frozenset(roomy), NO_SPACE))
 
-        def serves(node: NodeView) -> bool:
-            taken: set[str] = set()
-            for claim, offered in offers:
-                near = (v.metadata.name for v in offered if matching.is_reachable(v, node))
-                if name := next((name for name in near if name not in taken), ""):
-                    taken.add(name)
-                elif not self._can_provision(claim, node):
-                    return False
-            return True
-
-        nodes = frozenset(node.name for node in self._view.nodes.values() if serves(node))
-        needs.nodes.append((nodes, "node(s) didn't find available persistent volumes to bind"))
-
-    def _can_provision(self, claim: storage.PersistentVolumeClaim, node: NodeView) -> bool:
-        storage_class = self._caches.class_of(claim)
-        return (
-            storage_class is not None
-            and not matching.why_not_provisioned(claim, storage_class)
-            and matching.is_in_topology(storage_class, node.labels)
+    def _wish(self, needs: VolumeNeeds, claim: storage.PersistentVolumeClaim) -> "_Wish":
+        name, made_by = claim.metadata.name, self._caches.class_of(claim)
+        offered = matching.suitable(claim, self._caches.free_volumes(volumes.class_of(claim)))
+        if made_by is None or (why := matching.why_not_provisioned(claim, made_by)):
+            if made_by is not None and not offered:
+                needs.obstacle = f'no persistentvolume suits the claim "{name}", and {why}'
+            return _Wish(offered)
+        if volumes.is_external(made_by) and not offered:
+            needs.awaited = f'persistentvolumeclaim "{name}" {matching.awaited_provisioner(made_by)}'
+        return _Wish(
+            offered,
+            made_by,
+            volumes.storage_bytes(claim.spec.resources.requests),
+            volumes.checked_folder(made_by),
+            volumes.space_rule(made_by) == volumes.SPACE_RESERVED,
+            self.space.given_node(claim),
+            volumes.class_of(claim) if volumes.is_external(made_by) else "",
         )
+
+    def _has_room(self, needs: VolumeNeeds, wishes: Sequence["_Wish"], node: NodeView) -> bool:
+        """Whether a node has room for new volumes together. Notes in `needs` what its disks lack."""
+        wanted: Counter[str] = Counter()
+        for wish in wishes:
+            # The room of a claim that has its node is counted already, and a provisioner may be using it.
+            if wish.given_to == node.name:
+                continue
+            if wish.folder is not None:
+                wanted[wish.folder] += wish.size
+            elif not self.space.driver_has_room(wish.external_class, wish.size, node.labels):
+                return False
+        for folder, size in wanted.items():
+            reserves = any(wish.reserves for wish in wishes if wish.folder == folder)
+            allocatable = node.allocatable.get("ephemeral-storage", UNLIMITED)
+            demand = Demand(node.name, folder, reserves, allocatable, size)
+            if self.space.room(demand) < size:
+                needs.refused.append(demand)
+                return False
+        return True
+
+
+@dataclass(frozen=True, slots=True)
+class _Wish:
+    """What a claim without a volume can get: one of the free volumes, or a new one."""
+
+    offered: Sequence[storage.PersistentVolume]
+    # The class that can make a volume for the claim. The other fields describe that volume.
+    made_by: storage.StorageClass | None = None
+    size: int = 0
+    # The folder whose disk needs room, or None.
+    folder: str | None = None
+    reserves: bool = False
+    # The node against which the claim counts already, or "".
+    given_to: str = ""
+    # The name of the class if it has another provisioner, or "".
+    external_class: str = ""
+
+
+def _to_make(wishes: Sequence[_Wish], node: NodeView) -> list[_Wish] | None:
+    """Returns the wishes that need new volumes on a node, or None if one of them can get no volume there."""
+    taken: set[str] = set()
+    to_make = []
+    for wish in wishes:
+        near = (each.metadata.name for each in wish.offered if matching.is_reachable(each, node))
+        if name := next((name for name in near if name not in taken), ""):
+            taken.add(name)
+        elif wish.made_by is not None and matching.is_in_topology(wish.made_by, node.labels):
+            to_make.append(wish)
+        else:
+            return None
+    return to_make

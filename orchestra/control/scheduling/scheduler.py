@@ -20,7 +20,17 @@ from orchestra.control.scheduling.trial import why_unplaced
 from orchestra.control.scheduling.view import ClusterView
 from orchestra.control.scheduling.waiting import WaitingPods
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import NAMESPACE, NETWORK_POLICY, NODE, POD, ApiObject, Kind, name_of
+from orchestra.objects.kinds import (
+    CSI_DRIVER,
+    CSI_STORAGE_CAPACITY,
+    NAMESPACE,
+    NETWORK_POLICY,
+    NODE,
+    POD,
+    ApiObject,
+    Kind,
+    name_of,
+)
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.objects.traffic.selecting import PolicySelections
@@ -33,6 +43,7 @@ from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import SCHEDULER
 from orchestra.store.objects.evicting import BY_API
 from orchestra.store.objects.relief import run_workers
+from orchestra.store.space import Space
 from orchestra.store.volume_caches import VolumeCaches
 
 log = get_logger("scheduler")
@@ -59,7 +70,11 @@ class Scheduler:
         self._preemptor = Preemptor(objects, informers, recorder)
         self._policies = informers.of(NETWORK_POLICY)
         self.selections = PolicySelections()
+        self.space = Space(on_room=partial(self._retry_users, UNBOUND))
+        self._drivers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
         self._reset()
+        for informer in (self._volumes.classes, self._volumes.volumes, self._volumes.claims, *self._drivers):
+            informer.subscribe(self.space.changed)
         self._policies.subscribe(self._policy_changed)
         self._volumes.claims.subscribe(partial(self._storage_changed, claim_key))
         self._volumes.volumes.subscribe(partial(self._storage_changed, reservation_key))
@@ -71,7 +86,7 @@ class Scheduler:
     def _reset(self) -> None:
         self._view = ClusterView()
         self._cycle = Cycle(self._view, seed=self._clock.monotonic_ns() & 0xFFFFFFFF)
-        self._claims = PodClaims(self._volumes, self._view)
+        self._claims = PodClaims(self._volumes, self._view, self.space)
         self._queue = SchedulingQueue()
         self._waiting = WaitingPods(self._cycle)
         # The version of the view when parked pods were last considered.
@@ -133,7 +148,7 @@ class Scheduler:
 
     async def run(self) -> None:
         """Schedules pods until cancelled."""
-        others = self._policies, self._preemptor.budgets, *self._volumes.informers
+        others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._drivers
         for informer in (self._nodes, self._namespaces, *others):
             await informer.synced.wait()
         self._reset()
@@ -288,6 +303,9 @@ class Scheduler:
             self._queue.failed(key, now_ns, parked=True, is_watched=is_watched)
             if pod.metadata.uid not in self._awaited:
                 self._awaited.add(pod.metadata.uid)
+                if node is not None and preemption is None:
+                    for claim in needs.unbound:
+                        self.space.give(claim, node)
                 writes.append(partial(self._prepare, pod, node, needs, preemption))
                 if preemption is not None:
                     # The next plan has to know of these victims.
@@ -307,6 +325,8 @@ class Scheduler:
             elif node is None:
                 await self._report_unschedulable(pod, needs.obstacle)
             else:
+                if needs.awaited:
+                    self._recorder.record(pod, "Normal", "WaitForVolume", needs.awaited)
                 await asyncio.gather(*(self._select_node(name_of(pod), each, node) for each in needs.unbound))
         finally:
             self._awaited.discard(pod.metadata.uid)
@@ -336,6 +356,7 @@ class Scheduler:
                 decision = self._cycle.choose(limited)
                 node, needs.obstacle = decision.node, "" if decision.node else decision.message
             if node is None:
+                self.space.wait_for(needs.refused)
                 preemption = self._preemptor.plan(self._cycle, self._assumed, pod, limited)
                 node, refused = (preemption.node, None) if preemption else (None, limited)
         if node is not None:
@@ -364,6 +385,7 @@ class Scheduler:
         try:
             await self._objects.update(changed)
         except ApiError as error:
+            self.space.take_back(claim.metadata.uid)
             log.debug("a claim's node could not be written", claim=claim_key(claim), error=error)
             self._queue.failed(key, self._clock.monotonic_ns(), parked=False)
 

@@ -55,6 +55,11 @@ def containers_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[st
     return dict(running | most)
 
 
+def is_extended(name: str) -> bool:
+    """Whether a resource is one that a device or a third party provides, such as example.com/gpu."""
+    return "/" in name and "kubernetes.io/" not in name
+
+
 def is_pod_level(resource: str) -> bool:
     """Whether a pod as a whole can have a request and a limit of the resource."""
     return resource in ("cpu", "memory") or resource.startswith("hugepages-")

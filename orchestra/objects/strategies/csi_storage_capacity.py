@@ -13,7 +13,6 @@ class CapacityStrategy(Strategy[storage.CSIStorageCapacity]):
     """Only the amounts can change."""
 
     update_needs_version = True
-    unheeded = "Orchestra stores CSIStorageCapacities, and its scheduler does not read them"
     columns = ("NAME", "CREATED AT")
     docs = CSI_DOCS
 

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from orchestra.objects import names
 from orchestra.objects.kinds import POD, ApiObject
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.resources import is_extended
 from orchestra.objects.printers.ages import age, since
 from orchestra.objects.printers.description import Description, moment
 from orchestra.objects.quantity import NANO, ZERO, Quantity, parse_quantity
@@ -31,7 +32,7 @@ DOCS = {
         "": "The node's resources and health.",
         "addresses": "The node's addresses.",
         "allocatable": "The part of the capacity that pods can use.",
-        "capacity": "The node's resources: cpu, memory, pods.",
+        "capacity": "The node's resources: cpu, memory, pods, and extended ones such as example.com/dongle.",
         "conditions": "Ready, MemoryPressure, DiskPressure, PIDPressure, PodNetwork and others.",
         "nodeInfo": "The operating system, the kernel, the architecture, the agent's version.",
     },
@@ -79,6 +80,19 @@ class NodeStrategy(Strategy[core.Node]):
                 taint.timeAdded.CopyFrom(known.timeAdded)
             else:
                 taint.timeAdded.CopyFrom(time_from_ns(now_ns))
+
+    def prepare_status_update(self, new: core.Node, old: core.Node) -> None:
+        """Lets allocatable follow an extended resource whose capacity alone is written, as a kubelet does."""
+        after, before = new.status, old.status
+        for name in filter(is_extended, {*after.capacity, *before.capacity}):
+            capacity = after.capacity.get(name)
+            if capacity is None:
+                after.allocatable.pop(name, None)
+            elif name not in after.allocatable or (
+                capacity != before.capacity.get(name)
+                and after.allocatable[name] == before.allocatable.get(name)
+            ):
+                after.allocatable[name].CopyFrom(capacity)
 
     def validate(self, found: Findings, obj: core.Node) -> None:
         seen = set[tuple[str, str]]()
@@ -259,7 +273,7 @@ def _describe_pods(out: Description, node: core.Node, pods: Sequence[core.Pod]) 
             _share(_sum(pod_amount(pod, name, which) for pod in pods), _amount(have, name))
             for which in ("requests", "limits")
         ]
-        for name in _RESOURCES
+        for name in (*_RESOURCES, *sorted(filter(is_extended, have)))
     )
     out.table(("Resource", "Requests", "Limits"), totals)
 

@@ -9,7 +9,14 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.findings import Findings
-from orchestra.objects.volumes import FOLDER_PARAMETER, PROVISIONER, is_default
+from orchestra.objects.volumes import (
+    FOLDER_PARAMETER,
+    PROVISIONER,
+    SPACE,
+    SPACE_RULES,
+    is_default,
+    space_rule,
+)
 from orchestra.pb import storage
 
 DOCS = {
@@ -52,6 +59,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         folder = obj.parameters.get(FOLDER_PARAMETER, "/")
         if obj.provisioner == PROVISIONER and (not folder.startswith("/") or ".." in folder.split("/")):
             found.invalid(f"parameters[{FOLDER_PARAMETER}]", folder, "must be an absolute path without '..'")
+        found.one_of(f"metadata.annotations[{SPACE}]", space_rule(obj), SPACE_RULES, optional=False)
         found.one_of("reclaimPolicy", obj.reclaimPolicy, ("Delete", "Retain"))
         found.one_of("volumeBindingMode", obj.volumeBindingMode, _BINDING_MODES, optional=False)
         _validate_topologies(found, obj)

@@ -3,18 +3,13 @@
 from collections.abc import Mapping
 
 from orchestra.objects import names
-from orchestra.objects.pods.resources import amount_of, containers_amounts, is_pod_level
+from orchestra.objects.pods.resources import amount_of, containers_amounts, is_extended, is_pod_level
 from orchestra.objects.quantity import NANO, Quantity, parse_quantity
 from orchestra.objects.validation.findings import Findings
 from orchestra.pb import core, meta
 
 HUGE_PAGES = "hugepages-"
 _STANDARD_RESOURCES = ("cpu", "memory", "ephemeral-storage")
-
-
-def is_extended(name: str) -> bool:
-    """Whether a resource is one that a device or a third party provides, such as example.com/gpu."""
-    return "/" in name and "kubernetes.io/" not in name
 
 
 def may_overcommit(name: str) -> bool:

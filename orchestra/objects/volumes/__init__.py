@@ -22,6 +22,22 @@ DATA_FOLDER: Final = "data"
 
 # This annotation marks a StorageClass as the default.
 DEFAULT_CLASS: Final = "storageclass.kubernetes.io/is-default-class"
+# This annotation of a StorageClass says how its claims are compared with a disk, by one of SPACE_RULES. It is
+# no parameter, because those of the built-in classes cannot be changed.
+SPACE: Final = "orchestra.dev/space"
+# A claim has to fit into the free space, and its volume then counts with what it uses.
+SPACE_MEASURED: Final = "measured"
+# The sizes of all volumes on the disk have to fit too, and a volume keeps its size from later claims.
+SPACE_RESERVED: Final = "reserved"
+SPACE_UNCHECKED: Final = "unchecked"
+SPACE_RULES: Final = (SPACE_MEASURED, SPACE_RESERVED, SPACE_UNCHECKED)
+# These annotations of a claim ask a provisioner other than Orchestra's for a volume.
+ASKED_PROVISIONER: Final = (
+    "volume.kubernetes.io/storage-provisioner",
+    "volume.beta.kubernetes.io/storage-provisioner",
+)
+# A class with this provisioner has only the volumes that somebody has declared.
+NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
 # With this annotation, old manifests of claims and volumes name their class.
 CLASS_ANNOTATION: Final = "volume.beta.kubernetes.io/storage-class"
 # This annotation of a claim names the node that the scheduler has chosen for its first pod.
@@ -56,6 +72,27 @@ _NODE_NAME: Final = "metadata.name"
 def is_default(storage_class: storage.StorageClass) -> bool:
     """Whether claims without a class may get this one."""
     return storage_class.metadata.annotations.get(DEFAULT_CLASS) == "true"
+
+
+def folder_of(storage_class: storage.StorageClass) -> str:
+    """The folder in which a class's volumes are made."""
+    return storage_class.parameters.get(FOLDER_PARAMETER, VOLUMES_FOLDER).rstrip("/")
+
+
+def space_rule(storage_class: storage.StorageClass) -> str:
+    """How a class's claims are compared with a disk: one of SPACE_RULES."""
+    return storage_class.metadata.annotations.get(SPACE, SPACE_MEASURED)
+
+
+def checked_folder(storage_class: storage.StorageClass) -> str | None:
+    """The folder whose disk needs room for a class's claims; None if Orchestra checks none."""
+    is_checked = storage_class.provisioner == PROVISIONER and space_rule(storage_class) != SPACE_UNCHECKED
+    return folder_of(storage_class) if is_checked else None
+
+
+def is_external(storage_class: storage.StorageClass) -> bool:
+    """Whether a program other than Orchestra makes the volumes of a class."""
+    return storage_class.provisioner not in (PROVISIONER, NO_PROVISIONER)
 
 
 def class_of(obj: storage.PersistentVolumeClaim | storage.PersistentVolume) -> str:

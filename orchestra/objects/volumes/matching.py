@@ -100,7 +100,9 @@ def is_reachable(volume: storage.PersistentVolume, node: Labelled) -> bool:
 
 
 def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: storage.StorageClass) -> str:
-    """Why Orchestra makes no volume for a claim; "" if it does."""
+    """Why no volume is made for a claim; "" if Orchestra makes one, or asks the class's provisioner."""
+    if volumes.is_external(storage_class):
+        return ""
     if storage_class.provisioner != volumes.PROVISIONER:
         return f'storageclass "{storage_class.metadata.name}" lacks the provisioner {volumes.PROVISIONER}'
     if claim.spec.volumeMode == "Block":
@@ -109,6 +111,11 @@ def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: sto
         if claim.spec.HasField(field):
             return f"no volume is made for a claim with a {field}"
     return ""
+
+
+def awaited_provisioner(storage_class: storage.StorageClass) -> str:
+    """Says that a claim of another provisioner's class waits for a program that may not exist."""
+    return f'waits for the provisioner "{storage_class.provisioner}", which is not part of Orchestra'
 
 
 def is_in_topology(storage_class: storage.StorageClass, labels: Mapping[str, str]) -> bool:

@@ -110,6 +110,8 @@ def _provision(claim: Claim, around: Surroundings) -> Step:
         why = f'storageclass "{name}" does not exist' if name else "the claim has no class"
     elif node is None and matching.waits_for_pod(storage_class):
         return Step(event=("Normal", "WaitForFirstConsumer", "the claim gets its volume when a pod uses it"))
+    elif volumes.is_external(storage_class):
+        return _ask_provisioner(claim, storage_class)
     else:
         why = matching.why_not_provisioned(claim, storage_class)
         if not why and node is not None and matching.is_in_topology(storage_class, node.metadata.labels):
@@ -127,13 +129,23 @@ def _provision(claim: Claim, around: Surroundings) -> Step:
     return Step(event=event)
 
 
+def _ask_provisioner(claim: Claim, storage_class: storage.StorageClass) -> Step:
+    """Marks a claim as external provisioners expect it. Such a program then makes a volume that names it."""
+    changed = with_finalizer(claim, volumes.CLAIM_PROTECTION)
+    changed.metadata.annotations.update(dict.fromkeys(volumes.ASKED_PROVISIONER, storage_class.provisioner))
+    if changed != claim:
+        return Step("update", changed)
+    message = f"the claim {matching.awaited_provisioner(storage_class)}"
+    return Step(event=("Normal", "ExternalProvisioning", message))
+
+
 def _new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> Volume:
     """Builds the volume for a claim. It is named after the claim's uid, so a retry makes no second one."""
     volume = Volume()
     name = volume.metadata.name = f"pvc-{claim.metadata.uid}"
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
     volume.metadata.finalizers.append(volumes.VOLUME_PROTECTION)
-    folder = storage_class.parameters.get(volumes.FOLDER_PARAMETER, volumes.VOLUMES_FOLDER).rstrip("/")
+    folder = volumes.folder_of(storage_class)
     spec = volume.spec
     spec.persistentVolumeSource.local.path = f"{folder}/{name}/{volumes.DATA_FOLDER}"
     spec.capacity["storage"].CopyFrom(claim.spec.resources.requests["storage"])
