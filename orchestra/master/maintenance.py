@@ -1,9 +1,10 @@
-"""Starts the leader's maintenance of nodes: the reboot controller and the rebalancer."""
+"""Starts the leader's maintenance of nodes: the reboot controller, the rebalancer, and nodes by demand."""
 
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from orchestra.aio.loading import load
 from orchestra.aio.supervisor import Supervisor
 from orchestra.control.controllers.reboots import RebootsReconciler
 from orchestra.control.controllers.runner import Controller
@@ -24,7 +25,7 @@ def start_maintenance(
     plane: ControlPlane,
     supervisor: Supervisor,
 ) -> None:
-    """Starts both for one term of leadership. `settings` returns the current settings."""
+    """Starts them for one term of leadership. `settings` returns the current settings."""
     loop = asyncio.get_running_loop()
     known_at = loop.time() + _ROLL_CALL_SECONDS
 
@@ -51,3 +52,9 @@ def start_maintenance(
     recorder = plane.recorder.for_component("rebalancer")
     rebalancer = Rebalancer(plane.objects, plane.informers, recorder, lambda: settings().rebalance_seconds)
     supervisor.start("rebalancer", rebalancer.run)
+    if (demand := settings().demand) is not None:
+
+        async def keep_nodes() -> None:
+            await (await load("orchestra.master.demand")).keeper_of(backend, demand, plane).run()
+
+        supervisor.start("node-demand", keep_nodes)

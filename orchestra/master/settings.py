@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.network.https import AcmeSettings
@@ -14,10 +15,25 @@ from orchestra.security.auth.limits import CallerLimits
 from orchestra.security.auth.tokens import JoinString
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
+if TYPE_CHECKING:
+    from orchestra.control.demand.shapes import Shape
+
 # How often an idle etcd watch is told of progress; etcd's default.
 PROGRESS_SECONDS = 600.0
 # These can be listened on, but not connected to from other machines.
 _WILDCARDS = ("0.0.0.0", "[::]", "::", "*")
+
+
+@dataclass(frozen=True, slots=True)
+class DemandSettings:
+    """The program that adds and removes nodes, and the shapes that it can provide."""
+
+    command: tuple[str, ...]
+    shapes: "tuple[Shape, ...]"
+    # How long a node has to be unneeded before it is drained.
+    idle_seconds: float
+    # How long the program may run, an ordered node may take to join, and a drain may last.
+    timeout_seconds: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +43,7 @@ class MaintenanceSettings:
     auto_reboot: bool = False
     reboot_window: Window | None = None
     rebalance_seconds: float = 0
+    demand: DemandSettings | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,10 +1,14 @@
-"""The flags of `orchestra master` for unattended reboots and rebalancing."""
+"""The flags of `orchestra master` for unattended reboots, rebalancing, and nodes by demand."""
 
+import os
+import shlex
+import shutil
+from pathlib import Path
 from typing import Any
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
-from orchestra.master.settings import MaintenanceSettings
+from orchestra.master.settings import DemandSettings, MaintenanceSettings
 from orchestra.objects.nodes.windows import parse_window
 
 FLAGS = (
@@ -19,6 +23,22 @@ FLAGS = (
         "Move one pod this often, while another node suits one better; 0: never.",
         shape="duration",
     ),
+    Flag(
+        "node-provider", "The command that adds and removes nodes by demand. It reads JSON on standard input."
+    ),
+    Flag("node-shapes", "The YAML file with the shapes of the nodes that --node-provider can add."),
+    Flag(
+        "node-idle-time",
+        "How long a node of a removable shape has to be unneeded before it is drained.",
+        shape="duration",
+        default=600.0,
+    ),
+    Flag(
+        "node-provider-timeout",
+        "How long --node-provider may run, an ordered node may take to join, and a drain may last.",
+        shape="duration",
+        default=900.0,
+    ),
 )
 
 
@@ -30,4 +50,29 @@ def maintenance_of(options: Any) -> MaintenanceSettings:
         window = parse_window(options.reboot_window) if options.reboot_window else None
     except ValueError as error:
         raise UsageError(f"--reboot-window: {error}") from None
-    return MaintenanceSettings(options.auto_reboot, window, options.rebalance_interval)
+    return MaintenanceSettings(options.auto_reboot, window, options.rebalance_interval, _demand_of(options))
+
+
+def _demand_of(options: Any) -> DemandSettings | None:
+    if not options.node_provider and not options.node_shapes:
+        return None
+    if not options.node_provider or not options.node_shapes:
+        raise UsageError("--node-provider and --node-shapes need each other")
+    if options.node_provider_timeout < 1:
+        raise UsageError("--node-provider-timeout must be at least 1s, such as 15m")
+    from orchestra.control.demand.shapes import parse_shapes
+
+    try:
+        name, *arguments = shlex.split(options.node_provider) or [""]
+    except ValueError as error:
+        raise UsageError(f"--node-provider: {error}") from None
+    if (program := shutil.which(name)) is None:
+        raise UsageError(f'--node-provider: "{name}" is not a program that this user can run')
+    try:
+        shapes = parse_shapes(Path(options.node_shapes).read_text())
+    except OSError as error:
+        raise UsageError(f"--node-shapes: cannot read {options.node_shapes}: {error.strerror}") from None
+    except ValueError as error:
+        raise UsageError(f"--node-shapes: {options.node_shapes}: {error}") from None
+    command = os.path.abspath(program), *arguments
+    return DemandSettings(command, shapes, options.node_idle_time, options.node_provider_timeout)

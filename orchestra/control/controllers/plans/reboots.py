@@ -152,7 +152,7 @@ def _drain(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
         return Step(node, replace(reboot, message=why))
     # A pod that was created after the cordon ignores it, and would come back after each eviction.
     pods = [p for p in _movable(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1]
-    evict, waits = _evictions(cluster, pods)
+    evict, waits = evictions(cluster.workload, pods)
     waits += [workload.coming for workload in _lacking(cluster, reboot) if workload.coming]
     if pods or waits:
         return Step(node, replace(reboot, message=waits[0] if waits else "its pods are stopping"), evict)
@@ -162,7 +162,9 @@ def _drain(cluster: Cluster, node: core.Node, reboot: Reboot) -> Step:
     return Step(node, reboot.at(stages.REBOOTING, cluster.now))
 
 
-def _evictions(cluster: Cluster, pods: Sequence[core.Pod]) -> tuple[list[core.Pod], list[str]]:
+def evictions(
+    workload_of: Callable[[str], Workload | None], pods: Sequence[core.Pod]
+) -> tuple[list[core.Pod], list[str]]:
     """Returns the pods to evict now, and the reasons why others have to wait.
 
     At most one healthy pod of each workload is chosen, so that its ready pods are counted again before the
@@ -171,7 +173,7 @@ def _evictions(cluster: Cluster, pods: Sequence[core.Pod]) -> tuple[list[core.Po
     chosen: dict[str, core.Pod] = {}
     waits = []
     for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):
-        workload = cluster.workload(_uid(pod))
+        workload = workload_of(_uid(pod))
         if workload and (why := workload.why_kept(pod)):
             waits.append(f"pod {name_of(pod)} has to wait: {why}")
         elif not is_deleting(pod):
