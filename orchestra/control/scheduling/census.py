@@ -240,9 +240,14 @@ class Census:
                     tally.add(node, count)
         return tally
 
+    @property
+    def has_terms(self) -> bool:
+        """Whether any placed pod has a term that may be about another pod."""
+        return bool(self._term_index.by_tag)
+
     def terms_about(self, shape: PodShape, *, is_required: bool | None = None) -> Iterator[Term]:
         """Yields the terms of placed pods in whose scope a pod is. `is_required` picks one kind."""
-        if self._term_index.by_tag and shape.namespace != NOWHERE:
+        if self.has_terms and shape.namespace != NOWHERE:
             for term in self._term_index.find(tags_of(shape.namespace, shape.labels)):
                 if is_required in (None, term.is_required) and self.is_in(shape, term.scope):
                     yield term

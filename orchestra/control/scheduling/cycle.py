@@ -21,6 +21,7 @@ from orchestra.control.scheduling.plugins import (
 )
 from orchestra.control.scheduling.plugins.contract import Bar, Candidates
 from orchestra.control.scheduling.room import Rooms, shortages
+from orchestra.control.scheduling.rules import NO_RULES
 from orchestra.control.scheduling.search import Search
 from orchestra.control.scheduling.shape import PodShape
 from orchestra.control.scheduling.view import ClusterView
@@ -130,6 +131,8 @@ class Cycle:
 
     def bars(self, shape: PodShape) -> list[Bar]:
         """Returns the rules of affinity and spread that keep the pod off any node."""
+        if shape.rules is NO_RULES and not self.view.census.has_terms:
+            return []
         return [bar for plugin in FILTERS_OF_NEIGHBOURS for bar in plugin.bars(self.view, shape) if bar.nodes]
 
     def _candidates(self, shape: PodShape) -> Candidates:

@@ -1,12 +1,12 @@
 """The nodes as the scheduler sees them, and their division into classes by any of their properties."""
 
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from copy import copy
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
-from orchestra.control.scheduling.node_sets import ChangeLog, NodeSet, toggle
+from orchestra.control.scheduling.node_sets import ChangeLog, Levels, NodeSet, toggle
 from orchestra.control.scheduling.shape import PodShape, Taint
 from orchestra.objects.pods.network import gives_addresses, why_no_policies
 from orchestra.objects.pods.resources import amounts_of
@@ -137,6 +137,8 @@ class Nodes:
         # None stands for a number that is free.
         self.by_number: list[NodeView | None] = []
         self.all: NodeSet = 0
+        # For each name of an image, the nodes that have it, by its size there.
+        self.images: dict[str, Levels] = {}
         self._changes = ChangeLog()
         self._divisions: OrderedDict[Hashable, _Division] = OrderedDict()
 
@@ -146,19 +148,31 @@ class Nodes:
         node = self.by_name[name] = NodeView(name, number)
         self.by_number[number : number + 1] = [node]
         self.all |= node.bit
-        self.changed(node)
+        self._changes.record(number)
         return node
+
+    def update(self, node: NodeView, described: core.Node) -> bool:
+        """Updates a node from its Node object. Returns whether anything has changed that filters read."""
+        images = node.images
+        has_changed = node.update(described)
+        self._toggle_images(node, images.items() ^ node.images.items())
+        if has_changed:
+            self._changes.record(node.number)
+        return has_changed
 
     def remove(self, node: NodeView) -> None:
         """Removes a node, and frees its number."""
         del self.by_name[node.name]
         self.by_number[node.number] = None
         self.all ^= node.bit
-        self.changed(node)
-
-    def changed(self, node: NodeView) -> None:
-        """Notes that a node's description has changed, so that its classes may be others."""
+        self._toggle_images(node, node.images.items())
         self._changes.record(node.number)
+
+    def _toggle_images(self, node: NodeView, images: Iterable[tuple[str, int]]) -> None:
+        for name, size in images:
+            toggle(self.images.setdefault(name, {}), size, node.bit)
+            if not self.images[name]:
+                del self.images[name]
 
     def __getitem__(self, number: int) -> NodeView:
         node = self.by_number[number]
@@ -168,7 +182,7 @@ class Nodes:
     def divide(self, key: Hashable, class_of: Callable[[NodeView], K]) -> dict[K, NodeSet]:
         """Returns the nodes by class. The caller must not change the result.
 
-        `class_of` must not depend on a node's pods, and `key` must stand for all else that it depends on. It
+        `class_of` must not depend on a node's pods or images, and `key` must stand for all else that it depends on. It
         is called once for each node, and later only for nodes that have changed.
         """
         division, position = self._divisions.get(key), self._changes.position

@@ -94,13 +94,9 @@ NO_RULES: Final = Rules()
 def rules_of(pod: core.Pod) -> Rules:
     """Returns the rules of a pod. The API server has merged its terms' label keys into their selectors."""
     spec = pod.spec
-    affinity = spec.affinity
-    if not (
-        affinity.HasField("podAffinity")
-        or affinity.HasField("podAntiAffinity")
-        or spec.topologySpreadConstraints
-    ):
+    if not spec.HasField("affinity") and not spec.topologySpreadConstraints:
         return NO_RULES
+    affinity = spec.affinity
     rules = _parsed(
         pod.metadata.namespace,
         affinity.podAffinity.SerializeToString(deterministic=True),

@@ -1,6 +1,6 @@
 """The shape of a pod: all that the scheduler reads of it, as one value that can be compared and hashed."""
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -19,6 +19,8 @@ DEFAULT_MEMORY_BYTES = 200 * 1024 * 1024
 ANY_ADDRESS = "0.0.0.0"
 # The namespace of a shape that is in the scope of no rule.
 NOWHERE = " "
+
+_decoded = lru_cache(256)(core.NodeAffinity.FromString)
 
 
 class Taint(NamedTuple):
@@ -70,14 +72,18 @@ class PodShape:
     images: tuple[str, ...] = ()
     # For each need of its claims, the nodes that meet it, and why the others do not.
     volume_nodes: tuple[tuple[frozenset[str], str], ...] = ()
-    # The node affinity is compared by its encoding.
+    # The node affinity, encoded so that it can be compared.
     affinity_bytes: bytes = b""
-    affinity: core.NodeAffinity | None = field(default=None, compare=False, hash=False)
     namespace: str = ""
     labels: tuple[tuple[str, str], ...] = ()
     rules: Rules = NO_RULES
     # The pod is being deleted. It keeps its room, but no longer counts for a spread.
     is_ending: bool = False
+
+    @property
+    def affinity(self) -> core.NodeAffinity | None:
+        """The node affinity, or None if it says nothing. The caller must not change it."""
+        return _decoded(self.affinity_bytes) if self.affinity_bytes else None
 
     def tolerates(self, taint: Taint) -> bool:
         """Whether the pod tolerates the taint."""
@@ -90,8 +96,8 @@ _MEMORY_PRESSURE = Toleration("node.kubernetes.io/memory-pressure", True, "", "N
 
 def _requests(pod: core.Pod) -> dict[str, int]:
     """The pod's requests. After a resize that its node can never grant, the allocated resources."""
-    refused = any(c.type == "PodResizePending" and c.reason == "Infeasible" for c in pod.status.conditions)
-    if not refused:
+    conditions = pod.status.conditions[:]
+    if not any(c.type == "PodResizePending" and c.reason == "Infeasible" for c in conditions):
         return pod_amounts(pod.spec)
     spec = core.PodSpec()
     spec.CopyFrom(pod.spec)
@@ -104,10 +110,8 @@ def _requests(pod: core.Pod) -> dict[str, int]:
     return pod_amounts(spec)
 
 
-@lru_cache(1024)
-def _shared(shape: PodShape) -> PodShape:
-    """Returns an equal shape that was seen lately, so that the pods of a template share its memory."""
-    return shape
+# The pods of a template share the memory of their shapes and tolerations.
+_shape, _toleration = lru_cache(1024)(PodShape), lru_cache(256)(Toleration)
 
 
 def labels_of(pod: core.Pod) -> tuple[tuple[str, str], ...]:
@@ -120,35 +124,34 @@ def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
     """The shape of a pod that `policy` selects."""
     requests, spec, metadata = _requests(pod), pod.spec, pod.metadata
     owners = [reference.uid for reference in metadata.ownerReferences[:] if reference.controller]
-    affinity = spec.affinity.nodeAffinity if spec.affinity.HasField("nodeAffinity") else None
-    shape = PodShape(
+    tolerations = [_toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in spec.tolerations[:]]
+    if pod.status.qosClass not in ("", "BestEffort"):
+        tolerations.append(_MEMORY_PRESSURE)
+    lasting = spec.containers[:] + [each for each in spec.initContainers[:] if each.restartPolicy == "Always"]
+    ports = [port for container in lasting for port in container.ports[:] if port.hostPort]
+    has_affinity = spec.HasField("affinity") and spec.affinity.HasField("nodeAffinity")
+    return _shape(
         requests=tuple(sorted([each for each in requests.items() if each[1]])),
         scored_cpu_millis=requests.get("cpu") or DEFAULT_CPU_MILLIS,
         scored_memory_bytes=requests.get("memory") or DEFAULT_MEMORY_BYTES,
         node_selector=tuple(sorted(spec.nodeSelector.items())) if spec.nodeSelector else (),
-        tolerations=(
-            *[Toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in spec.tolerations[:]],
-            *(() if pod.status.qosClass in ("", "BestEffort") else (_MEMORY_PRESSURE,)),
-        ),
+        tolerations=tuple(tolerations),
         host_ports=tuple(
-            (port.protocol or "TCP", port.hostIP or ANY_ADDRESS, port.hostPort)
-            for container in (*spec.containers[:], *(c for c in spec.initContainers[:] if c.restartPolicy))
-            for port in container.ports[:]
-            if port.hostPort
+            [(port.protocol or "TCP", port.hostIP or ANY_ADDRESS, port.hostPort) for port in ports]
         ),
         owner=owners[0] if owners else "",
         isolation=needs(pod),
         needs_pod_network=why_own_network(pod),
         policy=policy,
         images=tuple(images_of(spec)),
-        affinity_bytes=affinity.SerializeToString(deterministic=True) if affinity is not None else b"",
-        affinity=affinity,
+        affinity_bytes=spec.affinity.nodeAffinity.SerializeToString(deterministic=True)
+        if has_affinity
+        else b"",
         namespace=metadata.namespace,
         labels=labels_of(pod),
         rules=rules_of(pod),
         is_ending=metadata.HasField("deletionTimestamp"),
     )
-    return _shared(shape)
 
 
 def without_neighbours(shape: PodShape) -> PodShape:

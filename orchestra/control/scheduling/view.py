@@ -45,10 +45,8 @@ class ClusterView:
         name = node.metadata.name
         is_new = name not in self.nodes
         view = self.numbered.add(name) if is_new else self.nodes[name]
-        labels, images = view.labels, view.images
-        has_changed = view.update(node) or is_new
-        if has_changed or view.images != images:
-            self.numbered.changed(view)
+        labels = view.labels
+        has_changed = self.numbered.update(view, node) or is_new
         if is_new or view.labels != labels:
             self.census.drop_tallies()
         for shape in self.pods_on(name).values() if is_new else ():

@@ -10,7 +10,7 @@ PULL_FAILURES: Final = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull",
 
 def images_of(spec: core.PodSpec) -> list[str]:
     """Returns the images of a pod's containers and image volumes, as the spec spells them."""
-    found = [each.image for each in spec.containers if each.image]
+    found = [each.image for each in spec.containers[:] if each.image]
     if spec.initContainers:
         found += [each.image for each in spec.initContainers if each.image]
     if spec.volumes:

@@ -36,12 +36,14 @@ def why_own_network(pod: core.Pod) -> str:
     """What keeps a pod from sharing the network of a node that has no pod network; "" if nothing does."""
     if is_confined(pod) and not pod.spec.hostNetwork:
         return "Pod Security"
-    return "net.* sysctls" * any(is_network_sysctl(each.name) for each in pod.spec.securityContext.sysctls)
+    sysctls = pod.spec.securityContext.sysctls
+    return "net.* sysctls" if sysctls and any(is_network_sysctl(each.name) for each in sysctls) else ""
 
 
 def needs(pod: core.Pod) -> tuple[str, ...]:
     """The pod's fields that need Linux namespaces, and `user ID` for each user that a container runs as."""
-    return tuple(sorted({*_needs(pod.spec), *["the isolation of Pod Security"] * is_confined(pod)}))
+    found = {*_needs(pod.spec), *["the isolation of Pod Security"] * is_confined(pod)}
+    return tuple(sorted(found)) if found else ()
 
 
 def _needs(spec: core.PodSpec) -> Iterator[str]:
@@ -52,7 +54,7 @@ def _needs(spec: core.PodSpec) -> Iterator[str]:
         yield OWN_USERS
     if shared.sysctls:
         yield "sysctls"
-    for container in (*spec.initContainers, *spec.containers):
+    for container in spec.initContainers[:] + spec.containers[:]:
         own = container.securityContext
         if own.privileged:
             yield "privileged"

@@ -3,7 +3,6 @@
 Source: Kubernetes' PodRequests and PodLimits (k8s.io/component-helpers/resource).
 """
 
-from collections import Counter
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Literal
@@ -33,6 +32,8 @@ def pod_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]
     resources that some container may use without limit.
     """
     total = containers_amounts(spec, which)
+    if not spec.overhead and not spec.HasField("resources"):
+        return total
     for name, amount in amounts_of(spec.overhead).items():
         if which == "requests" or name in total:
             total[name] = total.get(name, 0) + amount
@@ -41,18 +42,21 @@ def pod_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]
 
 def containers_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]:
     """The largest sum over containers that run at the same time."""
-    running: Counter[str] = Counter()
-    most: Counter[str] = Counter()
-    for container in spec.initContainers:
-        amounts = amounts_of(getattr(container.resources, which))
-        if container.restartPolicy == "Always":
-            running.update(amounts)
-            most |= running
-        else:
-            most |= running + Counter(amounts)
-    for container in spec.containers:
-        running.update(amounts_of(getattr(container.resources, which)))
-    return dict(running | most)
+    running: dict[str, int] = {}
+    most: dict[str, int] = {}
+    # A slice is much quicker to go through than the repeated field itself.
+    for container in spec.initContainers[:]:
+        together = running if container.restartPolicy == "Always" else running.copy()
+        _add(together, getattr(container.resources, which))
+        most |= {name: amount for name, amount in together.items() if amount > most.get(name, 0)}
+    for container in spec.containers[:]:
+        _add(running, getattr(container.resources, which))
+    return most | {name: amount for name, amount in running.items() if amount > most.get(name, 0)}
+
+
+def _add(total: dict[str, int], quantities: Mapping[str, meta.Quantity]) -> None:
+    for name in quantities:
+        total[name] = total.get(name, 0) + amount_of(name, quantities[name].string)
 
 
 def is_extended(name: str) -> bool:

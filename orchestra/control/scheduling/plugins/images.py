@@ -2,8 +2,7 @@
 
 from functools import lru_cache
 
-from orchestra.control.scheduling.node_sets import Levels
-from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.node_sets import Levels, add, rescaled, union
 from orchestra.control.scheduling.plugins.contract import Candidates
 from orchestra.control.scheduling.plugins.spreading import siblings
 from orchestra.images.oci.errors import FormatError
@@ -26,24 +25,22 @@ class ImageLocality:
 
     def levels(self, candidates: Candidates) -> Levels:
         """Returns scores that grow with the bytes that a node need not pull."""
-        view, shape, _, _ = candidates
-        if not shape.images:
-            return {}
-        scores = view.numbered.divide(("images", shape.images), lambda node: _score(shape.images, node))
-        if not any(scores):
+        view, shape, nodes, _ = candidates
+        holders, present = view.numbered.images, {0: nodes}
+        for image in shape.images if holders else ():
+            rest = nodes
+            for name in _names(image):
+                if sizes := holders.get(name):
+                    present = add(present, [(size, having & rest) for size, having in sizes.items()])
+                    rest &= ~union(sizes.values())
+        if len(present) == 1:
             return {}
         taken = siblings(view, shape).occupied if shape.owner else 0
-        return {score: nodes & ~taken for score, nodes in scores.items() if score}
-
-
-def _score(images: tuple[str, ...], node: NodeView) -> int:
-    if not node.images:
-        return 0
-    present = sum(max(node.images.get(name, 0) for name in _names(each)) for each in images)
-    if present <= _BYTES_MIN:
-        return 0
-    most = _BYTES_MAX_PER_IMAGE * len(images)
-    return max(1, MAX_SCORE * (min(present, most) - _BYTES_MIN) // (most - _BYTES_MIN))
+        most = _BYTES_MAX_PER_IMAGE * len(shape.images)
+        return rescaled(
+            {size: having & ~taken for size, having in present.items() if size > _BYTES_MIN},
+            lambda size: max(1, MAX_SCORE * (min(size, most) - _BYTES_MIN) // (most - _BYTES_MIN)),
+        )
 
 
 @lru_cache(maxsize=1024)

@@ -39,6 +39,8 @@ class InterPodAffinity:
     def levels(self, candidates: Candidates) -> Levels:
         """Adds a term's weight for each of its pods in a node's domain, and scales the sums from 0 to 100."""
         census, shape = candidates.view.census, candidates.shape
+        if not shape.rules.terms and not census.has_terms:
+            return {}
         counted = [(term, Query((term.scope,))) for term in shape.rules.terms if not term.is_required]
         # The required affinity of a placed pod counts as a preference with the weight 1.
         counted += [

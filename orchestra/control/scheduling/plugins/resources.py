@@ -39,11 +39,16 @@ class ShareTaken:
 
     def levels(self, candidates: Candidates) -> Levels:
         """Scores the mean of the shares of cpu and memory, as a negative number."""
+        sizes = candidates.view.numbered.divide("size", _size)
         cpu, memory = candidates.shape.scored_cpu_millis, candidates.shape.scored_memory_bytes
+        scores: Levels = {}
+        for (all_cpu, all_memory), nodes in sizes.items() if len(sizes) > 1 else ():
+            score = -round(MAX_SCORE * (min(1, cpu / all_cpu) + min(1, memory / all_memory)) / 2)
+            scores[score] = scores.get(score, 0) | nodes
+        return scores
 
-        def score(node: NodeView) -> int:
-            has = node.allocatable
-            shares = min(1, cpu / (has.get("cpu") or 1)) + min(1, memory / (has.get("memory") or 1))
-            return -round(MAX_SCORE * shares / 2)
 
-        return candidates.view.numbered.divide(("taken", cpu, memory), score)
+def _size(node: NodeView) -> tuple[int, int]:
+    """Returns cpu and memory to five binary digits, so that machines of one model have one size."""
+    cpu, memory = (node.allocatable.get(name) or 1 for name in ("cpu", "memory"))
+    return cpu & -1 << max(0, cpu.bit_length() - 5), memory & -1 << max(0, memory.bit_length() - 5)
