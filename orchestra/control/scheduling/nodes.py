@@ -182,8 +182,8 @@ class Nodes:
     def divide(self, key: Hashable, class_of: Callable[[NodeView], K]) -> dict[K, NodeSet]:
         """Returns the nodes by class. The caller must not change the result.
 
-        `class_of` must not depend on a node's pods or images, and `key` must stand for all else that it depends on. It
-        is called once for each node, and later only for nodes that have changed.
+        `class_of` must not depend on a node's pods or images, and `key` must stand for all else that it
+        depends on. It is called once for each node, and later only for nodes that have changed.
         """
         division, position = self._divisions.get(key), self._changes.position
         if division is not None:

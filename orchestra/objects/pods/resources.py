@@ -34,10 +34,11 @@ def pod_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]
     total = containers_amounts(spec, which)
     if not spec.overhead and not spec.HasField("resources"):
         return total
+    total |= amounts_of(getattr(spec.resources, which))
     for name, amount in amounts_of(spec.overhead).items():
         if which == "requests" or name in total:
             total[name] = total.get(name, 0) + amount
-    return {**total, **amounts_of(getattr(spec.resources, which))}
+    return total
 
 
 def containers_amounts(spec: core.PodSpec, which: Which = "requests") -> dict[str, int]:

@@ -218,6 +218,8 @@ def test_requests_of_sidecars_add_up_and_of_init_containers_the_largest_counts()
     assert dict(shape_of(made).requests) == {"cpu": 3000}
     made.spec.containers[0].resources.requests["cpu"].string = "4"
     assert dict(shape_of(made).requests) == {"cpu": 4500}
+    made.spec.resources.requests["cpu"].string, made.spec.overhead["cpu"].string = "5", "100m"
+    assert dict(shape_of(made).requests) == {"cpu": 5100}
 
 
 def test_a_node_without_the_needed_isolation_is_refused() -> None:
