@@ -23,7 +23,7 @@ from orchestra_agent.edge.haproxy.sockets import short_path
 from orchestra_agent.edge.haproxy.wanted import HostKey, ServicePort, Wanted
 from orchestra_agent.services.connection import Side
 from orchestra_agent.services.sockets import BACKLOG
-from orchestra_agent.sleepers.gates import HELD_MAX, Gate, WaitingRoom
+from orchestra_agent.sleepers.gates import HELD_MAX, Gate, HeldConnections
 
 log = get_logger("agent.proxy")
 
@@ -35,10 +35,10 @@ _CONNECT_TRIES, _CONNECT_PAUSE_S = 100, 0.02
 _SIGNATURE, _NO_ADDRESSES, _AUTHORITY = b"\r\n\r\n\0\r\nQUIT\n\x21\x11", bytes(12), 2
 
 
-class Holder:
+class RequestHolder:
     """The agent's sockets in the folder of one HAProxy. `changed` asks for another call of `prepare`."""
 
-    def __init__(self, folder: Path, room: WaitingRoom, changed: Callable[[], None]) -> None:
+    def __init__(self, folder: Path, room: HeldConnections, changed: Callable[[], None]) -> None:
         self._folder = folder
         self._room = room
         self._changed = changed
@@ -137,7 +137,7 @@ class Holder:
 class _Passage:
     """One connection from HAProxy, and after its release the connection back."""
 
-    def __init__(self, holder: Holder, key: str, gate: Gate | None) -> None:
+    def __init__(self, holder: RequestHolder, key: str, gate: Gate | None) -> None:
         self._holder = holder
         self._key = key
         self._gate = gate

@@ -20,7 +20,7 @@ from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.edge import manifest, relay, reports
 from orchestra_agent.edge.endpoints import Endpoints, Standpoint, waking
 from orchestra_agent.edge.haproxy.proxy import HAProxy, ProxyError
-from orchestra_agent.edge.haproxy.wanted import Wanted
+from orchestra_agent.edge.haproxy.wanted import Counters, Wanted
 from orchestra_agent.edge.listening import Listening, listeners
 from orchestra_agent.edge.pieces import Pieces
 from orchestra_agent.edge.pod import ProxyPod
@@ -289,10 +289,16 @@ class ProxyKeeper:
         if ports and self._sleeping is None:
             from orchestra_agent.edge.sleeping import SleepingRoutes
 
-            sleepers, pod = self._sleep.sleepers, self._proxy
-            self._sleeping = SleepingRoutes(sleepers, catalog, pod.folder, pod.counters, self._changed)
+            sleepers, folder = self._sleep.sleepers, self._proxy.folder
+            self._sleeping = SleepingRoutes(sleepers, catalog, folder, self._counters, self._changed)
         if self._sleeping is not None:
             self._wanted = self._sleeping.want(self._wanted, ports)
+
+    async def _counters(self) -> Counters | None:
+        # The leader may have just withdrawn endpoints, and asks whether a request has slipped in before.
+        if (following := self._progress.after(None)) is not None:
+            await asyncio.wait([following])
+        return await self._proxy.counters()
 
     # -- what others are told ----------------------------------------------------------------------
 

@@ -11,10 +11,10 @@ from pathlib import Path
 from orchestra.base.log import get_logger
 from orchestra_agent.edge.haproxy.sockets import ProxyError
 from orchestra_agent.edge.haproxy.wanted import Address, Counters, ServicePort, Wanted
-from orchestra_agent.edge.holder import Holder
+from orchestra_agent.edge.holder import RequestHolder
 from orchestra_agent.edge.use import Use
 from orchestra_agent.services.catalog import Key, ServiceCatalog
-from orchestra_agent.sleepers.gates import WaitingRoom
+from orchestra_agent.sleepers.gates import HeldConnections
 from orchestra_agent.sleepers.sleepers import Sleepers
 
 log = get_logger("agent.proxy")
@@ -38,8 +38,8 @@ class SleepingRoutes:
         counters: Callable[[], Awaitable[Counters | None]],
         changed: Callable[[], None],
     ) -> None:
-        self.room = WaitingRoom(sleepers.wake)
-        self.holder = Holder(folder, self.room, changed)
+        self.room = HeldConnections(sleepers.wake)
+        self.holder = RequestHolder(folder, self.room, changed)
         self._catalog = catalog
         self._counters = counters
         self._now = asyncio.get_running_loop().time

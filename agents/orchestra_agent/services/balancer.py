@@ -39,6 +39,8 @@ class Balancer:
         self._answers: dict[Address, asyncio.Future[None]] = {}
         # Only the port of a Service that wakes has a gate.
         self.gate: Gate | None = None
+        # Whether such a Service is known only from the node's disk. Its pods may have fallen asleep since.
+        self.may_be_asleep = False
         # The open TCP connections of clients, and the loop time of the last one's end or the last datagram.
         self.clients = 0
         self.used_at = 0.0

@@ -10,6 +10,7 @@ import socket
 from functools import partial
 from typing import Final, Protocol, cast
 
+from orchestra.objects.workloads.sleeping import HOLD_SECONDS
 from orchestra_agent.services.balancer import Balancer
 from orchestra_agent.services.routes import Address
 from orchestra_agent.services.sockets import connect
@@ -178,7 +179,8 @@ class Connection:
 
     async def _connect(self, transport: asyncio.Transport) -> None:
         loop = asyncio.get_running_loop()
-        begun = loop.time()
+        accepted_at = begun = loop.time()
+        patience_s = _WAIT_FOR_ENDPOINT_S
         peer = transport.get_extra_info("peername")
         client = str(peer[0]) if peer else ""
         tried: set[Address] = set()
@@ -188,7 +190,8 @@ class Connection:
                     transport.abort()
                     return
                 self.client.read_again()
-                begun = loop.time()
+                # A pod that has just started gets all held connections at once, and may overlook one.
+                begun, patience_s = loop.time(), _FIND_S if self._balancer.route.addresses else 0
                 tried.clear()
                 continue
             if (now := loop.time()) > begun + _FIND_S:
@@ -198,7 +201,9 @@ class Connection:
             if address is None:
                 # There is no endpoint, or none accepts. A program that restarts changes no EndpointSlice, so
                 # all are tried again.
-                wait_s = min(begun + _WAIT_FOR_ENDPOINT_S - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)
+                if self._balancer.may_be_asleep and now < accepted_at + HOLD_SECONDS:
+                    begun = now
+                wait_s = min(begun + patience_s - now, _RETRY_S if tried else _WAIT_FOR_ENDPOINT_S)
                 if not await self._balancer.wait_for_change(wait_s):
                     transport.abort()
                     return

@@ -184,6 +184,7 @@ class NodePortProxy:
     def _set_gates(self, key: Key) -> None:
         wakes = self._sleepers is not None and self.catalog.wakes(key)
         for balancer in self._balancers_of(key):
+            balancer.may_be_asleep = wakes and self.catalog.offline
             if wakes:
                 self.sleeping.follow(balancer, sleeps=self.catalog.sleeps(key))
             elif balancer.gate is not None:

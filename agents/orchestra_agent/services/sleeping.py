@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from orchestra_agent.services.balancer import Balancer
 from orchestra_agent.services.catalog import Key
 from orchestra_agent.services.datagrams import Send
-from orchestra_agent.sleepers.gates import Gate, WaitingRoom
+from orchestra_agent.sleepers.gates import Gate, HeldConnections
 from orchestra_agent.sleepers.sleepers import REPEAT_S, Sleepers
 
 # The bytes of the held datagrams of one port, and of all ports.
@@ -45,7 +45,7 @@ class SleepingPorts:
     """Gives gates to the ports of Services that wake. `ports_of` returns the balancers of a Service."""
 
     def __init__(self, sleepers: Sleepers, ports_of: Callable[[Key], Iterable[Balancer]]) -> None:
-        self.room = WaitingRoom(sleepers.wake)
+        self.room = HeldConnections(sleepers.wake)
         self._ports_of = ports_of
         self._now = asyncio.get_running_loop().time
         self._datagrams: dict[Balancer, _Datagrams] = {}

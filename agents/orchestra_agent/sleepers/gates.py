@@ -4,6 +4,7 @@ Nothing is read from a held connection, so its bytes wait in the kernel's buffer
 """
 
 import asyncio
+import itertools
 import select
 import socket
 from collections import Counter
@@ -20,10 +21,12 @@ HELD_PER_SERVICE_MAX: Final = 1024
 # The shortest and the longest pause between two tries of a pod that does not listen yet.
 _HASTE_S, _PAUSE_S = 0.002, 0.1
 _CONNECT_S: Final = 0.3
+# Connections pass in batches, because a pod's queue of connections to accept often has only 128 places.
+_BATCH, _BATCH_PAUSE_S = 50, 0.01
 _GONE: Final = select.POLLERR | select.POLLHUP | select.POLLNVAL
 
 
-class WaitingRoom:
+class HeldConnections:
     """The held connections of one proxy. It bounds their number, and keeps asking to wake their Services."""
 
     def __init__(self, wake: Callable[[str], None], *, hold_s: float = HOLD_SECONDS) -> None:
@@ -99,7 +102,7 @@ class Gate:
     """
 
     def __init__(
-        self, room: WaitingRoom, service: str, opened: Callable[[], None], *, waits_for_half_closed: bool
+        self, room: HeldConnections, service: str, opened: Callable[[], None], *, waits_for_half_closed: bool
     ) -> None:
         self.service = service
         self.is_asleep = self.is_shut = False
@@ -142,8 +145,7 @@ class Gate:
         if self.holds and not self.is_shut:
             self.holds = False
             self.forget_the_gone()
-            for verdict in list(self.waiting):
-                self._room.decide(verdict, True)
+            self._release_some()
 
     def close(self) -> None:
         """Lets all connections pass, because the port is gone or its Service no longer sleeps at all."""
@@ -154,6 +156,13 @@ class Gate:
         """Ends the wait of the connections whose clients have given up."""
         for verdict in _with_events(self.waiting, self._ending):
             self._room.decide(verdict, False)
+
+    def _release_some(self) -> None:
+        if not self.holds:
+            for verdict in list(itertools.islice(self.waiting, _BATCH)):
+                self._room.decide(verdict, True)
+            if self.waiting:
+                asyncio.get_running_loop().call_later(_BATCH_PAUSE_S, self._release_some)
 
     def _stop_trying(self) -> None:
         if self._trying is not None:
