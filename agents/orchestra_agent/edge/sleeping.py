@@ -38,8 +38,9 @@ class SleepingRoutes:
         counters: Callable[[], Awaitable[Counters | None]],
         changed: Callable[[], None],
     ) -> None:
-        self.room = HeldConnections(sleepers.wake)
+        self.room = HeldConnections(self._wake)
         self.holder = RequestHolder(folder, self.room, changed)
+        self._sleepers = sleepers
         self._catalog = catalog
         self._counters = counters
         self._now = asyncio.get_running_loop().time
@@ -75,6 +76,12 @@ class SleepingRoutes:
             return dict.fromkeys(routed, 0)
         now, used_at = self._now(), self._use.used_at
         return {each: int((now - used_at[each]) * 1000) for each in routed if each in used_at}
+
+    def _wake(self, service: str) -> None:
+        # The gates follow the catalog only with the keeper's next step.
+        namespace, _, name = service.partition("/")
+        if self._catalog.sleeps((namespace, name)):
+            self._sleepers.wake(service)
 
     def _is_any_awake(self) -> bool:
         return any(not self._catalog.sleeps(key) for key in self._watched.values())

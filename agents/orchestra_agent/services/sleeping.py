@@ -93,7 +93,7 @@ class SleepingPorts:
             namespace, _, name = service.partition("/")
             # Where a pod has taken the proxy's port, its connections pass unseen.
             times = [
-                now if port.clients or not port.route.listens else port.used_at
+                now if port.clients or port in self._datagrams or not port.route.listens else port.used_at
                 for port in self._ports_of((namespace, name))
             ]
             if used_at := max(times, default=0):

@@ -17,7 +17,7 @@ from tests.needs import needs, needs_pod_network
 from tests.waiting import until
 
 pytestmark = [needs_pod_network, needs("haproxy")]
-APPLICATIONS, CYCLES, CALLERS = 6, 2, 10
+APPLICATIONS, CYCLES, CALLERS = 2, 8, 10
 # It has no readiness probe, and ends at SIGTERM whatever requests it has.
 SERVER = """
 import os, socket, _thread
@@ -32,7 +32,7 @@ while True:
 APPLICATION = """
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: NAME, annotations: {orchestra.dev/sleep-after: 1s}}
+metadata: {name: NAME, annotations: {orchestra.dev/sleep-after: 50ms}}
 spec:
   selector: {matchLabels: {app: NAME}}
   template:
@@ -104,17 +104,13 @@ async def cycle(client: Client, name: str, address: str, *, by_node_port: bool) 
     return tally
 
 
-def has_range(nodes) -> bool:
-    return any(node.spec.podCIDR for node in nodes.items)
-
-
 @pytest.mark.parametrize("network", ["host", "auto"])
 async def test_no_request_fails_while_applications_fall_asleep_and_wake(network: str) -> None:
     async with (
         LocalCluster(1, port=0, master_flags=[PATIENT], agent_flags=[f"--network={network}"]) as cluster,
         patient_client(cluster.server) as client,
     ):
-        (node,) = (await until(lambda: client.list("nodes"), has_range)).items
+        (node,) = (await until(lambda: client.list("nodes"), lambda found: bool(found.items))).items
         address = node.status.addresses[0].address
         tallies = await asyncio.gather(
             *(
@@ -122,6 +118,7 @@ async def test_no_request_fails_while_applications_fall_asleep_and_wake(network:
                 for number in range(APPLICATIONS)
             )
         )
+        node = await client.get("nodes", "", node.metadata.name)
     assert [each.failures for each in tallies] == [[]] * APPLICATIONS
     if network != "host":
         # NetworkPolicies know the proxy by this address.
