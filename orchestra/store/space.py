@@ -29,6 +29,17 @@ class Demand(NamedTuple):
     wanted: int
 
 
+class _Class(NamedTuple):
+    """What the account needs of a StorageClass."""
+
+    provisioner: str
+    rule: str
+    folder: str | None
+
+
+_UNKNOWN: Final = _Class("", volumes.SPACE_UNCHECKED, None)
+
+
 class _Offer(NamedTuple):
     """A CSIStorageCapacity: the nodes that it is for, and the largest volume that they can get."""
 
@@ -44,7 +55,7 @@ class Space:
 
     def __init__(self, objects: Iterable[ApiObject] = (), on_room: Callable[[], None] = lambda: None) -> None:
         self._on_room = on_room
-        self._classes: dict[str, storage.StorageClass] = {}
+        self._classes: dict[str, _Class] = {}
         # The sizes of the volumes in each folder of each node, by class.
         self._held: dict[tuple[str, str], Counter[str]] = {}
         # The uids of the claims that a volume names.
@@ -74,7 +85,8 @@ class Space:
         elif isinstance(obj, storage.PersistentVolumeClaim):
             self._claim_changed(old, new)
         elif isinstance(obj, storage.StorageClass):
-            self._classes[obj.metadata.name] = obj
+            rules = volumes.space_rule(obj), volumes.checked_folder(obj)
+            self._classes[obj.metadata.name] = _Class(obj.provisioner, *rules)
             if new is None:
                 del self._classes[obj.metadata.name]
         elif isinstance(obj, storage.CSIDriver):
@@ -176,13 +188,13 @@ class Space:
     def room(self, demand: Demand) -> int:
         """Returns the bytes that new volumes may have on the disk of a demand."""
         size, free = self._disk(demand)
-        counted = (volumes.SPACE_RESERVED, *([volumes.SPACE_MEASURED] if demand.reserves else []))
         for name, held in self._held.get((demand.node, demand.folder), {}).items():
-            if name in self._classes and volumes.space_rule(self._classes[name]) in counted:
+            rule = self._classes.get(name, _UNKNOWN).rule
+            if rule == volumes.SPACE_RESERVED or (demand.reserves and rule == volumes.SPACE_MEASURED):
                 size -= held
         room = min(size, free)
         for name, given in self._given_to.get(demand.node, {}).items():
-            if name in self._classes and volumes.checked_folder(self._classes[name]) == demand.folder:
+            if self._classes.get(name, _UNKNOWN).folder == demand.folder:
                 room -= given
         return room
 
@@ -198,7 +210,7 @@ class Space:
 
     def driver_has_room(self, name: str, wanted: int, labels: Mapping[str, str]) -> bool:
         """Whether a class's CSI driver has room for a node's volume. Source: Kubernetes' VolumeBinding."""
-        if name not in self._classes or self._classes[name].provisioner not in self._tracking_drivers:
+        if self._classes.get(name, _UNKNOWN).provisioner not in self._tracking_drivers:
             return True
         return any(
             offer.limit >= wanted and offer.nodes.matches(labels)

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.backoff import Backoff
-from orchestra.base.errors import ApiError, TooManyRequests
+from orchestra.base.errors import ApiError, Conflict, NotFound, TooManyRequests
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.contract import ControllerContext, key_of
@@ -106,7 +106,8 @@ class NodeKeeper:
                     with writing_as(controller("node-demand")):
                         is_busy = await self._round(has_changed=has_changed)
                 except ApiError as error:
-                    log.info("a step for nodes by demand has failed, retrying", why=error)
+                    write = log.debug if isinstance(error, Conflict | NotFound) else log.warning
+                    write("a step for nodes by demand has failed, retrying", why=error)
                     await asyncio.sleep(backoff.next_ms() / 1000)
                     continue
                 backoff.reset()
@@ -179,7 +180,13 @@ class NodeKeeper:
         shapes = {shape.name: shape for shape in self._provider.shapes if shape.labels or shape.taints}
         for node in self._of(NODE).list():
             if (shape := shapes.get(shape_name(node))) and shape.dress(changed := copy_of(node)):
-                await self._objects.update(changed)
+                try:
+                    await self._objects.update(changed)
+                except ApiError as error:
+                    if not error.is_from_review:
+                        raise
+                    # A webhook that refuses one node must not hold up the orders for all others.
+                    log.warning("a node does not get the labels and taints of its shape", why=error)
 
     async def _settle(self, shape: Shape) -> None:
         """Takes the nodes that have arrived off a shape's order, and gives up those that are late."""
@@ -291,8 +298,9 @@ class NodeKeeper:
         if add:
             record = record.ordered(add, nodes, self._now() + int(self._provider.timeout_seconds))
         await self._write(shape, record)
-        for name in remove:
-            await self._set_stage(self._planned[name], REMOVING)
+        remove = [name for name in remove if await self._begin_removal(name)]
+        if not add and not remove:
+            return
         unseen = max(0, record.coming - len(record.newcomers(nodes)))
         leaving = {name_of(node) for node in nodes if stage_of(node)[0] in (REMOVING, REMOVED)}.union(remove)
         request = {
@@ -316,6 +324,14 @@ class NodeKeeper:
         self._recorder.record(self._book, "Normal", "ScaleUp" if add else "ScaleDown", said)
         for pod in pods[:_EVENTS_MAX]:
             self._recorder.record(pod, "Normal", "TriggeredScaleUp", said)
+
+    async def _begin_removal(self, name: str) -> bool:
+        """Marks a drained node, and returns False if it has changed since the plan, as by an uncordon."""
+        try:
+            await self._set_stage(self._planned[name], REMOVING)
+        except (Conflict, NotFound):
+            return False
+        return True
 
     def _explain(self, plan: Plan) -> None:
         """Tells pods why they get no node, and nodes why they stay, whenever the reason is a new one."""

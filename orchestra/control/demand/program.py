@@ -45,7 +45,10 @@ async def run_program(command: Sequence[str], request: Mapping[str, Any], timeou
             said = output.read(_LOGGED_BYTES).decode(errors="replace").strip()
     except OSError as error:
         return f"the program could not be run: {error}"
-    (log.warning if problem else log.info)("the node provider has ended", how=problem or "well", said=said)
+    if problem:
+        log.warning("the node provider has failed", why=problem, output=said)
+    else:
+        log.info("the node provider has succeeded", output=said)
     last = said.rpartition("\n")[2].strip()[:_SHOWN_CHARACTERS]
     return f"{problem}: {last}" if problem and last else problem
 

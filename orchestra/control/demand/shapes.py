@@ -80,8 +80,11 @@ def parse_shapes(text: str) -> tuple[Shape, ...]:
     try:
         # Every scalar stays the text that was written, so that a label such as 1.10 or no is not changed.
         data = yaml.load(text, yaml.BaseLoader)
-    except yaml.YAMLError as error:
-        raise ValueError(" ".join(str(error).replace('in "<unicode string>", ', "in ").split())) from None
+    except yaml.MarkedYAMLError as error:
+        mark = error.context_mark or error.problem_mark
+        raise ValueError(f"line {mark.line + 1 if mark else 1} is not valid YAML: {error.problem}") from None
+    except yaml.YAMLError:
+        raise ValueError("the file has characters that YAML does not allow") from None
     entries = data.get("shapes") if isinstance(data, dict) and len(data) == 1 else None
     if not isinstance(entries, list) or not 0 < len(entries) <= SHAPES_MAX:
         raise ValueError(f'the file must have one key, "shapes", with a list of 1 to {SHAPES_MAX} shapes')

@@ -1,6 +1,5 @@
 """Works out on which nodes a pod's PersistentVolumeClaims allow it to run."""
 
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -148,17 +147,17 @@ class PodClaims:
 
     def _has_room(self, needs: VolumeNeeds, wishes: Sequence["_Wish"], node: NodeView) -> bool:
         """Whether a node has room for new volumes together. Notes in `needs` what its disks lack."""
-        wanted: Counter[str] = Counter()
+        wanted: dict[str, tuple[bool, int]] = {}
         for wish in wishes:
             # The room of a claim that has its node is counted already, and a provisioner may be using it.
             if wish.given_to == node.name:
                 continue
             if wish.folder is not None:
-                wanted[wish.folder] += wish.size
+                reserves, size = wanted.get(wish.folder, (False, 0))
+                wanted[wish.folder] = reserves or wish.reserves, size + wish.size
             elif not self.space.driver_has_room(wish.external_class, wish.size, node.labels):
                 return False
-        for folder, size in wanted.items():
-            reserves = any(wish.reserves for wish in wishes if wish.folder == folder)
+        for folder, (reserves, size) in wanted.items():
             allocatable = node.allocatable.get("ephemeral-storage", UNLIMITED)
             demand = Demand(node.name, folder, reserves, allocatable, size)
             if self.space.room(demand) < size:
@@ -190,7 +189,7 @@ def _to_make(wishes: Sequence[_Wish], node: NodeView) -> list[_Wish] | None:
     to_make = []
     for wish in wishes:
         near = (each.metadata.name for each in wish.offered if matching.is_reachable(each, node))
-        if name := next((name for name in near if name not in taken), ""):
+        if wish.offered and (name := next((name for name in near if name not in taken), "")):
             taken.add(name)
         elif wish.made_by is not None and matching.is_in_topology(wish.made_by, node.labels):
             to_make.append(wish)
