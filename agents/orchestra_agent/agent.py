@@ -415,9 +415,9 @@ class Agent:
     @cached_property
     def _loads(self) -> "LoadReporter":
         from orchestra_agent.loads.reporter import LoadReporter
-        from orchestra_agent.loads.sampler import NodeSampler
+        from orchestra_agent.loads.sampler import NodeSampler, running_in
 
-        sampler = NodeSampler(self._runtime, self._registry, self._clock)
+        sampler = NodeSampler(self._runtime, partial(running_in, self._registry, self._clock), self._clock)
         reporter = LoadReporter(sampler, self._clock, self._session.outbox.report_loads)
         self._supervisor.start("loads", reporter.run)
         return reporter

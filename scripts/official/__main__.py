@@ -19,10 +19,13 @@ from scripts.official.images import SUITE
 from scripts.programs import search_path
 
 _INSIDE = "ORCHESTRA_CONFORMANCE_INSIDE"
+_AUTOSCALING = "Feature:HPA"
+# One spec of autoscalers requests up to 3.5 cores, and uses less than one.
+_ROOMY = ("--capacity=cpu=16,memory=16Gi",)
 # For each option that chooses other specs than those of [Conformance]: what they are, and Ginkgo's filter for them.
 _OTHER_SPECS = {
     "--scheduling": ("the specs of [sig-scheduling]", "sig-scheduling"),
-    "--autoscaling": ("the specs of autoscalers for cpu and memory", "Feature:HPA"),
+    "--autoscaling": ("the specs of autoscalers for cpu and memory", _AUTOSCALING),
 }
 
 
@@ -53,6 +56,9 @@ def _options() -> argparse.Namespace:
     )
     parser.add_argument("--logs", type=Path, help="the folder for logs and reports (default: a new one)")
     parser.add_argument("command", nargs="*", help="after --: runs beside the cluster in place of the suite")
+    if parser.parse_args().labels == _AUTOSCALING:
+        # These specs burn a quarter of a core each, and the longest takes over 20 minutes.
+        parser.set_defaults(procs=5, minutes=60)
     return parser.parse_args()
 
 
@@ -97,7 +103,8 @@ def _run_part(
 
 def _run(options: argparse.Namespace, work: Path, logs: Path) -> int:
     further = (gateway.provide, f"--load-balancer-pool={POOL}") if options.gateway else ()
-    with cluster(work, logs, options.masters, *further) as kubeconfig:
+    node_flags = _ROOMY if options.labels == _AUTOSCALING else ()
+    with cluster(work, logs, options.masters, *further, node_flags=node_flags) as kubeconfig:
         os.environ.update(KUBECONFIG=str(kubeconfig), KUBECACHEDIR=str(work / "kubectl"))
         if options.gateway:
             gateway.install_definitions()

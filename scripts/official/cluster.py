@@ -69,11 +69,17 @@ def _running(log: Path, *words: object) -> Iterator[None]:
 
 @contextmanager
 def cluster(
-    work: Path, logs: Path, masters: int, provide: Callable[[str], None] = images.provide, *flags: str
+    work: Path,
+    logs: Path,
+    masters: int,
+    provide: Callable[[str], None] = images.provide,
+    *flags: str,
+    node_flags: Sequence[str] = (),
 ) -> Iterator[Path]:
     """Runs the cluster, and yields an administrator's kubeconfig. Raises: NotStarted.
 
-    `provide` pushes the suite's images to the registry at an address. The masters get `flags`.
+    `provide` pushes the suite's images to the registry at an address. The masters get `flags`, and the agents
+    `node_flags`.
     """
     with ExitStack() as stack:
 
@@ -86,7 +92,7 @@ def cluster(
         _start_masters(work, masters, start, flags)
         join = _until("no master answers", lambda: _said(_ORCHESTRA, "token", "create"))
         for number in range(1, _NODES + 1):
-            _start_node(work, number, str(join), start)
+            _start_node(work, number, str(join), start, node_flags)
         _until(
             "the nodes are not ready", lambda: _said(_ORCHESTRA, "get", "nodes").count(" Ready ") == _NODES
         )
@@ -125,7 +131,9 @@ def _start_masters(work: Path, count: int, start: Callable[..., None], further: 
     os.environ["ORCHESTRA_SERVER"] = ",".join(f"{host}:7070" for host in hosts.values())
 
 
-def _start_node(work: Path, number: int, join: str, start: Callable[..., None]) -> None:
+def _start_node(
+    work: Path, number: int, join: str, start: Callable[..., None], further: Sequence[str]
+) -> None:
     name = f"n{number}"
     _ip(f"netns add {name}", f"link add {name} up master lan type veth peer eth0 netns {name}")
     cable = (
@@ -147,7 +155,7 @@ def _start_node(work: Path, number: int, join: str, start: Callable[..., None]) 
         # Some specs of the scheduler skip themselves in a cluster of one zone.
         f"--labels=topology.kubernetes.io/zone=zone-{number}",
     )
-    start(name, *machine, *boot, _ORCHESTRA, "agent", *flags)
+    start(name, *machine, *boot, _ORCHESTRA, "agent", *flags, *further)
 
 
 def _kubeconfig(work: Path) -> Path:

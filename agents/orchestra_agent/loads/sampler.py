@@ -5,7 +5,7 @@ Source: the kernel's Documentation/admin-guide/{cgroup-v1,cgroup-v2}.
 
 import errno
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.clock import Clock
@@ -82,7 +82,7 @@ class Group:
 
 
 def _first_number(path: bytes) -> int:
-    """The number at the end of a file's first line. It costs a third of what a file object would."""
+    """The number at the end of a file's first line. A file object would cost more than the read."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return int(os.read(fd, 64).partition(b"\n")[0].rpartition(b" ")[2])
@@ -90,13 +90,29 @@ def _first_number(path: bytes) -> int:
         os.close(fd)
 
 
+# A running container: its pod's uid, its name, its run and its age.
+Running = tuple[str, str, int, int]
+
+
+def running_in(pods: PodRegistry, clock: Clock, uids: Sequence[str]) -> Iterator[Running]:
+    """Yields the running containers of some pods. Debug containers are no load, and are left out."""
+    wall_ns = clock.wall_ns()
+    for uid in uids:
+        if not pods.is_packed(uid) and (worker := pods.get(uid)) is not None:
+            for each in (*worker.state.inits, *worker.state.mains):
+                if each.phase in _RUNS:
+                    yield uid, each.plan.name, each.run, wall_ns - each.started_ns
+
+
 class NodeSampler:
     """A Sampler that reads control groups. Without them, it asks the runtime to add up processes."""
 
-    def __init__(self, runtime: Runtime, pods: PodRegistry, clock: Clock) -> None:
+    def __init__(
+        self, runtime: Runtime, running: Callable[[Sequence[str]], Iterable[Running]], clock: Clock
+    ) -> None:
         self.pause_ns = SAMPLE_NS
         self._runtime = runtime
-        self._pods = pods
+        self._running = running
         self._clock = clock
         self._has_looked = False
         self._layout: Layout | None = None
@@ -108,15 +124,6 @@ class NodeSampler:
         if not self._has_looked:
             self._layout, self._has_looked = layout_of(await self._runtime.cgroup_folders()), True
         return self._from_groups(uids, self._layout) if self._layout else await self._from_processes(uids)
-
-    def _running(self, uids: Sequence[str]) -> Iterator[tuple[str, str, int, int]]:
-        """Yields the pod, name, run and age of each running container. Debug containers are no load."""
-        wall_ns = self._clock.wall_ns()
-        for uid in uids:
-            if not self._pods.is_packed(uid) and (worker := self._pods.get(uid)) is not None:
-                for each in (*worker.state.inits, *worker.state.mains):
-                    if each.phase in _RUNS:
-                        yield uid, each.plan.name, each.run, wall_ns - each.started_ns
 
     def _from_groups(self, uids: Sequence[str], layout: Layout) -> Samples:
         now_ns, known, self._groups = self._clock.monotonic_ns(), self._groups, {}
