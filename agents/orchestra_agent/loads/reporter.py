@@ -44,10 +44,11 @@ class LoadReporter:
         """Samples and reports until it is cancelled."""
         while True:
             await self._followed.wait()
-            while uids := self._watch.uids:
-                samples = await self._sampler.sample(uids)
-                report = self._watch.step(self._clock.monotonic_ns(), samples)
-                if report.pods:
-                    self._send(report)
-                await asyncio.sleep(self._sampler.pause_ns / NS_PER_SECOND)
-            self._followed.clear()
+            if not (uids := self._watch.uids):
+                # The sample of no pods follows, with which the sampler closes its files.
+                self._followed.clear()
+            samples = await self._sampler.sample(uids)
+            report = self._watch.step(self._clock.monotonic_ns(), samples)
+            if report.pods:
+                self._send(report)
+            await asyncio.sleep(self._sampler.pause_ns / NS_PER_SECOND)

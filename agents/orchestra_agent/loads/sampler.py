@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra_agent.life.states import Phase
-from orchestra_agent.loads.watch import SAMPLE_NS, WINDOW_NS_MIN, Sample, Samples
+from orchestra_agent.loads.watch import SAMPLE_NS, Sample, Samples
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.runtime.spawner.cgroupfs import read_field
@@ -22,7 +22,9 @@ _BUSY_NS: Final = NS_PER_MS
 # memory.stat is the expensive file. It is read when the usage has changed by this part since the last time.
 _USAGE_CHANGE: Final = 0.02
 # Whatever the two rules above say, the working set is never older than this.
-_MEMORY_AGE_NS_MAX: Final = WINDOW_NS_MIN
+_MEMORY_AGE_NS_MAX: Final = 15 * NS_PER_SECOND
+# So many containers keep a file open. The agent may have only 1,024 descriptors.
+_OPEN_MAX: Final = 200
 # Without control groups, a sample looks at every process of the machine. That gets a fiftieth of the time.
 _SCAN_PAUSES: Final = 50
 _PAUSE_NS_MAX: Final = 2 * NS_PER_SECOND
@@ -52,15 +54,39 @@ def layout_of(folders: Mapping[str, str]) -> Layout | None:
     return None
 
 
+class _NumberFile:
+    """A file whose first line ends with a number. Opening it costs several times as much as reading it."""
+
+    __slots__ = ("_fd", "_keeps_open", "_path")
+
+    def __init__(self, path: str, *, keeps_open: bool) -> None:
+        self._path = path
+        self._keeps_open = keeps_open
+        self._fd = -1
+
+    def read(self) -> int:
+        if self._fd < 0:
+            self._fd = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            return int(os.pread(self._fd, 64, 0).partition(b"\n")[0].rpartition(b" ")[2])
+        finally:
+            if not self._keeps_open:
+                self.close()
+
+    def close(self) -> None:
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
+
 class Group:
     """The control group of one run of a container."""
 
-    __slots__ = ("_cpu", "_cpu_ns", "_inactive", "_layout", "_memory", "_name", "_stat_ns", "_stat_usage")
-
-    def __init__(self, layout: Layout, name: str) -> None:
+    def __init__(self, layout: Layout, name: str, *, keeps_open: bool) -> None:
         self._layout = layout
         self._name = name
-        self._cpu = layout.cpu.replace("{}", name).encode()
+        self._cpu = _NumberFile(layout.cpu.replace("{}", name), keeps_open=keeps_open)
+        self._usage = _NumberFile(layout.usage.replace("{}", name), keeps_open=False)
         # The cpu's counter when the usage was last read, and the working set then.
         self._cpu_ns = self._memory = 0
         # When memory.stat was last read, the usage then, and its field.
@@ -70,24 +96,19 @@ class Group:
     def read(self, now_ns: int) -> tuple[int, int]:
         """Returns the cpu time and the working set. Raises: OSError when the container has ended."""
         layout = self._layout
-        cpu_ns = _first_number(self._cpu) * layout.cpu_unit_ns
+        cpu_ns = self._cpu.read() * layout.cpu_unit_ns
         is_old = self._stat_ns is None or now_ns - self._stat_ns >= _MEMORY_AGE_NS_MAX
         if is_old or cpu_ns - self._cpu_ns >= _BUSY_NS:
-            usage = _first_number(layout.usage.replace("{}", self._name).encode())
+            usage = self._usage.read()
             if is_old or abs(usage - self._stat_usage) > self._memory * _USAGE_CHANGE:
                 self._inactive = read_field(layout.stat.replace("{}", self._name), layout.inactive)
                 self._stat_ns, self._stat_usage = now_ns, usage
             self._cpu_ns, self._memory = cpu_ns, max(0, usage - self._inactive)
         return cpu_ns, self._memory
 
-
-def _first_number(path: bytes) -> int:
-    """The number at the end of a file's first line. A file object would cost more than the read."""
-    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        return int(os.read(fd, 64).partition(b"\n")[0].rpartition(b" ")[2])
-    finally:
-        os.close(fd)
+    def close(self) -> None:
+        """Closes the file that it has kept open."""
+        self._cpu.close()
 
 
 # A running container: its pod's uid, its name, its run and its age.
@@ -126,11 +147,14 @@ class NodeSampler:
         return self._from_groups(uids, self._layout) if self._layout else await self._from_processes(uids)
 
     def _from_groups(self, uids: Sequence[str], layout: Layout) -> Samples:
-        now_ns, known, self._groups = self._clock.monotonic_ns(), self._groups, {}
+        now_ns, ended = self._clock.monotonic_ns(), set(self._groups)
         found: dict[str, dict[str, Sample]] = {}
         for uid, name, run, age_ns in self._running(uids):
             key = uid, name, run
-            group = self._groups[key] = known.get(key) or Group(layout, f"{uid}/{name}.{run}")
+            ended.discard(key)
+            if (group := self._groups.get(key)) is None:
+                keeps_open = len(self._groups) < _OPEN_MAX
+                group = self._groups[key] = Group(layout, f"{uid}/{name}.{run}", keeps_open=keeps_open)
             try:
                 cpu_ns, memory = group.read(now_ns)
             except OSError as error:
@@ -139,6 +163,8 @@ class NodeSampler:
                     raise
             else:
                 found.setdefault(uid, {})[name] = Sample(run, age_ns, cpu_ns, memory)
+        for key in ended:
+            self._groups.pop(key).close()
         return found
 
     async def _from_processes(self, uids: Sequence[str]) -> Samples:

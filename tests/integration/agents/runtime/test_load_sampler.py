@@ -9,6 +9,7 @@ from orchestra.base.clock import SystemClock
 from orchestra.base.units import NS_PER_MS
 from orchestra_agent.loads.sampler import NodeSampler
 from tests.integration.agents.runtime.nodes import node_without
+from tests.integration.machine import open_files
 from tests.needs import needs_root
 from tests.waiting import until
 
@@ -38,10 +39,14 @@ async def test_a_sample_has_the_cpu_and_memory_of_running_containers_only(hidden
         await machine.start("p", ["true"], "ended")
         await machine.exit()
         names = ("main", "idle", "ended")
-        sampler = NodeSampler(machine.runtime, lambda _: [("p", name, 1, 0) for name in names], SystemClock())
+        sampler = NodeSampler(
+            machine.runtime, lambda uids: [(uid, name, 1, 0) for uid in uids for name in names], SystemClock()
+        )
         await machine.until_said("p", "full")
         found = await until(lambda: sampler.sample(["p"]), lambda found: "ended" not in found["p"])
         main, idle = found["p"]["main"], found["p"]["idle"]
         assert 180 * NS_PER_MS <= main.cpu_ns > idle.cpu_ns
         assert 64 * MIB < main.memory_bytes < 96 * MIB
         assert idle.memory_bytes < 16 * MIB
+        assert await sampler.sample([]) == {}
+        assert not [path for path in open_files() if "/p/" in path]

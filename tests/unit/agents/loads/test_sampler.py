@@ -12,7 +12,7 @@ def test_the_working_set_leaves_out_idle_page_cache_and_follows_changes(tmp_path
     assert layout_of({"": str(tmp_path)}) is None
     (tmp_path / "memory.current").touch()
     (folder := tmp_path / "main.1").mkdir()
-    group = Group(layout_of({"": str(tmp_path)}), "main.1")
+    group = Group(layout_of({"": str(tmp_path)}), "main.1", keeps_open=True)
 
     def working_set_mib(seconds: int, cpu_ms: int, usage_mib: int, inactive_mib: int) -> int:
         (folder / "cpu.stat").write_text(f"usage_usec {cpu_ms * 1000}\nuser_usec 1\n")
@@ -26,4 +26,5 @@ def test_the_working_set_leaves_out_idle_page_cache_and_follows_changes(tmp_path
     assert working_set_mib(1, 20, 500, 460) == 40
     assert working_set_mib(2, 30, 600, 460) == 140
     # The kernel moves pages between its lists while the container does nothing.
-    assert working_set_mib(7, 30, 600, 500) == 100
+    assert working_set_mib(17, 30, 600, 500) == 100
+    group.close()
