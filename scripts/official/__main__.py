@@ -43,12 +43,14 @@ def _options() -> argparse.Namespace:
     for flag, (what, labels) in _OTHER_SPECS.items():
         text = f"run {what} in place of the conformance specs"
         parser.add_argument(flag, dest="labels", action="store_const", const=labels, help=text)
-    parser.add_argument("--procs", type=int, default=12, help="specs at a time (default: %(default)s)")
+    parser.add_argument(
+        "--procs", type=int, default=12, help="specs at a time (default: 12; 5 with --autoscaling)"
+    )
     parser.add_argument(
         "--minutes",
         type=float,
         default=25,
-        help="for the parallel specs, and again for the serial ones (default: 25)",
+        help="for the parallel specs, and again for the serial ones (default: 25; 60 with --autoscaling)",
     )
     parser.add_argument("--masters", type=int, default=1, choices=(1, 3, 5), help="(default: %(default)s)")
     parser.add_argument(
