@@ -40,9 +40,7 @@ async def test_each_scheduler_binds_its_own_pods_and_counts_those_of_the_other(t
         with Programs(tmp_path) as programs:
             lease = {"resourceName": "second"}
             start_scheduler(programs, admin, profiles=[{"schedulerName": "second"}], leaderElection=lease)
-            await until(
-                lambda: state("theirs"), lambda said: programs.all_run() and said == "Running", seconds=20
-            )
+            await until(lambda: state("theirs"), lambda said: programs.all_run() and said == "Running")
             for scheduler in ("second", "default-scheduler"):
                 await admin.good("create -f -", pod(scheduler, scheduler))
                 await until(lambda name=scheduler: state(name), lambda said: f"1 Insufficient {GPU}" in said)
