@@ -15,7 +15,13 @@ from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.preemption import Preemption
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.queue import SchedulingQueue
-from orchestra.control.scheduling.shape import PodShape, is_for_this_scheduler, labels_of, shape_of
+from orchestra.control.scheduling.shape import (
+    PodShape,
+    is_for_this_scheduler,
+    labels_of,
+    requests_of,
+    shape_of,
+)
 from orchestra.control.scheduling.trial import why_unplaced
 from orchestra.control.scheduling.view import ClusterView
 from orchestra.control.scheduling.waiting import WaitingPods
@@ -107,7 +113,7 @@ class Scheduler:
         return why_unplaced(pods, node, present, self.selections, self._cycle)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Ignores status updates of running pods: only their end, labels, owner and spec matter here."""
+        """Ignores status updates of running pods: only their end, labels, owner, spec and size matter here."""
         if (
             old is None
             or new is None
@@ -118,6 +124,8 @@ class Scheduler:
             or old.metadata.HasField("deletionTimestamp") != new.metadata.HasField("deletionTimestamp")
             or old.spec != new.spec
             or labels_of(old) != labels_of(new)
+            # The status says how far a resize has come.
+            or (new.metadata.generation > 1 and requests_of(old) != requests_of(new))
         ):
             self._changed(POD, old, new)
             if old is None or new is None or new.spec.nodeName:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from orchestra.control.scheduling.rules import NO_RULES, Rules, rules_of
 from orchestra.objects.pods.images import images_of
 from orchestra.objects.pods.isolation import needs, why_own_network
-from orchestra.objects.pods.resources import pod_amounts
+from orchestra.objects.pods.resources import amount_of, pod_amounts
 from orchestra.pb import core
 
 SCHEDULER_NAME = "default-scheduler"
@@ -94,19 +94,33 @@ class PodShape:
 _MEMORY_PRESSURE = Toleration("node.kubernetes.io/memory-pressure", True, "", "NoSchedule")
 
 
-def _requests(pod: core.Pod) -> dict[str, int]:
-    """The pod's requests. After a resize that its node can never grant, the allocated resources."""
-    conditions = pod.status.conditions[:]
-    if not any(c.type == "PodResizePending" and c.reason == "Infeasible" for c in conditions):
+def _lasting(spec: core.PodSpec) -> list[core.Container]:
+    return spec.containers[:] + [each for each in spec.initContainers[:] if each.restartPolicy == "Always"]
+
+
+def requests_of(pod: core.Pod) -> dict[str, int]:
+    """Returns the pod's requests. During a resize, a container counts with the larger of its old and new ones.
+
+    New ones that the node can never grant do not count. Source: Kubernetes' PodRequests.
+    """
+    status = pod.status
+    if not status.containerStatuses:
         return pod_amounts(pod.spec)
+    refused = any(c.type == "PodResizePending" and c.reason == "Infeasible" for c in status.conditions[:])
+    statuses = {each.name: each for each in status.containerStatuses[:] + status.initContainerStatuses[:]}
     spec = core.PodSpec()
     spec.CopyFrom(pod.spec)
-    allocated = {status.name: status.allocatedResources for status in pod.status.containerStatuses}
-    for container in spec.containers:
-        if container.name in allocated:
-            container.resources.ClearField("requests")
-            for name, quantity in allocated[container.name].items():
-                container.resources.requests[name].CopyFrom(quantity)
+    for container in _lasting(spec):
+        own = statuses.get(container.name)
+        if own is None or not (own.allocatedResources or own.HasField("resources")):
+            continue
+        requests = container.resources.requests
+        if refused:
+            requests.clear()
+        for held in (own.allocatedResources, own.resources.requests):
+            for name in held:
+                if amount_of(name, held[name].string) >= amount_of(name, requests[name].string or "0"):
+                    requests[name].string = held[name].string
     return pod_amounts(spec)
 
 
@@ -122,13 +136,12 @@ def labels_of(pod: core.Pod) -> tuple[tuple[str, str], ...]:
 
 def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
     """The shape of a pod that `policy` selects."""
-    requests, spec, metadata = _requests(pod), pod.spec, pod.metadata
+    requests, spec, metadata = requests_of(pod), pod.spec, pod.metadata
     owners = [reference.uid for reference in metadata.ownerReferences[:] if reference.controller]
     tolerations = [_toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in spec.tolerations[:]]
     if pod.status.qosClass not in ("", "BestEffort"):
         tolerations.append(_MEMORY_PRESSURE)
-    lasting = spec.containers[:] + [each for each in spec.initContainers[:] if each.restartPolicy == "Always"]
-    ports = [port for container in lasting for port in container.ports[:] if port.hostPort]
+    ports = [port for container in _lasting(spec) for port in container.ports[:] if port.hostPort]
     has_affinity = spec.HasField("affinity") and spec.affinity.HasField("nodeAffinity")
     return _shape(
         requests=tuple(sorted([each for each in requests.items() if each[1]])),

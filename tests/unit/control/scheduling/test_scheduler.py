@@ -95,6 +95,35 @@ async def test_an_unschedulable_pod_has_the_reason_and_is_bound_when_there_is_ro
         watch.close()
 
 
+@pytest.mark.parametrize(("wanted", "outcome"), [("100m", "granted"), ("100", "Infeasible")])
+async def test_a_resize_frees_room_only_when_the_node_has_answered(wanted: str, outcome: str) -> None:
+    held = "900m" if outcome == "granted" else "100m"
+
+    def allocate(cpu: str, pod: core.Pod) -> None:
+        del pod.status.containerStatuses[:]
+        pod.status.containerStatuses.add(name="c").allocatedResources["cpu"].string = cpu
+
+    def resize(pod: core.Pod) -> None:
+        pod.spec.containers[0].resources.requests["cpu"].string = wanted
+
+    def answer(pod: core.Pod) -> None:
+        if outcome == "granted":
+            allocate(wanted, pod)
+        else:
+            pod.status.conditions.add(type="PodResizePending", status="True", reason=outcome)
+
+    async with scheduling() as (objects, _):
+        await add_node(objects, "a")
+        await add_pod(objects, "resized", held)
+        await bound(objects, "resized")
+        await objects.mutate(POD, "default", "resized", lambda pod: allocate(held, pod), subresource="status")
+        await objects.mutate(POD, "default", "resized", resize, subresource="resize")
+        await add_pod(objects, "next")
+        await refused(objects, "next")
+        await objects.mutate(POD, "default", "resized", answer, subresource="status")
+        await bound(objects, "next")
+
+
 async def test_resources_are_never_given_twice_and_a_deleted_pod_frees_its_own() -> None:
     async with scheduling() as (objects, _):
         await add_node(objects, "a")
