@@ -113,7 +113,7 @@ class Scheduler:
         return why_unplaced(pods, node, present, self.selections, self._cycle)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Ignores status updates of running pods: only their end, labels, owner, spec and size matter here."""
+        """Ignores status updates of running pods: only their end, labels, owner, spec and size matter."""
         if (
             old is None
             or new is None

@@ -99,7 +99,7 @@ def _lasting(spec: core.PodSpec) -> list[core.Container]:
 
 
 def requests_of(pod: core.Pod) -> dict[str, int]:
-    """Returns the pod's requests. During a resize, a container counts with the larger of its old and new ones.
+    """Returns the pod's requests. In a resize, a container counts with the larger of its old and new ones.
 
     New ones that the node can never grant do not count. Source: Kubernetes' PodRequests.
     """
