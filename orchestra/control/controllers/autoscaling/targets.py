@@ -10,6 +10,7 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import autoscaling
 from orchestra.pb import autoscaling_v2 as v2
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.authors import AUTHOR
 from orchestra.store.objects.options import WriteOptions
 
 # Tools such as Argo CD are told by this name to leave the replicas alone.
@@ -50,7 +51,9 @@ class Targets:
         if not form.namespaced:
             raise NotFound(f"a {reference.kind} is in no namespace, so an autoscaler cannot scale it")
         if isinstance(form, RemoteKind):
-            return await self._apis.client.scale(form, namespace, reference.name)
+            # Another worker takes over while this one waits.
+            with AUTHOR.get().waiting():
+                return await self._apis.client.scale(form, namespace, reference.name)
         return await self._objects.scale(form.stored, namespace, reference.name, _version(form))
 
     async def rescale(
@@ -60,7 +63,8 @@ class Targets:
         form, wanted = self.resource(autoscaler.spec.scaleTargetRef), copy_of(scale)
         wanted.spec.replicas = replicas
         if isinstance(form, RemoteKind):
-            await self._apis.client.update_scale(form, wanted)
+            with AUTHOR.get().waiting():
+                await self._apis.client.update_scale(form, wanted)
             return
         # A write of the target's status is no reason to fail.
         wanted.metadata.ClearField("resourceVersion")

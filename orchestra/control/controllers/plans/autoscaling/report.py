@@ -93,11 +93,18 @@ def _essence(status: v2.HorizontalPodAutoscalerStatus) -> object:
         else (each.type, each.status, gist((each.reason, each.message)))
         for each in status.conditions
     ]
-    types = [each.type for each in status.currentMetrics]
-    return status.currentReplicas, status.desiredReplicas, status.lastScaleTime, types, conditions
+    metrics = [
+        (source.name, [value for field, value in named.ListFields() if field.name != "current"])
+        for each in status.currentMetrics
+        for source, named in each.ListFields()
+        if source.name != "type"
+    ]
+    return status.currentReplicas, status.desiredReplicas, status.lastScaleTime, metrics, conditions
 
 
 def _has_moved(metric: v2.MetricSpec, old: v2.MetricStatus, new: v2.MetricStatus) -> bool:
+    if old.type != new.type:
+        return True
     if old == new or new.type != metric.type:
         return False
     source, before, after = source_of(metric), source_of(old).current, source_of(new).current
