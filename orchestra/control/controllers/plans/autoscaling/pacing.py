@@ -10,6 +10,8 @@ from orchestra.pb import autoscaling_v2 as v2
 # Kubernetes decides this often, so its limit for one decision is a limit for this period here.
 SYNC_SECONDS: Final = 15
 _DOWN_WINDOW_SECONDS: Final = 300
+# Brief measurements that agree for so long show a lasting load. While pods keep coming, there are no others.
+_CONFIRMING_SECONDS: Final = 30
 
 # A condition's reason and message.
 Why = tuple[str, str]
@@ -57,6 +59,7 @@ def pace(
 
     # Brief measurements justify one step beyond what the load has lastingly needed. Otherwise a series of
     # spikes, which Kubernetes would average away, would add a step each.
+    sustained = max(sustained, min([wanted, *within(history.lows, _CONFIRMING_SECONDS, now_ns)]))
     lasting = max([spec.minReplicas, *within(history.sustained, _DOWN_WINDOW_SECONDS, now_ns)])
     justified = max(sustained, _up_limit(spec, lambda seconds: lasting))
     most = max(current, min(justified, _up_limit(spec, before)))

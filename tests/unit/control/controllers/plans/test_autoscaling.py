@@ -180,6 +180,11 @@ def test_spikes_add_one_step_however_often_they_come():
     assert web.share(2000) == 8
 
 
+def test_brief_measurements_that_keep_agreeing_are_believed():
+    web = Workload(1, behavior=None)
+    assert [web.share(800, window=5) for _ in range(4)] == [4, 4, 8, 16]
+
+
 def test_a_brief_pause_removes_no_pods():
     assert Workload(3).step(0, 0, 0, window=5) == 3
 
