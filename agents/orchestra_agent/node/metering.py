@@ -11,6 +11,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import metrics_v1_pb2 as metrics
+from orchestra_agent.node.peaks import add_peaks
 from orchestra_agent.runtime.contract import Runtime, RuntimeFailure, Usage
 
 if TYPE_CHECKING:
@@ -104,6 +105,7 @@ class PodMeter:
             report = wire.UsageReport(id=order.id)
             if order.detail in (metrics.RATES, metrics.SUMMARY):
                 report.pods.extend(await self.measure())
+                add_peaks(report.pods, await self.runtime.cgroup_folders())
             # Imported here, so that an agent which nobody scrapes does not load them.
             if order.detail == metrics.EXPOSITION:
                 from orchestra_agent.node.metrics import agent_metrics
