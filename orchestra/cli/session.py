@@ -117,6 +117,13 @@ class Session:
             self._reader = None
             reader.close()
 
+    def need_event_loop(self) -> None:
+        """Ends a short read that has printed nothing yet, so that the line is run again on asyncio."""
+        if self._reader is not None:
+            from orchestra.aio.rpc.blocking import Unanswered
+
+            raise Unanswered("the answer takes more than short reads")
+
     async def gather(self, requests: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
         """The results of concurrent requests; without an event loop they are made one after another."""
         if self._reader is not None:

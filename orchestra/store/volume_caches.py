@@ -1,9 +1,13 @@
 """The informers of pods, claims, volumes and classes, with the indexes that lead from one to the other."""
 
+from typing import TYPE_CHECKING
+
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS
 from orchestra.objects.volumes import are_bound, class_of, matching
 from orchestra.pb import core, storage
-from orchestra.store.informer import Informers
+
+if TYPE_CHECKING:
+    from orchestra.store.informer import Informers
 
 _BY_CLAIM = "volume-claim"
 _BY_VOLUME = "volume-name"
@@ -16,7 +20,7 @@ class VolumeCaches:
     A `key` is a claim's namespace/name.
     """
 
-    def __init__(self, informers: Informers) -> None:
+    def __init__(self, informers: "Informers") -> None:
         self.pods = informers.of(POD)
         self.claims = informers.of(PERSISTENT_VOLUME_CLAIM)
         self.volumes = informers.of(PERSISTENT_VOLUME)

@@ -118,7 +118,7 @@ SCRIPTS = {"bash": _BASH, "zsh": _ZSH, "fish": _FISH, "powershell": _POWERSHELL}
 
 # Verbs whose arguments name resources. _FIXED has those that take only one kind.
 _RESOURCE_VERBS = {"get", "describe", "delete", "edit", "label", "annotate", "patch", "scale", "wait",
-                   "autoscale", "explain", "expose", "taint",
+                   "autoscale", "explain", "expose", "taint", "why",
                    "rollout status", "rollout history", "rollout undo", "rollout pause", "rollout resume",
                    "rollout restart",
                    "set env", "set image", "set resources", "set selector", "set serviceaccount"}  # fmt: skip

@@ -11,8 +11,20 @@ from orchestra.cli.printing.tables import printer_of
 from orchestra.cli.resources.arguments import Selection, select_served
 from orchestra.cli.resources.finding import Found, check_words, filenames, find, list_all, scope
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import EVENT, ApiObject, kind_of
+from orchestra.objects.kinds import (
+    DAEMON_SET,
+    DEPLOYMENT,
+    EVENT,
+    JOB,
+    POD,
+    REPLICA_SET,
+    STATEFUL_SET,
+    ApiObject,
+    kind_of,
+)
 from orchestra.pb import core
+
+_WORKLOADS = (DEPLOYMENT, STATEFUL_SET, DAEMON_SET, REPLICA_SET, JOB)
 
 
 async def _events(session: Session, obj: ApiObject) -> list[core.Event] | None:
@@ -44,6 +56,19 @@ async def _text(session: Session, obj: ApiObject) -> str:
     reads: tuple[Callable[[Session, ApiObject], Coroutine[Any, Any, Any]], ...] = (_events, _related)
     events, related = await session.gather(read(session, obj) for read in reads)
     return describe(obj, related, events, session.now_ns())
+
+
+async def _hint(session: Session, obj: ApiObject) -> list[str]:
+    """Returns the short form of `why` for a pod without a node, or for a workload that has such a pod."""
+    kind = kind_of(obj)
+    if obj.spec.nodeName if kind is POD else kind not in _WORKLOADS:
+        return []
+    from orchestra.cli.why import hints
+
+    if not await hints.unplaced_pods(session, obj):
+        return []
+    session.need_event_loop()
+    return await hints.short_form(session, obj)
 
 
 async def _by_prefix(session: Session, selection: Selection, found: Found) -> Found:
@@ -88,6 +113,7 @@ async def _describe(session: Session) -> int:
             where = f" in {session.settings.namespace} namespace."
             named = session.namespace and any(kind.namespaced for kind in selection.kinds)
             session.warn("No resources found" + (where if named else ""))
+    hint = await _hint(session, found.objects[0]) if len(found.objects) == 1 else []
     printed = False
     for obj in found.objects:
         try:
@@ -96,6 +122,7 @@ async def _describe(session: Session) -> int:
             continue
         session.write(("\n\n" if printed else "") + text)
         printed = True
+    session.warn_all(["", *hint] if hint else [])
     found.raise_failures()
     return 0
 

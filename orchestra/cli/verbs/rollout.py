@@ -24,6 +24,7 @@ from orchestra.cli.resources.revisions import (
     running_revision,
 )
 from orchestra.cli.session import Session
+from orchestra.cli.why import hints
 from orchestra.client.waiting.pulls import Pulls
 from orchestra.client.waiting.unready import unready_reasons
 from orchestra.client.waiting.watches import changes as changes_of
@@ -74,7 +75,13 @@ class _Stuck(OrchestraError):
 
 async def _with_reasons(session: Session, obj: ApiObject, message: str) -> Reported:
     """The error, with the reasons why pods are not ready."""
-    return Reported([f"error: {message}", *await unready_reasons(session.client, obj)])
+    return Reported(
+        [
+            f"error: {message}",
+            *await unready_reasons(session.client, obj),
+            *await hints.short_form(session, obj),
+        ]
+    )
 
 
 async def _follow(session: Session, obj: ApiObject) -> None:
@@ -84,7 +91,7 @@ async def _follow(session: Session, obj: ApiObject) -> None:
         return
     labels = str(selector_from(obj.spec.selector))
     pulls = Pulls(session.warn, session.warn).watch(session.client, obj.metadata.namespace, labels)
-    await first_of(_until_complete(session, obj, status), pulls)
+    await first_of(_until_complete(session, obj, status), pulls, hints.follow(session, obj))
 
 
 async def _until_complete(session: Session, obj: ApiObject, status: str) -> None:

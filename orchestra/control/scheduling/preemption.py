@@ -11,6 +11,7 @@ from itertools import islice
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.nodes import NodeView
 from orchestra.control.scheduling.shape import PodShape
+from orchestra.objects.policies import budgets
 from orchestra.objects.times import ns_of
 from orchestra.pb import core, policy
 
@@ -38,6 +39,19 @@ class Preemption:
     victims: Sequence[Occupant]
     # The uids of the victims whose eviction violates a disruption budget.
     beyond_budget: frozenset[str]
+
+
+def occupant(
+    pod: core.Pod, shape: PodShape, of_namespace: Iterable[policy.PodDisruptionBudget], *, is_bound: bool
+) -> Occupant:
+    """Returns a pod as an occupant, with those budgets of its namespace that its eviction counts against."""
+    counting = [
+        budget
+        for budget in of_namespace
+        if budgets.selected(budget, [pod])
+        and (budgets.is_healthy(pod) or budgets.refusal(budget, budget.status, pod))
+    ]
+    return Occupant(pod, shape, not is_bound or pod.metadata.HasField("deletionTimestamp"), counting)
 
 
 def choose(

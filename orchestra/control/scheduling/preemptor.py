@@ -5,11 +5,10 @@ from collections.abc import Container
 
 from orchestra.base.errors import NotFound, PreconditionFailed
 from orchestra.control.scheduling.cycle import Cycle
-from orchestra.control.scheduling.preemption import Occupant, Preemption, choose
+from orchestra.control.scheduling.preemption import Occupant, Preemption, choose, occupant
 from orchestra.control.scheduling.shape import PodShape
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET
 from orchestra.objects.pods.static_pods import mirrored
-from orchestra.objects.policies import budgets
 from orchestra.pb import core, meta
 from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_NODE, Informers
@@ -58,8 +57,11 @@ class Preemptor:
 
         def occupants(node: str) -> list[Occupant]:
             return [
-                self._occupant(
-                    each, placed, is_bound=bool(each.spec.nodeName) or each.metadata.uid in assumed
+                occupant(
+                    each,
+                    placed,
+                    self.budgets.list(each.metadata.namespace),
+                    is_bound=bool(each.spec.nodeName) or each.metadata.uid in assumed,
                 )
                 for each in (*self._pods.by_index(BY_NODE, node), *unbound[node])
                 if each.spec.priority < priority
@@ -72,15 +74,6 @@ class Preemptor:
         found = choose(cycle, shape, occupants, pod.status.nominatedNodeName)
         self._in_vain = None if found else search
         return found
-
-    def _occupant(self, pod: core.Pod, shape: PodShape, *, is_bound: bool) -> Occupant:
-        counting = [
-            budget
-            for budget in self.budgets.list(pod.metadata.namespace)
-            if budgets.selected(budget, [pod])
-            and (budgets.is_healthy(pod) or budgets.refusal(budget, budget.status, pod))
-        ]
-        return Occupant(pod, shape, not is_bound or pod.metadata.HasField("deletionTimestamp"), counting)
 
     async def evict(self, preemption: Preemption, for_pod: core.Pod) -> None:
         """Evicts the victims, and returns once the caches show that.

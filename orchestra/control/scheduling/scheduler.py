@@ -12,6 +12,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.claims import PodClaims, VolumeNeeds
 from orchestra.control.scheduling.cycle import Cycle
+from orchestra.control.scheduling.nearest import NearestNodes
 from orchestra.control.scheduling.preemption import Preemption
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.queue import SchedulingQueue
@@ -78,6 +79,7 @@ class Scheduler:
         self.selections = PolicySelections()
         self.space = Space(on_room=partial(self._retry_users, UNBOUND))
         self._drivers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
+        self._nearest = NearestNodes(self._pods, recorder, lambda: self._cycle)
         self._reset()
         for informer in (self._volumes.classes, self._volumes.volumes, self._volumes.claims, *self._drivers):
             informer.subscribe(self.space.changed)
@@ -107,6 +109,7 @@ class Scheduler:
     def start(self, supervisor: Supervisor) -> None:
         """Starts the scheduler under a supervisor."""
         supervisor.start("scheduler", self.run, queue_length=lambda: len(self._queue))
+        supervisor.start("nearest-nodes", self._nearest.run)
 
     def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
         """Says why pods could not move to a node that has the pods `present`; "" if they could."""
@@ -301,6 +304,7 @@ class Scheduler:
                 self._waiting.remove(key)
             else:
                 self._waiting.add(key, pod.spec.priority, refused)
+                self._nearest.refused(pod, refused, needs.obstacle)
             if node is not None and preemption is None and not needs.unbound:
                 self._assumed.add(pod.metadata.uid)
                 writes.append(partial(self._bind, pod, node))

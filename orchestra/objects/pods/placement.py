@@ -1,9 +1,12 @@
-"""Decides whether a node's name and labels match a pod's node selector and node affinity."""
+"""Decides whether a node matches a pod's node selector and node affinity, and whether a pod waits for one."""
 
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
 from orchestra.pb import core
+
+# The reason of the event that names the node which is nearest to fitting a pod.
+NEAREST_NODE = "NearestNode"
 
 
 class Labelled(Protocol):
@@ -31,6 +34,15 @@ def affinity_allows(affinity: core.NodeAffinity, node: Labelled) -> bool:
         return True
     terms = affinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms
     return any(term_matches(term, node) for term in terms)
+
+
+def unplaced_message(pod: core.Pod) -> str:
+    """Returns what is reported of a pod that waits for a node, because none fits or it is gated, or ""."""
+    if pod.spec.nodeName or pod.metadata.HasField("deletionTimestamp"):
+        return ""
+    return next(
+        (c.message for c in pod.status.conditions if (c.type, c.status) == ("PodScheduled", "False")), ""
+    )
 
 
 def pin(spec: core.PodSpec, node: str) -> None:

@@ -1,0 +1,146 @@
+"""Reads the objects that decide where pods go, and remembers what the user may not read."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from orchestra.base.errors import ApiError, BadRequest, Forbidden, OrchestraError
+from orchestra.cli.session import Session
+from orchestra.cli.why.storage import ListedStorage
+from orchestra.control.scheduling.advice.model import Facts
+from orchestra.control.scheduling.advice.requests import Usages
+from orchestra.objects import kinds
+from orchestra.objects.kinds import ApiObject, Kind, kind_of, name_of
+from orchestra.objects.strategies.namespace import NAME_LABEL
+from orchestra.pb import core, meta
+
+# Agents need one second for a measurement. An answer does without one that takes much longer.
+_MEASURING_SECONDS: Final = 4.0
+# Without these, the user sees less than the scheduler's filters do.
+_ESSENTIAL: Final = (
+    kinds.NODE,
+    kinds.POD,
+    kinds.PERSISTENT_VOLUME_CLAIM,
+    kinds.PERSISTENT_VOLUME,
+    kinds.STORAGE_CLASS,
+)
+
+
+class TooLarge(OrchestraError):
+    """The cluster has more objects of a kind than the reading may list."""
+
+
+class Reading:
+    """What one command has read of the cluster.
+
+    The objects of `manifests` count as if they were applied. With a `limit`, a longer list raises TooLarge.
+    """
+
+    def __init__(self, session: Session, manifests: Sequence[ApiObject] = (), limit: int = 0) -> None:
+        self.session = session
+        self.manifests = manifests
+        # Sentences that qualify the answer, each once.
+        self.notes: dict[str, None] = {}
+        self.storage: ListedStorage | None = None
+        self._limit = limit
+        self._lists: dict[tuple[Kind, str], list[ApiObject]] = {}
+        self._forbidden: set[Kind] = set()
+
+    def note(self, sentence: str) -> None:
+        """Adds a sentence to the answer."""
+        self.notes[sentence] = None
+
+    def may_list(self, kind: Kind) -> bool:
+        """Whether every list of the kind has been allowed so far."""
+        return kind not in self._forbidden
+
+    async def stored(self, kind: Kind, namespace: str = "") -> list[ApiObject]:
+        """Lists objects once. What the user may not list is empty."""
+        if (kind, namespace) not in self._lists:
+            items: list[ApiObject] = []
+            try:
+                page = await self.session.client.list(kind, namespace, limit=self._limit)
+            except (Forbidden, BadRequest):
+                # Masters of 0.4.0 answer BadRequest for a kind that they do not know.
+                self._forbidden.add(kind)
+            else:
+                if page.continue_:
+                    raise TooLarge(f"there are more than {self._limit} {kind.plural}")
+                items = page.items
+            self._lists[kind, namespace] = items
+        return self._lists[kind, namespace]
+
+    async def written(self, kind: Kind, namespace: str = "") -> list[ApiObject]:
+        """Lists objects, and adds those of the manifests that the cluster does not have yet."""
+        stored = await self.stored(kind, namespace)
+        known = set(map(name_of, stored))
+        new = (each for each in self.manifests if kind_of(each) is kind and name_of(each) not in known)
+        return [*stored, *(each for each in new if namespace in ("", each.metadata.namespace))]
+
+    async def pods(self, namespace: str) -> list[core.Pod]:
+        """Returns the pods of a namespace, out of all pods if the user may list those."""
+        everywhere = await self.stored(kinds.POD)
+        if not self.may_list(kinds.POD):
+            return await self.stored(kinds.POD, namespace)
+        return [pod for pod in everywhere if pod.metadata.namespace == namespace]
+
+    async def read_storage(self, namespace: str) -> ListedStorage:
+        """Reads claims, volumes and classes. Only a question about a pod with claims needs them."""
+        if self.storage is None:
+            listed = (kinds.PERSISTENT_VOLUME, kinds.STORAGE_CLASS)
+            objects = [each for kind in listed for each in await self.written(kind)]
+            objects += await self.stored(kinds.PERSISTENT_VOLUME_CLAIM)
+            self.storage = ListedStorage(
+                [*objects, *(await self.stored(kinds.POD) or await self.pods(namespace))]
+            )
+            for each in self.manifests:
+                if kind_of(each) is kinds.PERSISTENT_VOLUME_CLAIM:
+                    self.storage.add_claim(each)
+        return self.storage
+
+    async def facts(self, namespaces: Sequence[str]) -> Facts:
+        """Returns the facts for questions about pods of some namespaces."""
+
+        async def each_namespace(kind: Kind) -> list[ApiObject]:
+            return [each for namespace in namespaces for each in await self.written(kind, namespace)]
+
+        pods = await self.stored(kinds.POD)
+        if not self.may_list(kinds.POD):
+            pods = [pod for namespace in namespaces for pod in await self.pods(namespace)]
+        # Every namespace has its name as a label, also one that the user may not read or that is new.
+        labelled = {name: core.Namespace(metadata=meta.ObjectMeta(name=name)) for name in namespaces}
+        labelled |= {each.metadata.name: each for each in await self.written(kinds.NAMESPACE)}
+        for name, namespace in labelled.items():
+            namespace.metadata.labels[NAME_LABEL] = name
+        facts = Facts(
+            nodes=await self.stored(kinds.NODE),
+            pods=pods,
+            namespaces=list(labelled.values()),
+            policies=await each_namespace(kinds.NETWORK_POLICY),
+            budgets=await self.stored(kinds.POD_DISRUPTION_BUDGET),
+            quotas=await each_namespace(kinds.RESOURCE_QUOTA),
+            limit_ranges=await each_namespace(kinds.LIMIT_RANGE),
+        )
+        facts.hidden = [kind.plural for kind in _ESSENTIAL if not self.may_list(kind)]
+        facts.storage = None if set(facts.hidden) - {"nodes", "pods"} else self.storage
+        return facts
+
+    async def usages(self, namespace: str, labels: str, nodes: Sequence[str]) -> Usages:
+        """Measures the pods with some labels and those on some nodes, as far as agents answer."""
+        found = {}
+
+        async def measure(namespace: str, **selectors: str) -> None:
+            # The advice says what it knows, and so stays true without a measurement.
+            with suppress(ApiError):
+                answer = await self.session.client.pod_usage(
+                    namespace, timeout=_MEASURING_SECONDS, **selectors
+                )
+                found.update({pod.uid: pod.usage for pod in answer.pods})
+
+        await self.session.gather(
+            [
+                *(measure(namespace, labels=labels) for _ in range(bool(labels))),
+                *(measure("", fields=f"spec.nodeName={node}") for node in nodes),
+            ]
+        )
+        return found

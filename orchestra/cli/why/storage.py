@@ -1,0 +1,147 @@
+"""Answers the scheduler's questions about claims from listed objects, and from claims that are to be made."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, cast
+
+from orchestra.control.scheduling.advice.subject import is_draft
+from orchestra.control.scheduling.claims import PodClaims
+from orchestra.control.scheduling.view import ClusterView
+from orchestra.objects import volumes
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.defaults import set_defaults
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, ApiObject, Kind, kind_of
+from orchestra.objects.volumes import matching
+from orchestra.pb import core, meta, storage
+from orchestra.store.indexes import Index, IndexBy, Key
+from orchestra.store.volume_caches import VolumeCaches
+
+if TYPE_CHECKING:
+    from orchestra.store.informer import Informers
+
+
+class _Listed:
+    """The objects of one kind, with those methods of an informer that only look something up."""
+
+    def __init__(self) -> None:
+        self._objects: dict[Key, ApiObject] = {}
+        self._indexes: dict[str, Index] = {}
+
+    def add_index(self, name: str, by: IndexBy, *, sparse: bool = False) -> None:
+        self._indexes[name] = Index(name, by, sparse)
+
+    def get(self, namespace: str, name: str) -> ApiObject | None:
+        return self._objects.get((namespace, name))
+
+    def by_index(self, index: str, value: str) -> Sequence[ApiObject]:
+        return [*self._indexes[index].objects.get(value, {}).values()]
+
+    def list(self) -> Sequence[ApiObject]:
+        return [*self._objects.values()]
+
+    def put(self, key: Key, obj: ApiObject | None) -> None:
+        self._objects.pop(key, None)
+        if obj is not None:
+            self._objects[key] = obj
+        for index in self._indexes.values():
+            index.change(key, obj)
+
+
+class ListedStorage(VolumeCaches):
+    """The Storage of a Model. A claim without a uid is one that does not exist yet."""
+
+    def __init__(self, objects: Iterable[ApiObject]) -> None:
+        self._listed: defaultdict[Kind, _Listed] = defaultdict(_Listed)
+        super().__init__(cast("Informers", self))
+        for obj in objects:
+            self.of(kind_of(obj)).put(_key(obj), obj)
+
+    def of(self, kind: Kind) -> _Listed:
+        """Returns the objects of a kind."""
+        return self._listed[kind]
+
+    def add_claim(self, claim: storage.PersistentVolumeClaim) -> None:
+        """Adds a claim that would be created, unless it exists."""
+        if self.claims.get(*_key(claim)) is None:
+            self.of(PERSISTENT_VOLUME_CLAIM).put(_key(claim), self._admitted(claim))
+
+    def _admitted(self, claim: storage.PersistentVolumeClaim) -> storage.PersistentVolumeClaim:
+        claim = copy_of(claim)
+        set_defaults(claim)
+        if matching.lacks_class(claim) and (name := matching.default_class(self.classes.list())):
+            claim.spec.storageClassName = name
+        return claim
+
+    def class_of(self, claim: storage.PersistentVolumeClaim) -> storage.StorageClass | None:
+        """Returns a claim's class. A new claim waits for its pod, since the binder has not seen it yet."""
+        found = super().class_of(claim)
+        if claim.metadata.uid or matching.waits_for_pod(found):
+            return found
+        waiting = storage.StorageClass(metadata=meta.ObjectMeta(name=volumes.class_of(claim)))
+        waiting.MergeFrom(found or storage.StorageClass())
+        waiting.volumeBindingMode = "WaitForFirstConsumer"
+        return waiting
+
+    def needs(self, view: ClusterView, pod: core.Pod) -> tuple[str, Sequence[tuple[frozenset[str], str]]]:
+        """Returns why a pod's claims allow no node at all or "", and the nodes that each need allows."""
+        with self._own_claims(pod):
+            needs = PodClaims(self, view).needs(pod)
+        return needs.obstacle, needs.nodes
+
+    @contextmanager
+    def used_by(self, view: ClusterView, pod: core.Pod, node: str) -> Iterator[None]:
+        """Records a pod's node in its unbound claims, as the scheduler does."""
+        with self._own_claims(pod), ExitStack() as changes:
+            for claim in PodClaims(self, view).needs(pod).unbound:
+                select = lambda each: each.metadata.annotations.update({volumes.SELECTED_NODE: node})  # noqa: E731
+                changes.enter_context(self._changed(claim, select))
+            changes.enter_context(self._changed(pod))
+            yield
+
+    def homes(self, pod: core.Pod) -> Mapping[str, str]:
+        """Returns the node of each claim of a pod whose data can be moved."""
+        claims = (self.claims.get(pod.metadata.namespace, name) for name in volumes.claim_names(pod))
+        bound = {claim.metadata.name: self.volume_of(claim) for claim in claims if claim is not None}
+        return {name: volumes.node_of(v) for name, v in bound.items() if v and volumes.is_provisioned(v)}
+
+    @contextmanager
+    def moved(self, namespace: str, claim: str, node: str) -> Iterator[None]:
+        """Moves the data of a claim to a node."""
+        found = self.claims.get(namespace, claim)
+        volume = found and self.volume_of(found)
+        with self._changed(volume, lambda each: volumes.set_node(each, node)):
+            yield
+
+    @contextmanager
+    def _own_claims(self, pod: core.Pod) -> Iterator[None]:
+        """Adds the claims that a controller would make for the pod's ephemeral volumes."""
+        with ExitStack() as changes:
+            for volume in pod.spec.volumes:
+                if volume.volumeSource.HasField("ephemeral"):
+                    name = volumes.claim_name(pod, volume)
+                    made = storage.PersistentVolumeClaim(
+                        spec=volume.volumeSource.ephemeral.volumeClaimTemplate.spec
+                    )
+                    made.metadata.namespace, made.metadata.name = pod.metadata.namespace, name
+                    made.metadata.ownerReferences.add(uid=pod.metadata.uid, controller=True)
+                    if self.claims.get(*_key(made)) is None or is_draft(pod):
+                        changes.enter_context(self._changed(self._admitted(made)))
+            yield
+
+    @contextmanager
+    def _changed(
+        self, obj: ApiObject, edit: Callable[[ApiObject], None] = lambda obj: None
+    ) -> Iterator[None]:
+        listed, changed = self.of(kind_of(obj)), copy_of(obj)
+        before = listed.get(*_key(obj))
+        edit(changed)
+        listed.put(_key(obj), changed)
+        try:
+            yield
+        finally:
+            listed.put(_key(obj), before)
+
+
+def _key(obj: ApiObject) -> Key:
+    return obj.metadata.namespace, obj.metadata.name

@@ -1,0 +1,243 @@
+"""Makes the Subject of a pod or a workload: finds its pods, and drafts those that are missing."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from orchestra.base.errors import Forbidden, NotFound
+from orchestra.cli.resources.revisions import revisions_of
+from orchestra.cli.why.admitting import admitted
+from orchestra.cli.why.reading import Reading
+from orchestra.control.controllers.plans import revisions, rolling, set_claims, stateful_sets
+from orchestra.control.controllers.plans.daemons import Daemon, node_of
+from orchestra.control.controllers.plans.pods import is_active, pod_from_template
+from orchestra.control.scheduling.advice.commands import spec_of, target_of
+from orchestra.control.scheduling.advice.subject import Order, Subject, draft_uid
+from orchestra.objects import kinds
+from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.pods.placement import pin
+from orchestra.objects.times import ns_of
+from orchestra.objects.volumes import claim_names
+from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, hash_of
+from orchestra.objects.workloads.replacements import owner_of
+from orchestra.objects.workloads.revisions import owned_sets
+from orchestra.objects.workloads.stateful_sets import ordinals_of
+from orchestra.objects.workloads.templates import same_template
+from orchestra.pb import apps, batch, core, meta
+
+WORKLOADS: Final = (
+    kinds.DEPLOYMENT,
+    kinds.STATEFUL_SET,
+    kinds.DAEMON_SET,
+    kinds.REPLICA_SET,
+    kinds.REPLICATION_CONTROLLER,
+    kinds.JOB,
+    kinds.CRON_JOB,
+)
+# At most this many pods are drafted for a workload.
+DRAFTS_MAX: Final = 5000
+_BY_KIND: Final = {kind.kind: kind for kind in WORKLOADS if kind is not kinds.CRON_JOB}
+
+
+class Subjects:
+    """Makes subjects from one reading. Only with `may_write` does it send dry runs."""
+
+    def __init__(self, reading: Reading, *, may_write: bool) -> None:
+        self._reading, self._may_write = reading, may_write
+
+    async def of(self, obj: ApiObject, file: str = "") -> Subject:
+        """Returns the subject of a workload, or of a pod. That of a workload's pod is its workload."""
+        if kind_of(obj) is not kinds.POD:
+            subject = await self._of_workload(obj)
+        elif obj.metadata.resourceVersion:
+            subject = await self._of_pod(obj, alone=bool(file))
+        else:
+            pods = await self._reading.pods(obj.metadata.namespace)
+            old = [pod for pod in pods if pod.metadata.name == obj.metadata.name and is_active(pod)]
+            subject = await self._completed(
+                Subject(obj, outdated=old, order=Order.BY_NAME, unavailable=1), [obj]
+            )
+        if any(map(claim_names, (*subject.waiting[:1], *subject.placed[:1]))):
+            storage = await self._reading.read_storage(obj.metadata.namespace)
+            source = subject.source
+            for template in source.spec.volumeClaimTemplates if kind_of(source) is kinds.STATEFUL_SET else ():
+                for pod in subject.waiting:
+                    storage.add_claim(set_claims.new_claim(source, template, pod.metadata.name))
+        return replace(subject, file=file)
+
+    async def _of_pod(self, pod: core.Pod, *, alone: bool) -> Subject:
+        top, uid = pod, pod.metadata.uid
+        with suppress(NotFound, Forbidden):
+            # A pod has at most two controllers above it: a ReplicaSet, and its Deployment.
+            for _ in range(0 if alone else 2):
+                if (owner := owner_of(top)) and owner.kind in _BY_KIND:
+                    top = await self._reading.session.client.get(
+                        _BY_KIND[owner.kind], owner.namespace, owner.name
+                    )
+        if top is not pod:
+            subject = await self._of_workload(top)
+            if any(each.metadata.uid == uid for each in (*subject.placed, *subject.waiting)):
+                return subject
+        return _with_pods(Subject(pod), [pod])
+
+    async def _of_workload(self, obj: ApiObject) -> Subject:
+        kind = kind_of(obj)
+        if kind is kinds.DEPLOYMENT:
+            return await self._of_deployment(obj)
+        if kind is kinds.STATEFUL_SET:
+            return await self._of_stateful_set(obj)
+        if kind is kinds.DAEMON_SET:
+            return await self._of_daemon_set(obj)
+        owner = jobs.job_from(obj, obj.metadata.name) if kind is kinds.CRON_JOB else obj
+        wanted = _parallel_pods(owner) if isinstance(owner, batch.Job) else owner.spec.replicas
+        return await self._replicated(Subject(obj), owner, wanted)
+
+    async def _owned(self, owners: Sequence[ApiObject], namespace: str) -> list[core.Pod]:
+        """Returns the active pods of some controllers, the youngest first, as they would be deleted."""
+        uids = {each.metadata.uid for each in owners}
+        pods = await self._reading.pods(namespace)
+        found = [pod for pod in pods if (owner := owner_of(pod)) and owner.uid in uids and is_active(pod)]
+        return sorted(found, key=lambda pod: -ns_of(pod.metadata.creationTimestamp))
+
+    async def _replicated(self, subject: Subject, owner: ApiObject, wanted: int) -> Subject:
+        pods = await self._owned([owner], owner.metadata.namespace)
+        if not wanted and not pods:
+            self._reading.note(
+                f"{target_of(subject.source)} wants no pod now. The answer is for one new pod."
+            )
+        # A controller with too many pods deletes those without a node first.
+        pods = sorted(pods, key=lambda pod: not pod.spec.nodeName)[: wanted or None]
+        drafts = []
+        for number in self._limited(range(len(pods) + 1, max(1, wanted) + 1), subject):
+            drafts.append(pod_from_template(owner))
+            drafts[-1].metadata.name = f"{subject.source.metadata.name}-new-{number}"
+        return await self._completed(_with_pods(subject, pods), drafts)
+
+    def _limited(self, numbers: range, subject: Subject) -> range:
+        if len(numbers) > DRAFTS_MAX:
+            self._reading.note(
+                f"The answer covers only {DRAFTS_MAX} new pods of {target_of(subject.source)}."
+            )
+        return numbers[:DRAFTS_MAX]
+
+    async def _of_deployment(self, obj: apps.Deployment) -> Subject:
+        sets = owned_sets(obj, await self._reading.stored(kinds.REPLICA_SET, obj.metadata.namespace))
+        new = revisions.find_new(obj, sets)
+        if new is None:
+            new = revisions.new_set(obj, 0)
+            new.metadata.uid = f"new/{kinds.name_of(new)}"
+        old = await self._owned([each for each in sets if each is not new], obj.metadata.namespace)
+        unavailable = rolling.max_unavailable(obj) if rolling.is_rolling(obj) else max(1, obj.spec.replicas)
+        subject = Subject(obj, outdated=old, unavailable=unavailable, rolls=not obj.spec.paused)
+        return await self._replicated(subject, new, obj.spec.replicas)
+
+    async def _by_revision(self, obj: ApiObject, subject: Subject) -> tuple[Subject, str]:
+        """Adds the pods of a StatefulSet or a DaemonSet. Also returns the revision of its template."""
+        pods, revision = await self._owned([obj], obj.metadata.namespace), "new"
+        if not pods or not subject.rolls:
+            return _with_pods(subject, pods), revision
+        try:
+            history = await revisions_of(self._reading.session.client, obj)
+        except Forbidden:
+            self._reading.note("You may not list controllerrevisions, so all pods count as up to date.")
+            return _with_pods(subject, pods), revision
+        for each in history:
+            if same_template(each.template, obj.spec.template):
+                revision = (
+                    hash_of(each.holder) if subject.order is Order.BY_NODE else each.holder.metadata.name
+                )
+        old = [pod for pod in pods if pod.metadata.labels.get(REVISION_LABEL) != revision]
+        current = [pod for pod in pods if pod.metadata.labels.get(REVISION_LABEL) == revision]
+        return _with_pods(replace(subject, outdated=old), current), revision
+
+    async def _of_stateful_set(self, obj: apps.StatefulSet) -> Subject:
+        strategy = obj.spec.updateStrategy
+        rolls = strategy.type == "RollingUpdate" and not strategy.rollingUpdate.partition
+        subject, revision = await self._by_revision(
+            obj, Subject(obj, order=Order.BY_NAME, unavailable=1, rolls=rolls)
+        )
+        observed = stateful_sets.SetObserved(
+            obj, (), [apps.ControllerRevision(metadata=meta.ObjectMeta(name=revision))]
+        )
+        names = {pod.metadata.name for pod in (*subject.placed, *subject.waiting)}
+        ordinals = self._limited(ordinals_of(obj), subject)
+        if not ordinals and not names:
+            self._reading.note(f"{target_of(obj)} wants no pod now. The answer is for one new pod.")
+            ordinals = range(ordinals.start, ordinals.start + 1)
+        missing = [n for n in ordinals if f"{obj.metadata.name}-{n}" not in names]
+        return await self._completed(subject, [stateful_sets.new_pod(observed, n) for n in missing])
+
+    async def _of_daemon_set(self, obj: apps.DaemonSet) -> Subject:
+        daemon = Daemon(obj, "")
+        subject = Subject(obj, order=Order.BY_NODE, unavailable=int(not daemon.surges), rolls=daemon.rolls)
+        subject, revision = await self._by_revision(obj, subject)
+        daemon, served = Daemon(obj, revision), {node_of(pod) for pod in (*subject.placed, *subject.waiting)}
+        nodes = [
+            node.metadata.name for node in await self._reading.stored(kinds.NODE) if daemon.may_start_on(node)
+        ]
+        drafts = []
+        for node in nodes:
+            if node not in served:
+                drafts.append(daemon.pod_for(node))
+                drafts[-1].metadata.name = f"{obj.metadata.name}-new-{node}"
+        if not nodes and not served:
+            self._reading.note(f"{target_of(obj)} wants a pod on no node. The answer is for one new pod.")
+            drafts.append(daemon.pod_for(""))
+            drafts[0].metadata.name = f"{obj.metadata.name}-new"
+            drafts[0].spec.affinity.CopyFrom(spec_of(obj).affinity)
+        return await self._completed(subject, drafts)
+
+    async def _completed(self, subject: Subject, drafts: Sequence[core.Pod]) -> Subject:
+        """Adds pods that do not exist yet. All get what admission gives the first one."""
+        if not drafts:
+            return subject
+        first, refusal = await admitted(self._reading, drafts[0], may_write=self._may_write)
+        pods = []
+        for draft in drafts:
+            pod = copy_of(first)
+            its = pod.metadata
+            its.name, its.uid = (
+                draft.metadata.name,
+                draft_uid(f"{target_of(subject.source)}/{kinds.name_of(draft)}"),
+            )
+            its.ownerReferences.extend(draft.metadata.ownerReferences)
+            its.labels.update(draft.metadata.labels)
+            del pod.spec.volumes[:]
+            pod.spec.volumes.extend(draft.spec.volumes)
+            if subject.order is Order.BY_NODE:
+                pod.spec.affinity.nodeAffinity.CopyFrom(draft.spec.affinity.nodeAffinity)
+            if pod.spec.nodeName:
+                self._reading.note(
+                    "The pod names its node, so no scheduler sees it. That node's agent decides."
+                )
+                _as_agent_checks(pod.spec)
+            pods.append(pod)
+        return replace(subject, waiting=[*subject.waiting, *pods], refusal=refusal)
+
+
+def _with_pods(subject: Subject, pods: Sequence[core.Pod]) -> Subject:
+    pods = sorted(pods, key=lambda pod: (len(pod.metadata.name), pod.metadata.name))
+    placed = [pod for pod in pods if pod.spec.nodeName]
+    return replace(subject, placed=placed, waiting=[pod for pod in pods if not pod.spec.nodeName])
+
+
+def _parallel_pods(job: batch.Job) -> int:
+    spec = job.spec
+    wanted = spec.parallelism if spec.HasField("parallelism") else 1
+    if spec.HasField("completions"):
+        wanted = min(wanted, spec.completions - job.status.succeeded)
+    return 0 if spec.suspend or jobs.end_of(job) else max(0, wanted)
+
+
+def _as_agent_checks(spec: core.PodSpec) -> None:
+    """Turns a pod with a nodeName into one that the filters judge as that node's agent would."""
+    pin(spec, spec.nodeName)
+    spec.affinity.podAffinity.Clear()
+    spec.affinity.podAntiAffinity.Clear()
+    del spec.topologySpreadConstraints[:]
+    spec.nodeName = spec.schedulerName = ""
+    spec.tolerations.add(operator="Exists", effect="NoSchedule")
+    spec.preemptionPolicy = "Never"

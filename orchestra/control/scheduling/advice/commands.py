@@ -1,0 +1,81 @@
+"""Makes the commands that change the spec of a pod or a workload."""
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from orchestra.control.scheduling.advice.requests import WHOLE_POD, resources_in
+from orchestra.control.scheduling.advice.subject import Edit, Subject
+from orchestra.objects.codec import to_json
+from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.templates import template_of
+from orchestra.objects.generic.validation import validate_update
+from orchestra.objects.kinds import CRON_JOB, POD, ApiObject, kind_of
+from orchestra.objects.patches.diff import three_way
+from orchestra.pb import core
+
+
+def spec_of(source: ApiObject) -> core.PodSpec:
+    """Returns the spec of a pod, or of a workload's template."""
+    return (template_of(source) or source).spec
+
+
+def target_of(source: ApiObject) -> str:
+    """Returns an object's name as commands take it, such as `deployment/web`."""
+    return f"{kind_of(source).singular}/{source.metadata.name}"
+
+
+def edited(source: ApiObject, edits: Sequence[Edit]) -> ApiObject:
+    """Returns a copy of a pod or a workload with some edits made."""
+    changed = copy_of(source)
+    for edit in edits:
+        edit(spec_of(changed))
+    return changed
+
+
+def patch_words(source: ApiObject, patch: Any, *flags: str) -> tuple[str, ...]:
+    """Returns the words of the command that patches an object."""
+    text = json.dumps(patch, separators=(",", ":"))
+    return ("patch", target_of(source), *flags, "-p", text, "-n", source.metadata.namespace)
+
+
+def edit_words(subject: Subject, changed: ApiObject) -> tuple[str, ...]:
+    """Returns the command that changes the source, or nothing if its pods cannot be changed so."""
+    source, kind = subject.source, kind_of(subject.source)
+    before, after = to_json(source), to_json(changed)
+    patch = three_way(type(source), before, after, before)
+    if kind is POD:
+        if not validate_update(changed, source):
+            return patch_words(source, _tidy(patch))
+        if _set_resources(source, changed) and not validate_update(changed, source, "resize"):
+            return patch_words(source, _tidy(patch), "--subresource", "resize")
+        return ()
+    if not subject.rolls and kind is not CRON_JOB:
+        return ()
+    return _set_resources(source, changed) or patch_words(source, _tidy(patch))
+
+
+def _tidy(patch: Any) -> Any:
+    """Returns a patch without the directives for the order of lists, which no edit changes."""
+    if isinstance(patch, dict):
+        return {key: _tidy(value) for key, value in patch.items() if not key.startswith("$setElementOrder")}
+    return [_tidy(each) for each in patch] if isinstance(patch, list) else patch
+
+
+def _set_resources(source: ApiObject, changed: ApiObject) -> tuple[str, ...]:
+    """Returns `set resources`, if the requests of one container are all that differs."""
+    old, new = resources_in(spec_of(source)), resources_in(spec_of(changed))
+    name = next((name for name in new if new[name] != old[name]), WHOLE_POD)
+    if (
+        name == WHOLE_POD
+        or edited(source, [lambda spec: resources_in(spec)[name].CopyFrom(new[name])]) != changed
+    ):
+        return ()
+    lowered = (
+        f"{key}={each.string}"
+        for key, each in new[name].requests.items()
+        if old[name].requests.get(key) != each
+    )
+    container = ("-c", name) if len(new) > 2 else ()
+    requests = f"--requests={','.join(sorted(lowered))}"
+    return ("set", "resources", target_of(source), *container, requests, "-n", source.metadata.namespace)

@@ -1,0 +1,183 @@
+"""A copy of the cluster in the scheduler's own view, on which changes can be tried and taken back."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Protocol
+
+from orchestra.control.scheduling.cycle import Cycle
+from orchestra.control.scheduling.shape import PodShape, shape_of
+from orchestra.control.scheduling.view import ClusterView
+from orchestra.objects.kinds import name_of
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.priorities import HIGHEST
+from orchestra.objects.policies import amounts, limit_ranges, quotas
+from orchestra.objects.quantity import ZERO
+from orchestra.objects.traffic.selecting import PolicySelections
+from orchestra.objects.volumes import claim_names
+from orchestra.pb import core, networking, policy
+
+
+class Storage(Protocol):
+    """The claims and volumes of a cluster. Each change lasts until the end of its block."""
+
+    def needs(self, view: ClusterView, pod: core.Pod) -> tuple[str, Sequence[tuple[frozenset[str], str]]]:
+        """Returns why a pod's claims allow no node at all or "", and the nodes that each need allows."""
+        ...
+
+    def used_by(self, view: ClusterView, pod: core.Pod, node: str) -> AbstractContextManager[None]:
+        """Records that a pod is placed on a node, where its new volumes take space."""
+        ...
+
+    def homes(self, pod: core.Pod) -> Mapping[str, str]:
+        """Returns the node of each claim of a pod whose data can be moved."""
+        ...
+
+    def moved(self, namespace: str, claim: str, node: str) -> AbstractContextManager[None]:
+        """Moves the data of a claim to a node."""
+        ...
+
+
+@dataclass(slots=True)
+class Facts:
+    """The objects that decide where pods go."""
+
+    nodes: Sequence[core.Node] = ()
+    pods: Sequence[core.Pod] = ()
+    namespaces: Sequence[core.Namespace] = ()
+    policies: Sequence[networking.NetworkPolicy] = ()
+    budgets: Sequence[policy.PodDisruptionBudget] = ()
+    quotas: Sequence[core.ResourceQuota] = ()
+    limit_ranges: Sequence[core.LimitRange] = ()
+    # None if no pod in question has claims, or if the claims are not known.
+    storage: Storage | None = None
+    # What the user may not read, in plural nouns such as "nodes".
+    hidden: list[str] = field(default_factory=list)
+
+
+class Model:
+    """The scheduler's view of some Facts. A change within `trial` is taken back at the end of the block."""
+
+    def __init__(self, facts: Facts) -> None:
+        self.facts = facts
+        self.view = ClusterView()
+        self.cycle = Cycle(self.view)
+        self.nodes = {node.metadata.name: node for node in facts.nodes}
+        # All pods that have not finished, by uid.
+        self.pods: dict[str, core.Pod] = {}
+        self.budgets: defaultdict[str, list[policy.PodDisruptionBudget]] = defaultdict(list)
+        for budget in facts.budgets:
+            self.budgets[budget.metadata.namespace].append(budget)
+        self._selections = PolicySelections(facts.policies)
+        self._used = [amounts.parsed(quota.status.used) for quota in facts.quotas]
+        self._undo = ExitStack()
+        # No pod of the model has ever had a lower priority.
+        self.lowest_priority = HIGHEST
+        for namespace in facts.namespaces:
+            self.view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
+        for node in facts.nodes:
+            self.view.set_node(node)
+        for pod in facts.pods:
+            if pod.status.phase not in FINISHED:
+                # The scheduler keeps the room on a nominated node for the pod that has preempted others.
+                self._put(pod.metadata.uid, pod, pod.spec.nodeName or pod.status.nominatedNodeName)
+
+    @contextmanager
+    def trial(self) -> Iterator[None]:
+        """Takes back all changes of the block at its end."""
+        outer, self._undo = self._undo, ExitStack()
+        # A new cycle breaks ties as the last one did, so that equal trials have equal results.
+        self.cycle = Cycle(self.view)
+        try:
+            with self._undo:
+                yield
+        finally:
+            self._undo = outer
+
+    def during_trial(self, change: AbstractContextManager[None]) -> None:
+        """Makes a change that ends with the present trial."""
+        self._undo.enter_context(change)
+
+    def pods_on(self, node: str) -> Sequence[core.Pod]:
+        """Returns the pods that take room on a node."""
+        return [self.pods[uid] for uid in self.view.pods_on(node)]
+
+    def name_in(self, namespace: str, uid: str) -> str:
+        """Returns a pod's name, with its namespace if that is another one."""
+        return name_of(self.pods[uid]).removeprefix(f"{namespace}/")
+
+    def shape(self, pod: core.Pod) -> tuple[PodShape, str]:
+        """Returns the shape of a pod that has no node, and why its claims allow no node at all or ""."""
+        shape = shape_of(pod, self._selections.first_of(pod))
+        if self.facts.storage is None or not claim_names(pod):
+            return shape, ""
+        obstacle, nodes = self.facts.storage.needs(self.view, pod)
+        return replace(shape, volume_nodes=tuple(nodes)), obstacle
+
+    def admission_refusal(self, pod: core.Pod) -> str:
+        """Returns why a LimitRange or a quota refuses a new or changed pod, or ""."""
+        old, namespace = self.pods.get(pod.metadata.uid), pod.metadata.namespace
+        if old is not None and old.spec.containers == pod.spec.containers:
+            return ""
+        ranges = [each for each in self.facts.limit_ranges if each.metadata.namespace == namespace]
+        found = limit_ranges.violations(pod, ranges) if ranges else []
+        for quota, used in zip(self.facts.quotas, self._used, strict=True):
+            if quota.metadata.namespace == namespace:
+                more = quotas.growth(quota, pod, old, 0)
+                found.append(quotas.excess(quota, defaultdict(lambda: ZERO, used), more))
+        return next(filter(None, found), "")
+
+    def set_pod(self, uid: str, pod: core.Pod | None, node: str = "") -> None:
+        """Adds, changes or moves a pod. Without a node it takes no room, and None removes it."""
+        old = self.pods.get(uid)
+        self._undo.callback(self._put, uid, old, self.view.node_of(uid) or "")
+        self._undo.callback(partial(setattr, self, "_used", self._used))
+        self._used = [
+            _charged(quota, _charged(quota, used, old, -1), pod, 1)
+            for quota, used in zip(self.facts.quotas, self._used, strict=True)
+        ]
+        self._put(uid, pod, node)
+
+    def _put(self, uid: str, pod: core.Pod | None, node: str) -> None:
+        self.view.release(uid)
+        if pod is None:
+            self.pods.pop(uid, None)
+            return
+        self.pods[uid] = pod
+        if node in self.nodes:
+            self.view.place(uid, node, shape_of(pod))
+            self.lowest_priority = min(self.lowest_priority, pod.spec.priority)
+
+    def set_node(self, node: core.Node) -> None:
+        """Adds or changes a node."""
+        name = node.metadata.name
+        old = self.nodes.get(name)
+        self._undo.callback(partial(self._drop_node, name) if old is None else partial(self._put_node, old))
+        self._put_node(node)
+
+    def edit_node(self, name: str, edit: Callable[[core.Node], None]) -> None:
+        """Changes a node by a function that edits a copy of it."""
+        node = core.Node()
+        node.CopyFrom(self.nodes[name])
+        edit(node)
+        self.set_node(node)
+
+    def _put_node(self, node: core.Node) -> None:
+        self.nodes[node.metadata.name] = node
+        self.view.set_node(node)
+
+    def _drop_node(self, name: str) -> None:
+        del self.nodes[name]
+        self.view.remove_node(name)
+
+
+def _charged(
+    quota: core.ResourceQuota, used: amounts.Amounts, pod: core.Pod | None, sign: int
+) -> amounts.Amounts:
+    """Returns the use of a quota with a pod added (sign 1) or removed (sign -1)."""
+    if pod is None or pod.metadata.namespace != quota.metadata.namespace:
+        return used
+    own = quotas.growth(quota, pod, None, 0)
+    return used | {name: used.get(name, ZERO) + (a if sign > 0 else -a) for name, a in own.items()}

@@ -1,0 +1,225 @@
+"""Says why the filters refuse a node, with the numbers, and with the taints, labels and pods in the way."""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from orchestra.control.scheduling.advice.words import amount_text, counted, some
+from orchestra.control.scheduling.cycle import Cycle, Obstacle
+from orchestra.control.scheduling.nodes import NodeView
+from orchestra.control.scheduling.plugins import affinity, pod_affinity, spreading
+from orchestra.control.scheduling.plugins.ports import NodePorts
+from orchestra.control.scheduling.rules import Spread
+from orchestra.control.scheduling.shape import PodShape
+from orchestra.objects.pods.placement import pinned_node, term_matches
+from orchestra.objects.pods.tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
+from orchestra.pb import core
+
+UNSCHEDULABLE_TAINT: Final = "node.kubernetes.io/unschedulable"
+HOSTNAME: Final = "kubernetes.io/hostname"
+_RULES: Final = {
+    pod_affinity.AFFINITY: "affinity",
+    pod_affinity.ANTI_AFFINITY: "antiAffinity",
+    pod_affinity.EXISTING_ANTI_AFFINITY: "existingAntiAffinity",
+}
+_OPERATORS: Final = {"In": "in", "NotIn": "notin", "Gt": ">", "Lt": "<"}
+
+
+@dataclass(frozen=True, slots=True)
+class Reason:
+    """One thing that keeps a pod off a node, or off all nodes."""
+
+    kind: str
+    # For a node, the words that follow its name.
+    text: str
+    # The resource, taint, label, port or topology key. Reasons with the same kind and key are alike.
+    key: str = ""
+    # The pods in the way.
+    pods: Sequence[str] = ()
+    # For a resource, how much the pod asks and how much the node has free.
+    asked: int = 0
+    free: int = 0
+
+    @property
+    def distance(self) -> float:
+        """How far the reason is from being gone, from 0 to 1."""
+        return min(1, (self.asked - self.free) / self.asked) if self.asked else 1
+
+
+def distance(reasons: Sequence[Reason]) -> float:
+    """How far a node is from fitting. A node that only lacks a little room is nearest."""
+    return sum(reason.distance for reason in reasons)
+
+
+def nearest_text(node: str, reasons: Sequence[Reason]) -> str:
+    """Returns a node's reasons in one sentence without its full stop, with what the pod asks."""
+    asked = [amount_text(reason.key, reason.asked) for reason in reasons if reason.asked]
+    texts = some([reason.text for reason in reasons])
+    return f"{node} {texts}" + f"; the pod asks {some(asked)}" * bool(asked)
+
+
+def unmet(shape: PodShape, node: NodeView) -> list[core.NodeSelectorRequirement]:
+    """Returns what a node misses of the pod's nodeSelector, and of the nearest term of its node affinity."""
+    found = [
+        core.NodeSelectorRequirement(key=key, operator="In", values=[value])
+        for key, value in shape.node_selector
+        if node.labels.get(key) != value
+    ]
+    required = (shape.affinity or core.NodeAffinity()).requiredDuringSchedulingIgnoredDuringExecution
+    missed = (
+        [e for e in t.matchExpressions if not term_matches(core.NodeSelectorTerm(matchExpressions=[e]), node)]
+        + [e for e in t.matchFields if not term_matches(core.NodeSelectorTerm(matchFields=[e]), node)]
+        for t in required.nodeSelectorTerms
+        if t.matchExpressions or t.matchFields
+    )
+    return found + min(missed, key=len, default=[])
+
+
+def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
+    """Writes a requirement as in a label selector, such as `disk=ssd` or `zone in (a,b)`."""
+    if wanted.operator not in _OPERATORS:
+        return "!" * (wanted.operator == "DoesNotExist") + wanted.key
+    if len(wanted.values) == 1:
+        sign = {"In": "=", "NotIn": "!="}.get(wanted.operator, _OPERATORS[wanted.operator])
+        return f"{wanted.key}{sign}{wanted.values[0]}"
+    return f"{wanted.key} {_OPERATORS[wanted.operator]} ({','.join(wanted.values)})"
+
+
+class Examiner:
+    """Finds the reasons of nodes for one pod. It changes nothing, and so may use the scheduler's own view.
+
+    `name_of` returns the name of a pod by its uid, or "" if the reader may not know it.
+    """
+
+    def __init__(self, cycle: Cycle, shape: PodShape, name_of: Callable[[str], str]) -> None:
+        self._view, self._cycle, self._shape, self._name_of = cycle.view, cycle, shape, name_of
+
+    def candidates(self) -> list[NodeView]:
+        """Returns all nodes, or the only one that the pod is for, as with the pod of a DaemonSet."""
+        pinned = pinned_node(self._shape.affinity) if self._shape.affinity is not None else ""
+        nodes = self._view.nodes
+        return [nodes[pinned]] if pinned in nodes else list(nodes.values())
+
+    def reasons(self, node: NodeView) -> list[Reason]:
+        """Returns all reasons why a node does not fit. A node that fits has none."""
+        found: dict[str, Reason] = {}
+        for refusal in self._cycle.refusals(self._shape, node):
+            for reason in list(self._details(refusal, node)) or [_plain(refusal)]:
+                found[reason.text] = reason
+        # Replicas that avoid each other would be named twice, for the pod's rule and for theirs.
+        own = [(each.key, each.pods) for each in found.values() if each.kind == "antiAffinity"]
+        return [r for r in found.values() if r.kind != "existingAntiAffinity" or (r.key, r.pods) not in own]
+
+    def _details(self, refusal: str, node: NodeView) -> Iterator[Reason]:
+        if refusal.startswith("Insufficient "):
+            yield self._shortage(refusal.removeprefix("Insufficient "), node)
+        elif refusal == "Too many pods":
+            yield Reason("pods", f"has {node.pod_count} pods and allows {node.pods_allowed}")
+        elif refusal == "node(s) were unschedulable":
+            yield _CORDONED
+        elif refusal == "node(s) were not ready":
+            yield _NOT_READY
+        elif "untolerated taint" in refusal:
+            yield from self._taints(node)
+        elif refusal == affinity.REFUSAL:
+            yield from self._labels(node)
+        elif "free ports" in refusal:
+            yield from self._ports(node)
+        elif refusal in _RULES or refusal.startswith(spreading.SKEWED):
+            found = self._cycle.obstacles(self._shape, node)
+            yield from (self._rule(each) for each in found if each.bar.reason == refusal)
+
+    def _shortage(self, resource: str, node: NodeView) -> Reason:
+        asked, whole = dict(self._shape.requests)[resource], node.allocatable.get(resource, 0)
+        free = whole - node.requested.get(resource, 0)
+        text = f"has no {resource}"
+        if whole:
+            left, of = (amount_text(resource, each, round_up=False) for each in (max(0, free), whole))
+            text = f"lacks {amount_text(resource, asked - free)} of {resource} ({left} of {of} free)"
+        return Reason("resource", text, resource, asked=asked, free=free)
+
+    def _taints(self, node: NodeView) -> Iterator[Reason]:
+        for taint in node.taints:
+            if taint.effect == "PreferNoSchedule" or self._shape.tolerates(taint):
+                continue
+            if taint.key in (NOT_READY_TAINT, UNREACHABLE_TAINT):
+                yield _NOT_READY
+            elif taint.key == UNSCHEDULABLE_TAINT:
+                yield _CORDONED
+            else:
+                written = f"{taint.key}{'=' * bool(taint.value)}{taint.value}:{taint.effect}"
+                yield Reason("taint", f"has the taint {written}", written)
+
+    def _labels(self, node: NodeView) -> Iterator[Reason]:
+        for wanted in unmet(self._shape, node):
+            key, written = wanted.key, requirement_text(wanted)
+            has = f"has {key}={node.labels[key]}" if key in node.labels else f"has no label {key}"
+            if key == "metadata.name":
+                has = "has another name"
+            yield Reason("label", f"{has}, and the pod wants {written}", written)
+
+    def _ports(self, node: NodeView) -> Iterator[Reason]:
+        for port in self._shape.host_ports:
+            alone = replace(self._shape, host_ports=(port,))
+            if NodePorts().refusals(alone, node):
+                uids = [uid for uid, other in self._view.pods_on(node.name).items() if _clash(alone, other)]
+                names, written = self._names(uids), f"{port[2]}/{port[0]}"
+                by = f" by {some(names, len(uids))}" if names else ""
+                yield Reason("port", f"has its port {written} taken{by}", written, names)
+
+    def _names(self, uids: Sequence[str]) -> list[str]:
+        return sorted(filter(None, map(self._name_of, uids)))
+
+    def _rule(self, obstacle: Obstacle) -> Reason:
+        bar, rule, names = obstacle.bar, obstacle.bar.rule, self._names(obstacle.pods)
+        if rule is None:
+            return _plain(bar.reason)
+        kind = "spread" if isinstance(rule, Spread) else _RULES[bar.reason]
+        key, wanted = rule.key, str(rule.scope.selector)
+        where = "" if key == HOSTNAME else f" in its domain {key}={obstacle.domain}"
+        pods = some(names, obstacle.count) if names else counted(obstacle.count, "pod")
+        if obstacle.domain is None:
+            text = f"has no label {key}, which the pod's {kind} needs"
+        elif isinstance(rule, Spread):
+            listed = f" ({pods})" if names else ""
+            text = (
+                f"has {counted(obstacle.count, 'matching pod')}{listed}{where}, "
+                f"against {bar.fewest} in the emptiest domain, with maxSkew {rule.max_skew}"
+            ) + f" and minDomains {rule.min_domains}" * (rule.min_domains > 1)
+        elif kind == "affinity":
+            text = f"has no pod{f' with {wanted}' * bool(wanted)}{where}, which the pod's affinity wants"
+        elif kind == "antiAffinity":
+            text = (
+                f"has {pods}{where}, which the pod's anti-affinity{f' to {wanted}' * bool(wanted)} rules out"
+            )
+        else:
+            text = f"has {pods}{where}, whose anti-affinity{f' to {wanted}' * bool(wanted)} rules the pod out"
+        return Reason(kind, text, key, names)
+
+
+def _clash(wanted: PodShape, other: PodShape) -> bool:
+    """Whether a pod takes a port that another one wants."""
+    if not other.host_ports:
+        return False
+    alone = NodeView("")
+    alone.count_pod(other, 1)
+    return bool(NodePorts().refusals(wanted, alone))
+
+
+_CORDONED: Final = Reason("cordon", "is cordoned")
+_NOT_READY: Final = Reason("ready", "is not ready")
+
+
+def _plain(refusal: str) -> Reason:
+    """Returns a filter's own words, which already have the names in them."""
+    is_storage = any(word in refusal.lower() for word in ("claim", "volume", "storage"))
+    text = refusal.removeprefix("node(s) ")
+    for past, present in (
+        ("didn't", "does not"),
+        ("couldn't", "cannot"),
+        ("could not", "cannot"),
+        ("had", "has"),
+    ):
+        if text.startswith(f"{past} "):
+            text = present + text.removeprefix(past)
+    return Reason("volume" if is_storage else "other", text, refusal)

@@ -1,0 +1,36 @@
+"""Writes amounts and lists of names for the sentences of an explanation."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from orchestra.objects.quantity import quantity_of_bytes, quantity_of_milli
+
+MIB: Final = 1 << 20
+_NAMES_MAX: Final = 3
+
+
+def is_bytes(resource: str) -> bool:
+    """Whether the amounts of a resource are bytes."""
+    return resource in ("memory", "ephemeral-storage") or resource.startswith("hugepages-")
+
+
+def amount_text(resource: str, amount: int, *, round_up: bool = True) -> str:
+    """Returns an amount as a quantity, such as `250m` or `120Mi`. Bytes are rounded to whole MiB."""
+    if resource == "cpu":
+        return str(quantity_of_milli(amount))
+    if not is_bytes(resource):
+        return str(amount)
+    return str(quantity_of_bytes((amount + (MIB - 1) * round_up) // MIB * MIB))
+
+
+def some(names: Sequence[str], total: int = 0) -> str:
+    """Returns the first few of `total` names, as in `a, b, c and 7 more`."""
+    shown = list(names[:_NAMES_MAX])
+    if left := max(total, len(names)) - len(shown):
+        shown.append(f"{left} more")
+    return " and ".join(filter(None, (", ".join(shown[:-1]), *shown[-1:])))
+
+
+def counted(count: int, noun: str) -> str:
+    """Returns a number with its noun, such as `1 pod` or `2 pods`."""
+    return f"{count} {noun}{'s' * (count != 1)}"
