@@ -231,6 +231,9 @@ async def test_a_manifest_gets_admission_and_changes_nothing(master):
         master, workload("db", pod_spec(), "StatefulSet", replicas=2, volumeClaimTemplates=templates)
     )
     assert "2 would go to" in await why(master, f"-f {path}", 0)
+    claim["resources"]["requests"]["storage"] = "11Gi"
+    path = written(master, workload("db", pod_spec(), "StatefulSet", volumeClaimTemplates=templates))
+    assert "lacks 1Gi of disk space for new volumes (10Gi free)" in await why(master, f"-f {path}")
     volumes = [{"name": "v", "persistentVolumeClaim": {"claimName": "lost"}}]
     assert 'claim "lost" not found' in await why(
         master, f"-f {written(master, bare('p', pod_spec(volumes=volumes)))}"

@@ -64,7 +64,9 @@ async def ask(
     for obj, subject in zip(objects, made, strict=True):
         answer = examine(model, subject, obj.metadata.uid if kind_of(obj) is POD else "")
         if answer.is_stuck and not model.facts.hidden:
-            short = [node for node, reasons in answer.nearest.items() if any(each.asked for each in reasons)]
+            short = [
+                node for node, reasons in answer.nearest.items() if any(r.kind == "resource" for r in reasons)
+            ]
             usages = await reading.usages(obj.metadata.namespace, _selector(subject), short) if short else {}
             advise(model, answer, usages)
         if subject.file:

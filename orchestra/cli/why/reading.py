@@ -87,12 +87,23 @@ class Reading:
     async def read_storage(self, namespace: str) -> ListedStorage:
         """Reads claims, volumes and classes. Only a question about a pod with claims needs them."""
         if self.storage is None:
-            listed = (kinds.PERSISTENT_VOLUME, kinds.STORAGE_CLASS)
+            listed = (
+                kinds.PERSISTENT_VOLUME,
+                kinds.STORAGE_CLASS,
+                kinds.CSI_DRIVER,
+                kinds.CSI_STORAGE_CAPACITY,
+            )
             objects = [each for kind in listed for each in await self.written(kind)]
             objects += await self.stored(kinds.PERSISTENT_VOLUME_CLAIM)
             self.storage = ListedStorage(
                 [*objects, *(await self.stored(kinds.POD) or await self.pods(namespace))]
             )
+            try:
+                for node in await self.session.client.node_usage(timeout=_MEASURING_SECONDS):
+                    if node.HasField("disk_free_bytes"):
+                        self.storage.space.measured(node.name, node.disk_free_bytes)
+            except ApiError:
+                self.note("The free space of the nodes' disks could not be read, so only their sizes count.")
             for each in self.manifests:
                 if kind_of(each) is kinds.PERSISTENT_VOLUME_CLAIM:
                     self.storage.add_claim(each)

@@ -1,20 +1,22 @@
 """Answers the scheduler's questions about claims from listed objects, and from claims that are to be made."""
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, cast
 
-from orchestra.control.scheduling.advice.subject import is_draft
-from orchestra.control.scheduling.claims import PodClaims
+from orchestra.control.scheduling.advice.subject import draft_uid, is_draft
+from orchestra.control.scheduling.claims import NO_SPACE, PodClaims
 from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, ApiObject, Kind, kind_of
+from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, meta, storage
 from orchestra.store.indexes import Index, IndexBy, Key
+from orchestra.store.space import Space
 from orchestra.store.volume_caches import VolumeCaches
 
 if TYPE_CHECKING:
@@ -49,9 +51,10 @@ class _Listed:
 
 
 class ListedStorage(VolumeCaches):
-    """The Storage of a Model. A claim without a uid is one that does not exist yet."""
+    """The Storage of a Model. It also has the claims that are only drafted."""
 
-    def __init__(self, objects: Iterable[ApiObject]) -> None:
+    def __init__(self, objects: Sequence[ApiObject]) -> None:
+        self.space = Space(objects)
         self._listed: defaultdict[Kind, _Listed] = defaultdict(_Listed)
         super().__init__(cast("Informers", self))
         for obj in objects:
@@ -69,6 +72,7 @@ class ListedStorage(VolumeCaches):
     def _admitted(self, claim: storage.PersistentVolumeClaim) -> storage.PersistentVolumeClaim:
         claim = copy_of(claim)
         set_defaults(claim)
+        claim.metadata.uid = draft_uid("/".join(_key(claim)))
         if matching.lacks_class(claim) and (name := matching.default_class(self.classes.list())):
             claim.spec.storageClassName = name
         return claim
@@ -76,7 +80,7 @@ class ListedStorage(VolumeCaches):
     def class_of(self, claim: storage.PersistentVolumeClaim) -> storage.StorageClass | None:
         """Returns a claim's class. A new claim waits for its pod, since the binder has not seen it yet."""
         found = super().class_of(claim)
-        if claim.metadata.uid or matching.waits_for_pod(found):
+        if not is_draft(claim) or matching.waits_for_pod(found):
             return found
         waiting = storage.StorageClass(metadata=meta.ObjectMeta(name=volumes.class_of(claim)))
         waiting.MergeFrom(found or storage.StorageClass())
@@ -86,14 +90,26 @@ class ListedStorage(VolumeCaches):
     def needs(self, view: ClusterView, pod: core.Pod) -> tuple[str, Sequence[tuple[frozenset[str], str]]]:
         """Returns why a pod's claims allow no node at all or "", and the nodes that each need allows."""
         with self._own_claims(pod):
-            needs = PodClaims(self, view).needs(pod)
+            needs = PodClaims(self, view, self.space).needs(pod)
+        if NO_SPACE in unplaced_message(pod) and not needs.refused:
+            # Only the leader has the measurements of the folders that classes name.
+            return (
+                needs.obstacle or "the scheduler has measured too little free space for its claims",
+                needs.nodes,
+            )
         return needs.obstacle, needs.nodes
+
+    def shortages(self, view: ClusterView, pod: core.Pod) -> Mapping[str, tuple[int, int]]:
+        """Returns the wanted and the free bytes of each node that lacks space for a pod's claims."""
+        with self._own_claims(pod):
+            refused = PodClaims(self, view, self.space).needs(pod).refused
+        return {each.node: (each.wanted, self.space.room(each)) for each in refused}
 
     @contextmanager
     def used_by(self, view: ClusterView, pod: core.Pod, node: str) -> Iterator[None]:
         """Records a pod's node in its unbound claims, as the scheduler does."""
         with self._own_claims(pod), ExitStack() as changes:
-            for claim in PodClaims(self, view).needs(pod).unbound:
+            for claim in PodClaims(self, view, self.space).needs(pod).unbound:
                 select = lambda each: each.metadata.annotations.update({volumes.SELECTED_NODE: node})  # noqa: E731
                 changes.enter_context(self._changed(claim, select))
             changes.enter_context(self._changed(pod))
@@ -137,10 +153,12 @@ class ListedStorage(VolumeCaches):
         before = listed.get(*_key(obj))
         edit(changed)
         listed.put(_key(obj), changed)
+        self.space.changed(before, changed)
         try:
             yield
         finally:
             listed.put(_key(obj), before)
+            self.space.changed(changed, before)
 
 
 def _key(obj: ApiObject) -> Key:

@@ -61,7 +61,7 @@ class NearestNodes:
         """Returns the reasons of the nearest node, or "" if there is no node or one fits by now."""
         cycle = self._cycle()
         # The event names no other pod, because its readers may have no right to know that one.
-        examiner = Examiner(cycle, shape, lambda uid: "")
+        examiner = Examiner(cycle, shape, lambda uid: "", {})
         best: tuple[float, str, list[Reason]] | None = None
         for number, node in enumerate(examiner.candidates()):
             if number % _SLICE == _SLICE - 1:

@@ -106,7 +106,9 @@ def advise(model: Model, answer: Answer, usages: Usages) -> None:
 
 
 def _nodes(model: Model, pod: core.Pod, shape: PodShape) -> list[NodeAnswer]:
-    examiner = Examiner(model.cycle, shape, partial(model.name_in, pod.metadata.namespace))
+    storage = model.facts.storage if shape.volume_nodes else None
+    space = storage.shortages(model.view, pod) if storage else {}
+    examiner = Examiner(model.cycle, shape, partial(model.name_in, pod.metadata.namespace), space)
     scores = model.cycle.scores(shape)
     nodes = [NodeAnswer(n.name, examiner.reasons(n), scores.get(n.name, {})) for n in examiner.candidates()]
     return sorted(nodes, key=lambda node: (distance(node.reasons), -sum(node.scores.values()), node.name))

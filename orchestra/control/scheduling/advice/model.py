@@ -27,6 +27,10 @@ class Storage(Protocol):
         """Returns why a pod's claims allow no node at all or "", and the nodes that each need allows."""
         ...
 
+    def shortages(self, view: ClusterView, pod: core.Pod) -> Mapping[str, tuple[int, int]]:
+        """Returns the wanted and the free bytes of each node that lacks space for a pod's claims."""
+        ...
+
     def used_by(self, view: ClusterView, pod: core.Pod, node: str) -> AbstractContextManager[None]:
         """Records that a pod is placed on a node, where its new volumes take space."""
         ...

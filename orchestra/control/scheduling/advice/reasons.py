@@ -1,6 +1,6 @@
 """Says why the filters refuse a node, with the numbers, and with the taints, labels and pods in the way."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -88,10 +88,18 @@ def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
 class Examiner:
     """Finds the reasons of nodes for one pod. It changes nothing, and so may use the scheduler's own view.
 
-    `name_of` returns the name of a pod by its uid, or "" if the reader may not know it.
+    `name_of` returns the name of a pod by its uid, or "" if the reader may not know it. `space`
+    has the wanted and the free bytes of each node that lacks space for the pod's claims.
     """
 
-    def __init__(self, cycle: Cycle, shape: PodShape, name_of: Callable[[str], str]) -> None:
+    def __init__(
+        self,
+        cycle: Cycle,
+        shape: PodShape,
+        name_of: Callable[[str], str],
+        space: Mapping[str, tuple[int, int]],
+    ) -> None:
+        self._space = space
         self._view, self._cycle, self._shape, self._name_of = cycle.view, cycle, shape, name_of
 
     def candidates(self) -> list[NodeView]:
@@ -123,6 +131,8 @@ class Examiner:
             yield from self._taints(node)
         elif refusal == affinity.REFUSAL:
             yield from self._labels(node)
+        elif "free storage" in refusal and node.name in self._space:
+            yield _lack_of_space(*self._space[node.name])
         elif "free ports" in refusal:
             yield from self._ports(node)
         elif refusal in _RULES or refusal.startswith(spreading.SKEWED):
@@ -195,6 +205,14 @@ class Examiner:
         else:
             text = f"has {pods}{where}, whose anti-affinity{f' to {wanted}' * bool(wanted)} rules the pod out"
         return Reason(kind, text, key, names)
+
+
+def _lack_of_space(wanted: int, free: int) -> Reason:
+    resource = "storage"
+    lacking, left = amount_text(resource, wanted - free), amount_text(resource, max(0, free), round_up=False)
+    return Reason(
+        "space", f"lacks {lacking} of disk space for new volumes ({left} free)", resource, (), wanted, free
+    )
 
 
 def _clash(wanted: PodShape, other: PodShape) -> bool:

@@ -93,13 +93,13 @@ class Subject:
 
 
 def draft_uid(name: str) -> str:
-    """Returns the uid of a pod that does not exist, by a name that is unique to it."""
+    """Returns the uid of a pod or a claim that does not exist, by a name that is unique to it."""
     return f"{_DRAFT}{name}"
 
 
-def is_draft(pod: core.Pod) -> bool:
-    """Whether a pod exists only in a rehearsal."""
-    return pod.metadata.uid.startswith(_DRAFT)
+def is_draft(obj: ApiObject) -> bool:
+    """Whether a pod or a claim exists only in a rehearsal."""
+    return bool(obj.metadata.uid.startswith(_DRAFT))
 
 
 def _node_of(pod: core.Pod) -> str:

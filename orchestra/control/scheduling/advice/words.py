@@ -11,7 +11,7 @@ _NAMES_MAX: Final = 3
 
 def is_bytes(resource: str) -> bool:
     """Whether the amounts of a resource are bytes."""
-    return resource in ("memory", "ephemeral-storage") or resource.startswith("hugepages-")
+    return resource in ("memory", "ephemeral-storage", "storage") or resource.startswith("hugepages-")
 
 
 def amount_text(resource: str, amount: int, *, round_up: bool = True) -> str:
