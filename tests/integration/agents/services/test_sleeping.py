@@ -119,13 +119,13 @@ async def test_the_wait_ends_with_a_reset_the_time_limit_or_the_setting(node: Sl
         assert await staying == "pod"
 
 
-async def test_the_wait_ends_if_a_local_policy_excludes_the_woken_pod(node: SleepyNode) -> None:
+async def test_a_held_connection_follows_a_pod_to_another_node_despite_a_local_policy(node: SleepyNode) -> None:
     await node.web(externalTrafficPolicy="Local")
     asking = asyncio.create_task(ask((HOST, node.node_port)))
     await node.holding(1)
     async with program("pod") as pod:
         await node.web(pod, externalTrafficPolicy="Local")
-        assert (len(node.room), await asking) == (0, "")
+        assert await asking == "pod"
 
 
 async def test_a_new_agent_keeps_connections_until_it_knows_whether_the_stored_pod_sleeps(
