@@ -15,6 +15,7 @@ HOSTNAME, ZONE, RACK = "kubernetes.io/hostname", "topology.kubernetes.io/zone", 
 REQUIRED, PREFERRED = (f"{how}DuringSchedulingIgnoredDuringExecution" for how in ("required", "preferred"))
 GPU = "example.com/gpu"
 
+_NAME = "kubernetes.io/metadata.name"
 _NODES = tuple(f"n{number}" for number in range(9))
 _NODE_LABELS = {
     ZONE: ("a", "b", "c"),
@@ -73,6 +74,10 @@ def history(seed: int) -> Iterator[Stage]:
     for pod, model in zip(pods[:4], bound, strict=False):
         pod.update(copy.deepcopy(model), metadata=model["metadata"] | {"name": pod["metadata"]["name"]})
         del pod["spec"]["nodeName"]
+    # A policy of a spread matters only to a pod that some nodes exclude, and that no other rule holds back.
+    for pod in pods[-12:] if dice.spreading else ():
+        pod["spec"] = dice.containers() | dice.maybe(0.7, nodeSelector={"disk": dice.choice(("ssd", "hdd"))})
+        pod["spec"]["topologySpreadConstraints"] = [dice.spread(dice.choice((HOSTNAME, ZONE, RACK)))]
     yield Stage([*dice.namespace_changes(), *(Change("create", each) for each in (*nodes, *bound))], pods)
 
     changes = [*dice.namespace_changes(), *map(dice.node_change, dice.sample(nodes, 3))]
@@ -89,8 +94,8 @@ def history(seed: int) -> Iterator[Stage]:
 class _Dice(random.Random):
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
-        # In a crowded cluster resources decide, and in a roomy one the rules between pods do.
-        self.crowded = seed % 3 == 0
+        # In a third of the clusters resources mostly decide, in a third spreads do, and in the rest affinity.
+        self.crowded, self.spreading = seed % 3 == 0, seed % 3 == 1
 
     def chance(self, share: float) -> bool:
         return self.random() < share
@@ -109,7 +114,7 @@ class _Dice(random.Random):
         return self.maybe(share, **{key: self.choice(values) for key, values in choices.items()})
 
     def namespace(self) -> str:
-        return self.choices(NAMESPACES, (6, 2, 1))[0]
+        return self.choices(NAMESPACES, (30 if self.spreading else 6, 2, 1))[0]
 
     def namespace_changes(self) -> Iterator[Change]:
         for name in NAMESPACES:
@@ -124,7 +129,9 @@ class _Dice(random.Random):
         allocatable |= self.maybe(
             0.8, **{GPU: str(size), "ephemeral-storage": f"{size}Gi", "hugepages-2Mi": "6Mi"}
         )
-        spec = self.maybe(0.2, taints=self.taints()) | self.maybe(0.08, unschedulable=True)
+        spec = self.maybe(0.35 if self.spreading else 0.2, taints=self.taints()) | self.maybe(
+            0.08, unschedulable=True
+        )
         return node(name, labels, allocatable, **spec)
 
     def taints(self) -> list[Manifest]:
@@ -188,13 +195,18 @@ class _Dice(random.Random):
         """`share` is about the probability of each kind of rule."""
         affinity = self.maybe(share, nodeAffinity=self.node_affinity())
         affinity |= self.maybe(
-            share * 1.2, podAffinity=self.pod_affinity(), podAntiAffinity=self.pod_affinity()
+            share * (0.2 if self.spreading else 1.5),
+            podAffinity=self.pod_affinity(),
+            podAntiAffinity=self.pod_affinity(),
         )
         spec = self.containers() | {"affinity": affinity}
-        spec |= self.maybe(share, nodeSelector=self.pick(_NODE_LABELS, 0.2))
-        spec |= self.maybe(0.4, tolerations=self.several(self.toleration))
-        keys = self.some((HOSTNAME, ZONE, RACK), self.choice((1, 2, 3)))
-        spec |= self.maybe(share * 2.5, topologySpreadConstraints=[self.spread(key) for key in keys])
+        spec |= self.maybe(share, nodeSelector=self.pick(_NODE_LABELS, 0.25))
+        spec |= self.maybe(0.3, tolerations=self.several(self.toleration))
+        keys = self.some((HOSTNAME, ZONE, RACK), self.choice((1, 1, 2, 3)))
+        spec |= self.maybe(
+            share * (5 if self.spreading else 1.5),
+            topologySpreadConstraints=[self.spread(key) for key in keys],
+        )
         labels = self.pick(_POD_LABELS, 0.85)
         return manifest("Pod", name, self.namespace(), labels=labels, spec=spec)
 
@@ -271,13 +283,21 @@ class _Dice(random.Random):
         free = self.sample(["version", "tier", "unknown"], len(key_fields))
         keys = self.maybe(0.25, **{field: [key] for field, key in zip(key_fields, free, strict=True)})
         labels = {key: values for key, values in _POD_LABELS.items() if [key] not in keys.values()}
-        return {"labelSelector": self.selector(labels), **keys}
+        # A skew needs a selector that counts many pods.
+        wide = {"matchExpressions": [{"key": "app", "operator": "Exists"}]}
+        return {
+            "labelSelector": wide if self.spreading and self.chance(0.7) else self.selector(labels),
+            **keys,
+        }
 
     def pod_term(self) -> Manifest:
         term = {"topologyKey": self.choice((HOSTNAME, HOSTNAME, ZONE, RACK))}
         term |= self.pod_selection("matchLabelKeys", "mismatchLabelKeys")
-        by_name = {"kubernetes.io/metadata.name": NAMESPACES}
-        selector = self.selector(_NAMESPACE_LABELS if self.chance(0.8) else by_name)
+        selector = self.selector(_NAMESPACE_LABELS if self.chance(0.8) else {_NAME: NAMESPACES})
+        # kube-scheduler 1.34.3 also tries a new pod's namespaceSelector on an empty set of labels, so that one
+        # with only NotIn or DoesNotExist selects all namespaces. Ours does what the API documents. This
+        # requirement holds for every namespace, and keeps that defect out of the comparison.
+        selector.get("matchExpressions", []).append({"key": _NAME, "operator": "Exists"})
         return term | self.maybe(0.3, namespaces=self.some(NAMESPACES), namespaceSelector=selector)
 
     def pod_affinity(self) -> Manifest:
@@ -291,11 +311,11 @@ class _Dice(random.Random):
         policies = {
             name: self.choice(("Honor", "Ignore")) for name in ("nodeAffinityPolicy", "nodeTaintsPolicy")
         }
-        constraint |= self.maybe(0.7, **policies)
+        constraint |= self.maybe(0.85, **policies)
         if self.chance(0.15):
             return constraint | {"whenUnsatisfiable": "ScheduleAnyway"}
         return (
             constraint
             | {"whenUnsatisfiable": "DoNotSchedule"}
-            | self.maybe(0.4, minDomains=self.randint(1, 5))
+            | self.maybe(0.25, minDomains=self.randint(1, 5))
         )
