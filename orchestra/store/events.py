@@ -36,7 +36,7 @@ BURST = 25
 REFILL_SECONDS = 300
 # Events with these reasons may go on for days. Each has a limit of its own, so that it hides no other event.
 OWN_REFILL_SECONDS = {DROPPED: 10}
-# For the Normal events of objects that share one limit.
+# For objects that share their limits: one for Normal events, and one for warnings.
 SHARED_REFILL_SECONDS = 30
 _COUNT_MAX = 2**31 - 1
 RETRY_INITIAL_MS = 100
@@ -116,7 +116,7 @@ class EventRecorder:
         self._idle = asyncio.Event()
         self._idle.set()
         self._counts: Counter[str] = Counter()
-        # Names the limit that an object's Normal events share with those of other objects, or returns "".
+        # Names the limits that an object's events share with those of other objects, or returns "".
         self.shared_subject: Callable[[ApiObject], str] = lambda obj: ""
 
     def status(self) -> RecorderStatus:
@@ -159,8 +159,8 @@ class EventRecorder:
         subject, refill_s = metadata.uid or place, REFILL_SECONDS
         if reason in OWN_REFILL_SECONDS:
             subject, refill_s = f"{subject}/{reason}", OWN_REFILL_SECONDS[reason]
-        elif type_ == "Normal" and (shared := self.shared_subject(obj)):
-            subject, refill_s = shared, SHARED_REFILL_SECONDS
+        elif shared := self.shared_subject(obj):
+            subject, refill_s = f"{shared}/{type_}", SHARED_REFILL_SECONDS
         if not self._allowed(subject, refill_s, now_ns):
             self._counts["limited"] += 1
             return

@@ -238,9 +238,13 @@ async def _endpoints(
                     targets.append(Target(end, port.protocol, port.port, family or 0))
                 else:
                     targets.append(Target(end, port.protocol, number, family or 0, service))
+    if not targets and is_waiting(slices):
+        raise OrchestraError(
+            f"the pods of Service {name_of(service)} sleep or are waking, and it holds connections for them: "
+            "ask about its workload instead"
+        )
     if not targets:
-        state = "sleeps or wakes, and holds connections" if is_waiting(slices) else "has no ready endpoint"
-        reading.note(f"Service {name_of(service)} {state}. Ask about its workload instead.")
+        reading.note(f"Service {name_of(service)} has no ready endpoint. Ask about its workload instead.")
     return targets
 
 

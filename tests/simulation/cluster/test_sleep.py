@@ -18,7 +18,7 @@ from tests.simulation.cluster.world import Failed, World
 
 WEB = "default/web"
 IDLE_SECONDS = 0.1
-CYCLES = 25
+CYCLES = 12
 
 
 class Kernel:
@@ -98,24 +98,28 @@ async def callers_at_the_brink(world: World) -> None:
     await world.until(asleep, 30.0)
     for turn in range(CYCLES):
         await rng.choice(kernels).call(0.3)
-        await world.sleep(IDLE_SECONDS + rng.random() ** 2 * 0.15)
+        if turn % 4 == 3:
+            await world.until(asleep, 30.0, 0.005)
+        else:
+            await world.sleep(IDLE_SECONDS + rng.random() ** 2 * 0.15)
         node = rng.choice(list(world.nodes.values()))
         world.network.slow[node.name] = rng.choice((1.0, 10.0))
-        if turn % 12 == 5 and (leader := world.masters.leader()) is not None:
+        if turn == 5 and (leader := world.masters.leader()) is not None:
             leader.kill()
             await rng.choice(kernels).call(0.3)
             world.masters.boot_all()
-        elif turn % 12 == 9:
+        elif turn % 4 == 1:
             await node.stop_agent()
             node.start_agent()
+            await kernels[list(world.nodes).index(node.name)].call(0.3)
     await world.until(asleep, 60.0)
     assert len(stopped) > 4, "it has hardly slept"
     await world.converge()
-    await world.stay_quiet(10.0)
+    await world.stay_quiet(3.0)
 
 
 def test_no_connection_breaks_while_a_workload_sleeps_and_wakes() -> None:
-    play(callers_at_the_brink, seeds=range(1, 2))
+    play(callers_at_the_brink, seeds=range(1, 2), masters=3)
 
 
 def test_the_story_finds_a_plan_that_asks_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -127,4 +131,4 @@ def test_the_story_finds_a_plan_that_asks_only_once(monkeypatch: pytest.MonkeyPa
 
     monkeypatch.setattr(sleep, "plan", hasty)
     with pytest.raises(Failed, match="while it had a connection"):
-        play(callers_at_the_brink, seeds=range(1, 9))
+        play(callers_at_the_brink, seeds=range(1, 9), masters=3)

@@ -29,6 +29,8 @@ from orchestra.pb import core
 NOT_READY_TAINT = tolerations.NOT_READY_TAINT
 UNREACHABLE_TAINT = tolerations.UNREACHABLE_TAINT
 UNSCHEDULABLE_TAINT = "node.kubernetes.io/unschedulable"
+# The reason of the condition Ready while a node's agent restarts.
+RESTARTING = "AgentRestarting"
 # The taint of each condition that agents report.
 PRESSURE_TAINTS: Mapping[str, str] = {
     "MemoryPressure": "node.kubernetes.io/memory-pressure",
@@ -144,7 +146,7 @@ _CONDITIONS: Mapping[AgentState, tuple[str, str, str]] = {
     AgentState.SHUTTING_DOWN: ("False", "NodeShutdown", "the machine is shutting down"),
     AgentState.RESTARTING: (
         "Unknown",
-        "AgentRestarting",
+        RESTARTING,
         "the agent restarts, its pods keep running",
     ),
     AgentState.LOST: ("Unknown", "NodeStatusUnknown", "the agent has no open session"),

@@ -11,6 +11,7 @@ from orchestra.base.versions import release_in
 from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, cooldown_for, until
 from orchestra.control.controllers.endpoints import BY_SERVICE, service_of
 from orchestra.control.controllers.plans import sleep
+from orchestra.control.controllers.plans.nodes import RESTARTING
 from orchestra.control.controllers.plans.pods import is_active, is_ready
 from orchestra.control.controllers.plans.selections import Selections
 from orchestra.control.controllers.plans.sleep import Action, Memory, SleepObserved
@@ -76,10 +77,10 @@ class SleepReconciler:
         self._recorder = context.recorder("sleep-controller")
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._known: dict[str, _Known] = {}
-        self._ready_nodes: set[str] = set()
+        self._serving_nodes: set[str] = set()
         self._old_nodes: set[str] = set()
         self._selections = Selections()
-        self.surveys = Surveys(use, self._ready_nodes, self.queue.add)
+        self.surveys = Surveys(use, self._serving_nodes, self.queue.add)
         of = context.informers.of
         self._pods, self._sets, self._slices = of(POD), of(REPLICA_SET), of(ENDPOINT_SLICE)
         self._namespaces = of(NAMESPACE)
@@ -100,10 +101,13 @@ class SleepReconciler:
 
     def _node_changed(self, old: ApiObject, new: ApiObject) -> None:
         name, had_old = (old if new is None else new).metadata.name, bool(self._old_nodes)
-        self._ready_nodes.discard(name)
+        self._serving_nodes.discard(name)
         self._old_nodes.discard(name)
-        if new is not None and is_ready(new):
-            self._ready_nodes.add(name)
+        # While its agent restarts, a node is not ready, but its kernel goes on carrying connections.
+        if new is not None and (
+            is_ready(new) or any(it.reason == RESTARTING for it in new.status.conditions)
+        ):
+            self._serving_nodes.add(name)
             if release_in(new.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4.")):
                 self._old_nodes.add(name)
         if had_old != bool(self._old_nodes):

@@ -99,7 +99,7 @@ class Sleepers:
         return sleeper.is_dozing or is_deleting(pod) or bool(waking_replicas(sleeper.workload))
 
     def event_subject(self, obj: ApiObject) -> str:
-        """The limit that a Normal event about an object counts against, if it belongs to a sleeper, or "".
+        """The limits that an event about an object counts against, if it belongs to a sleeper, or "".
 
         Each cycle makes new pods, whose events would pile up, and those of the workload would hide warnings.
         """

@@ -30,11 +30,11 @@ class _Survey:
 
 
 class Surveys:
-    """Runs one survey at a time. ready_nodes: the nodes that must answer. answered: is called with a uid."""
+    """Runs one survey at a time. serving_nodes: those that must answer. answered: is called with a uid."""
 
-    def __init__(self, use: ServiceUse, ready_nodes: Set[str], answered: Callable[[str], None]) -> None:
+    def __init__(self, use: ServiceUse, serving_nodes: Set[str], answered: Callable[[str], None]) -> None:
         self._use = use
-        self._ready_nodes = ready_nodes
+        self._serving_nodes = serving_nodes
         self._answered = answered
         # By a workload's uid: the Services of the questions that wait and that are being asked.
         self._queued: dict[str, Sequence[str]] = {}
@@ -73,7 +73,9 @@ class Surveys:
             if not services:
                 continue
             lines = self._use.lines()
-            silent = sorted(self._ready_nodes - lines.keys()) or await self._survey_of(lines, list(services))
+            silent = sorted(self._serving_nodes - lines.keys()) or await self._survey_of(
+                lines, list(services)
+            )
             asked, self._asked = self._asked, {}
             for uid, its in asked.items():
                 idle_ms = min(self._survey.idle_ms.get(each, 0) for each in its)

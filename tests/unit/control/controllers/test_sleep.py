@@ -399,3 +399,15 @@ async def test_a_refused_sleep_is_reported_and_not_repeated_at_once(world: World
     await asyncio.sleep(60)
     assert ["keep one" in each for each in said(world, "CannotSleep")] == [True]
     assert len(listed(world)) == 2
+
+
+async def test_a_node_whose_agent_restarts_is_waited_for(world: World, agents: dict[str, Agent]) -> None:
+    web = await create(world)
+    await serving(world)
+    restarting = agents.pop("n1")
+    world.liveness.disconnected("n1", 60, world.clock.monotonic_ns())
+    await asyncio.sleep(10)
+    assert now(world, web).spec.replicas == 2
+    agents["n1"] = restarting
+    world.revive_node("n1")
+    await asleep(world, web)
