@@ -58,14 +58,16 @@ async def _status(session: Session) -> int:
     if not found.objects:
         raise OrchestraError("no resources found")
     waited = found.objects[0]
+    explained: set[str] = set()
     try:
         async with asyncio.timeout(session.options.timeout or None):
             for waited in found.objects:
-                await _follow(session, waited)
+                explained.clear()
+                await _follow(session, waited, explained)
     except TimeoutError:
-        raise await _with_reasons(session, waited, "timed out waiting for the condition") from None
+        raise await _with_reasons(session, waited, "timed out waiting for the condition", bool(explained)) from None
     except _Stuck as error:
-        raise await _with_reasons(session, waited, str(error)) from None
+        raise await _with_reasons(session, waited, str(error), bool(explained)) from None
     return 0
 
 
@@ -73,25 +75,20 @@ class _Stuck(OrchestraError):
     """The rollout will not end by itself."""
 
 
-async def _with_reasons(session: Session, obj: ApiObject, message: str) -> Reported:
-    """The error, with the reasons why pods are not ready."""
-    return Reported(
-        [
-            f"error: {message}",
-            *await unready_reasons(session.client, obj),
-            *await hints.short_form(session, obj),
-        ]
-    )
+async def _with_reasons(session: Session, obj: ApiObject, message: str, is_explained: bool) -> Reported:
+    """The error, with the reasons why pods are not ready, and the short form of `why` unless it is printed."""
+    hint = [] if is_explained else await hints.short_form(session, obj)
+    return Reported([f"error: {message}", *await unready_reasons(session.client, obj), *hint])
 
 
-async def _follow(session: Session, obj: ApiObject) -> None:
+async def _follow(session: Session, obj: ApiObject, explained: set[str]) -> None:
     """Prints each change of the rollout's status until it is complete. Prints the current one in any case."""
     status, done = await _tell(session, obj, "")
     if done or not session.options.watch:
         return
     labels = str(selector_from(obj.spec.selector))
     pulls = Pulls(session.warn, session.warn).watch(session.client, obj.metadata.namespace, labels)
-    await first_of(_until_complete(session, obj, status), pulls, hints.follow(session, obj))
+    await first_of(_until_complete(session, obj, status), pulls, hints.follow(session, obj, explained))
 
 
 async def _until_complete(session: Session, obj: ApiObject, status: str) -> None:

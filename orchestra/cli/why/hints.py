@@ -85,11 +85,13 @@ async def short_form(session: Session, obj: ApiObject) -> list[str]:
     return [printable(f"pod/{pods[0].metadata.name} gets no node: {why}")]
 
 
-async def follow(session: Session, obj: ApiObject) -> None:
-    """Prints the short form whenever pods of a workload keep waiting for a new reason, until cancelled."""
+async def follow(session: Session, obj: ApiObject, told: set[str]) -> None:
+    """Prints the short form whenever pods of a workload keep waiting for a new reason, until cancelled.
+
+    It adds the scheduler's messages that it has explained to `told`.
+    """
     import asyncio
 
-    told: set[str] = set()
     before: set[str] = set()
     while True:
         await asyncio.sleep(_LOOK_SECONDS)
@@ -98,5 +100,5 @@ async def follow(session: Session, obj: ApiObject) -> None:
         messages = {unplaced_message(pod) for pod in pods if pod.metadata.uid in before}
         before = {pod.metadata.uid for pod in pods}
         if messages - told:
-            told |= messages
             session.warn_all(await short_form(session, obj))
+            told |= messages

@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import asdict
 from typing import Any, Final
 
 from orchestra.cli.printing.tabs import align
@@ -102,7 +101,10 @@ def data_of(result: Result, namespace: str) -> dict[str, Any]:
 
 
 def _node_data(node: NodeAnswer) -> dict[str, Any]:
-    reasons = [{key: value for key, value in asdict(each).items() if value} for each in node.reasons]
+    reasons = []
+    for each in node.reasons:
+        amounts = {"asked": each.asked, "free": each.free} if each.asked else {}
+        reasons.append({"kind": each.kind, "key": each.key, "text": each.text, "pods": [*each.pods], **amounts})
     return {"name": node.name, "fits": not reasons, "reasons": reasons, "scores": node.scores}
 
 
@@ -263,6 +265,9 @@ def _advice(answer: Answer, advice: Advice, namespace: str) -> tuple[str, list[s
         then = "every pod has a node"
     else:
         then = f"{outcome.placed} of {replicas} pods have a node"
+    subject = answer.subject
+    if subject.rolls and (subject.placed or subject.outdated) and any(each.edit for each in advice.changes):
+        then += ", also during the rollout"
     victims = [name for each in outcome.placements for name in each.victims]
     then += f", by preempting {some(victims)}" * bool(victims)
     changes = ", and ".join(change.text for change in advice.changes)

@@ -1,8 +1,9 @@
 """Makes the Subject of a pod or a workload: finds its pods, and drafts those that are missing."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import islice
 from typing import Final
 
 from orchestra.base.errors import Forbidden, NotFound
@@ -39,6 +40,8 @@ WORKLOADS: Final = (
 )
 # At most this many pods are drafted for a workload.
 DRAFTS_MAX: Final = 5000
+# Fewer are drafted if they have claims, because each of those costs a pass over all nodes.
+DRAFTS_WITH_CLAIMS_MAX: Final = 100
 _BY_KIND: Final = {kind.kind: kind for kind in WORKLOADS if kind is not kinds.CRON_JOB}
 
 
@@ -111,17 +114,19 @@ class Subjects:
         # A controller with too many pods deletes those without a node first.
         pods = sorted(pods, key=lambda pod: not pod.spec.nodeName)[: wanted or None]
         drafts = []
-        for number in self._limited(range(len(pods) + 1, max(1, wanted) + 1), subject):
+        for number in self._limited(range(len(pods) + 1, max(1, wanted) + 1), subject.source):
             drafts.append(pod_from_template(owner))
             drafts[-1].metadata.name = f"{subject.source.metadata.name}-new-{number}"
         return await self._completed(_with_pods(subject, pods), drafts)
 
-    def _limited(self, numbers: range, subject: Subject) -> range:
-        if len(numbers) > DRAFTS_MAX:
-            self._reading.note(
-                f"The answer covers only {DRAFTS_MAX} new pods of {target_of(subject.source)}."
-            )
-        return numbers[:DRAFTS_MAX]
+    def _limited(self, numbers: Iterable[int], source: ApiObject) -> list[int]:
+        """Returns the numbers of as many missing pods as are drafted."""
+        has_claims = claim_names(core.Pod(spec=spec_of(source))) or getattr(source.spec, "volumeClaimTemplates", ())
+        most = DRAFTS_WITH_CLAIMS_MAX if has_claims else DRAFTS_MAX
+        found = list(islice(numbers, most + 1))
+        if len(found) > most:
+            self._reading.note(f"{target_of(source)} wants more pods. The answer covers only {most} new ones.")
+        return found[:most]
 
     async def _of_deployment(self, obj: apps.Deployment) -> Subject:
         sets = owned_sets(obj, await self._reading.stored(kinds.REPLICA_SET, obj.metadata.namespace))
@@ -163,11 +168,11 @@ class Subjects:
             obj, (), [apps.ControllerRevision(metadata=meta.ObjectMeta(name=revision))]
         )
         names = {pod.metadata.name for pod in (*subject.placed, *subject.waiting)}
-        ordinals = self._limited(ordinals_of(obj), subject)
+        ordinals = ordinals_of(obj)
         if not ordinals and not names:
             self._reading.note(f"{target_of(obj)} wants no pod now. The answer is for one new pod.")
             ordinals = range(ordinals.start, ordinals.start + 1)
-        missing = [n for n in ordinals if f"{obj.metadata.name}-{n}" not in names]
+        missing = self._limited((n for n in ordinals if f"{obj.metadata.name}-{n}" not in names), obj)
         return await self._completed(subject, [stateful_sets.new_pod(observed, n) for n in missing])
 
     async def _of_daemon_set(self, obj: apps.DaemonSet) -> Subject:

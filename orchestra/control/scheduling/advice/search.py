@@ -26,10 +26,12 @@ from orchestra.control.scheduling.advice.subject import Order, Subject
 from orchestra.control.scheduling.advice.words import amount_text, counted, some
 from orchestra.objects.kinds import DEPLOYMENT, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET, kind_of
 from orchestra.objects.pods.resources import amounts_of, pod_amounts
+from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, meta
 
 ADVICE_MAX: Final = 3
-# The search ends after this much work: a rehearsal costs one unit for each node and five for each pod.
+# The search ends after this much work: a rehearsal costs one unit for each node and five for each pod. A
+# pod with claims costs one for each node.
 WORK_MAX: Final = 400_000
 _COMBINATIONS_PER_NODE: Final = 4
 # Without a measured peak, advice lowers a request to no less than this share.
@@ -131,7 +133,8 @@ class Search:
                     subject = change.workload(subject)
             if edits := [change.edit for change in changes if change.edit]:
                 subject = subject.edited(edits)
-            self._work += len(model.nodes) + 5 * len(subject.waiting)
+            each_pod = len(model.nodes) if claim_names(self._pod) else 5
+            self._work += len(model.nodes) + each_pod * len(subject.waiting)
             outcome = rehearse(model, subject)
         return Advice(changes, outcome) if outcome.stuck is None or outcome.placed > self._placed else None
 
@@ -217,6 +220,8 @@ class Search:
         }
         larger = some([f"{amount_text(name, amount)} of {name}" for name, amount in sorted(more.items())])
 
+        unlike = [f"with at least {larger}"] * bool(more) + ["without its taints"] * bool(model_node.spec.taints)
+
         def add(count: int, model: Model) -> None:
             for number in range(1, count + 1):
                 name = f"new-node-{number}"
@@ -235,7 +240,7 @@ class Search:
         def attempt(fewer: int) -> Advice | None:
             count = most - fewer
             nodes = "a node" if count == 1 else f"{count} nodes"
-            text = f"add {nodes} like {like}" + f", but with at least {larger}" * bool(more)
+            text = f"add {nodes} like {like}" + f", but {' and '.join(unlike)}" * bool(unlike)
             return self._tried([*others, Change(text, Size.MACHINE, cluster=partial(add, count))])
 
         best = attempt(0)

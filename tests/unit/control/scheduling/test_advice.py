@@ -60,7 +60,7 @@ def test_a_shortage_stands_beside_the_peak():
     assert short_lines(result, "default") == [
         "pod/web-2 gets no node: pi2 lacks 120Mi of memory (392Mi of 1Gi free); the pod asks 512Mi, "
         "and its running replica has used at most 90Mi.",
-        "  Lower the memory request from 512Mi to 392Mi. Then every pod has a node.",
+        "  Lower the memory request from 512Mi to 392Mi. Then every pod has a node, also during the rollout.",
         "    orchestra set resources deployment/web --requests=memory=392Mi",
         "  See: orchestra why deployment/web",
     ]
