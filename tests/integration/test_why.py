@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import sys
 from contextlib import asynccontextmanager
 
 import pytest
@@ -12,8 +13,11 @@ from orchestra.objects.kinds import EVENT, NODE, POD
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.pods.readiness import is_ready
 from orchestra_agent.simulated import SimulatedAgent
+from tests.integration import test_agent as agents
 from tests.integration.access.secure_master import secure_master
+from tests.integration.api_master import serving
 from tests.integration.clusters import PATIENT
+from tests.needs import needs_root
 from tests.waiting import until
 
 
@@ -174,6 +178,7 @@ async def test_advice_for_rules_between_pods_helps(master):
     await master.good("taint node pi3 node.kubernetes.io/out-of-order:NoSchedule")
     spread = {"topologyKey": "zone", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
     spec = pod_spec(topologySpreadConstraints=[spread | {"labelSelector": {"matchLabels": {"app": "db"}}}])
+    spec["topologySpreadConstraints"].append(spread | {"whenUnsatisfiable": "ScheduleAnyway"})
     await master.good(f"apply -f {written(master, workload('db', spec, 'StatefulSet', replicas=3))}")
     await stuck(master, "db", 1)
     assert "has 1 matching pod (db-0) in its domain zone=a, against 0" in await why(master, "sts/db")
@@ -265,3 +270,17 @@ async def test_a_user_without_the_right_to_list_nodes_gets_the_schedulers_words(
     code, out, err = await master.run(f"why --as ada -f {written(master, workload('web', pod_spec()))}")
     print(out, err)
     assert (code, "You may not list nodes" in out) == (1, True)
+
+
+@needs_root
+async def test_an_agent_reports_the_peak_of_memory_that_is_free_again(tmp_path):
+    script = "import time; held = b'x' * (48 << 20); del held; time.sleep(1000)"
+    async with serving() as master:
+        await master.client.create(agents.pod("eater", [sys.executable, "-c", script]))
+        async with agents.running(agents.settings(master, tmp_path)):
+            await until(
+                lambda: master.client.pod_usage("default"),
+                lambda found: any(
+                    p.usage.memory_bytes < 48 << 20 <= p.usage.memory_peak_bytes for p in found.pods
+                ),
+            )

@@ -65,7 +65,9 @@ async def _status(session: Session) -> int:
                 explained.clear()
                 await _follow(session, waited, explained)
     except TimeoutError:
-        raise await _with_reasons(session, waited, "timed out waiting for the condition", bool(explained)) from None
+        raise await _with_reasons(
+            session, waited, "timed out waiting for the condition", bool(explained)
+        ) from None
     except _Stuck as error:
         raise await _with_reasons(session, waited, str(error), bool(explained)) from None
     return 0
@@ -76,7 +78,7 @@ class _Stuck(OrchestraError):
 
 
 async def _with_reasons(session: Session, obj: ApiObject, message: str, is_explained: bool) -> Reported:
-    """The error, with the reasons why pods are not ready, and the short form of `why` unless it is printed."""
+    """The error, with the reasons why pods are not ready, and `why`'s short form if that is new."""
     hint = [] if is_explained else await hints.short_form(session, obj)
     return Reported([f"error: {message}", *await unready_reasons(session.client, obj), *hint])
 

@@ -104,7 +104,9 @@ def _node_data(node: NodeAnswer) -> dict[str, Any]:
     reasons = []
     for each in node.reasons:
         amounts = {"asked": each.asked, "free": each.free} if each.asked else {}
-        reasons.append({"kind": each.kind, "key": each.key, "text": each.text, "pods": [*each.pods], **amounts})
+        reasons.append(
+            {"kind": each.kind, "key": each.key, "text": each.text, "pods": [*each.pods], **amounts}
+        )
     return {"name": node.name, "fits": not reasons, "reasons": reasons, "scores": node.scores}
 
 

@@ -121,11 +121,15 @@ class Subjects:
 
     def _limited(self, numbers: Iterable[int], source: ApiObject) -> list[int]:
         """Returns the numbers of as many missing pods as are drafted."""
-        has_claims = claim_names(core.Pod(spec=spec_of(source))) or getattr(source.spec, "volumeClaimTemplates", ())
+        has_claims = claim_names(core.Pod(spec=spec_of(source))) or getattr(
+            source.spec, "volumeClaimTemplates", ()
+        )
         most = DRAFTS_WITH_CLAIMS_MAX if has_claims else DRAFTS_MAX
         found = list(islice(numbers, most + 1))
         if len(found) > most:
-            self._reading.note(f"{target_of(source)} wants more pods. The answer covers only {most} new ones.")
+            self._reading.note(
+                f"{target_of(source)} wants more pods. The answer covers only {most} new ones."
+            )
         return found[:most]
 
     async def _of_deployment(self, obj: apps.Deployment) -> Subject:
@@ -136,7 +140,9 @@ class Subjects:
             new.metadata.uid = f"new/{kinds.name_of(new)}"
         old = await self._owned([each for each in sets if each is not new], obj.metadata.namespace)
         unavailable = rolling.max_unavailable(obj) if rolling.is_rolling(obj) else max(1, obj.spec.replicas)
-        subject = Subject(obj, outdated=old, unavailable=unavailable, rolls=not obj.spec.paused)
+        subject = Subject(obj, outdated=old, unavailable=unavailable, rolls=True)
+        if obj.spec.paused:
+            self._reading.note(f"{target_of(obj)} is paused. The answer assumes that it is resumed.")
         return await self._replicated(subject, new, obj.spec.replicas)
 
     async def _by_revision(self, obj: ApiObject, subject: Subject) -> tuple[Subject, str]:

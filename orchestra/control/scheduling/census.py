@@ -116,8 +116,14 @@ class Tally:
         """Yields the nodes of a node's domain that have counted pods."""
         domain = self._domains.get(self.domain_of(node), 0) & self._within
         if domain == node.bit:
-            return iter([node])
-        return iter({each: None for crowd in self.crowds for each in crowd.counts if each.bit & domain})
+            yield node
+            return
+        # Callers want only the first few, so it must not go through all nodes before it yields.
+        seen: set[NodeView] = set()
+        for each in (each for crowd in self.crowds for each in crowd.counts if each.bit & domain):
+            if each not in seen:
+                seen.add(each)
+                yield each
 
     def add(self, node: NodeView, pods: int) -> None:
         """Counts further pods on a node, or fewer."""

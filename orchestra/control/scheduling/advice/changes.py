@@ -20,6 +20,7 @@ from orchestra.control.scheduling.advice.subject import Edit, Subject
 from orchestra.control.scheduling.advice.words import amount_text, some
 from orchestra.control.scheduling.shape import SCHEDULER_NAME, PodShape
 from orchestra.objects.copying import copy_of
+from orchestra.objects.kinds import JOB, POD, kind_of
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.pods.tolerations import NOT_READY_TAINT, UNREACHABLE_TAINT
@@ -74,6 +75,10 @@ def commands_of(subject: Subject, changes: Sequence[Change], namespace: str) -> 
         by_hand = f"in {subject.file}" * bool(edits or any(change.workload for change in changes))
     elif edits and (words := edit_words(subject, edited(subject.source, edits))):
         lines.append(words)
+    elif edits and kind_of(subject.source) not in (POD, JOB):
+        by_hand = (
+            f"in the template of {target_of(subject.source)}, whose waiting pods then have to be deleted"
+        )
     elif edits:
         by_hand = f"in the manifest of {target_of(subject.source)}, which has to be created again"
     lines = [words[:-2] if tuple(words[-2:]) == ("-n", namespace) else words for words in lines]

@@ -12,6 +12,7 @@ from orchestra.objects.generic.templates import template_of
 from orchestra.objects.generic.validation import validate_update
 from orchestra.objects.kinds import CRON_JOB, POD, ApiObject, kind_of
 from orchestra.objects.patches.diff import three_way
+from orchestra.objects.patches.merge import three_way_merge
 from orchestra.pb import core
 
 
@@ -43,8 +44,8 @@ def edit_words(subject: Subject, changed: ApiObject) -> tuple[str, ...]:
     """Returns the command that changes the source, or nothing if its pods cannot be changed so."""
     source, kind = subject.source, kind_of(subject.source)
     before, after = to_json(source), to_json(changed)
-    patch = three_way(type(source), before, after, before)
     if kind is POD:
+        patch = three_way(type(source), before, after, before)
         if not validate_update(changed, source):
             return patch_words(source, _tidy(patch))
         if _set_resources(source, changed) and not validate_update(changed, source, "resize"):
@@ -52,7 +53,13 @@ def edit_words(subject: Subject, changed: ApiObject) -> tuple[str, ...]:
         return ()
     if not subject.rolls and kind is not CRON_JOB:
         return ()
-    return _set_resources(source, changed) or patch_words(source, _tidy(patch))
+    # Two spread constraints may have the same topologyKey, by which a strategic patch would find them.
+    keys = [each.topologyKey for each in spec_of(source).topologySpreadConstraints]
+    if len(set(keys)) < len(keys):
+        patch, flags = three_way_merge(before, after, before), ["--type=merge"]
+    else:
+        patch, flags = _tidy(three_way(type(source), before, after, before)), []
+    return _set_resources(source, changed) or patch_words(source, patch, *flags)
 
 
 def _tidy(patch: Any) -> Any:

@@ -220,7 +220,9 @@ class Search:
         }
         larger = some([f"{amount_text(name, amount)} of {name}" for name, amount in sorted(more.items())])
 
-        unlike = [f"with at least {larger}"] * bool(more) + ["without its taints"] * bool(model_node.spec.taints)
+        unlike = [f"with at least {larger}"] * bool(more) + ["without its taints"] * bool(
+            model_node.spec.taints
+        )
 
         def add(count: int, model: Model) -> None:
             for number in range(1, count + 1):
