@@ -70,7 +70,7 @@ class ListedStorage(VolumeCaches):
             self.of(PERSISTENT_VOLUME_CLAIM).put(_key(claim), self._admitted(claim))
 
     def _admitted(self, claim: storage.PersistentVolumeClaim) -> storage.PersistentVolumeClaim:
-        claim = copy_of(claim)
+        claim = storage.PersistentVolumeClaim(metadata=claim.metadata, spec=claim.spec)
         set_defaults(claim)
         claim.metadata.uid = draft_uid("/".join(_key(claim)))
         if matching.lacks_class(claim) and (name := matching.default_class(self.classes.list())):

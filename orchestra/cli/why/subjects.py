@@ -121,9 +121,8 @@ class Subjects:
 
     def _limited(self, numbers: Iterable[int], source: ApiObject) -> list[int]:
         """Returns the numbers of as many missing pods as are drafted."""
-        has_claims = claim_names(core.Pod(spec=spec_of(source))) or getattr(
-            source.spec, "volumeClaimTemplates", ()
-        )
+        has_templates = kind_of(source) is kinds.STATEFUL_SET and source.spec.volumeClaimTemplates
+        has_claims = has_templates or claim_names(core.Pod(spec=spec_of(source)))
         most = DRAFTS_WITH_CLAIMS_MAX if has_claims else DRAFTS_MAX
         found = list(islice(numbers, most + 1))
         if len(found) > most:
