@@ -5,8 +5,9 @@ tallies find each other by tags when either is new, so that a placed pod costs o
 counts it, and a new tally one step for each node of its crowds.
 """
 
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Hashable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import cached_property
 from typing import Final, Generic, NamedTuple, TypeVar
 
@@ -147,6 +148,11 @@ class Tally:
         return sum(1 for value, nodes in self._domains.items() if value is not None and nodes & self._within)
 
 
+def _excluding_keys(term: Term) -> list[str]:
+    excludes = term.is_required and term.weight < 0
+    return [each.key for each in term.scope.selector.requirements] if excludes else []
+
+
 class Census:
     """The crowds of one ClusterView, and the tallies that have been asked for."""
 
@@ -159,6 +165,8 @@ class Census:
         self._tally_index: _Index[Tally] = _Index()
         # The terms that placed pods have, by the tags of their scopes.
         self._term_index: _Index[Term] = _Index()
+        # The label keys by which placed pods exclude others, each with the number of terms that read it.
+        self.excluding_keys: Counter[str] = Counter()
 
     def set_namespace(self, name: str, labels: Mapping[str, str]) -> bool:
         """Notes the labels of a namespace, which has none when it is gone. Returns whether they are new."""
@@ -174,10 +182,15 @@ class Census:
     def drop_tallies(self) -> None:
         """Drops all counts. That is due whenever the domains of nodes change."""
         while self._tallies:
-            self._drop_oldest()
+            self._drop(next(iter(self._tallies)))
 
-    def _drop_oldest(self) -> None:
-        _, tally = self._tallies.popitem(last=False)
+    def drop_partial_tallies(self) -> None:
+        """Drops the counts that leave nodes out. After a change of taints, pods ask for other ones."""
+        for name in [name for name in self._tallies if name[2] not in (EVERYWHERE, self._nodes.all)]:
+            self._drop(name)
+
+    def _drop(self, name: tuple[Query, str, NodeSet]) -> None:
+        tally = self._tallies.pop(name)
         self._tally_index.remove(tally, tally.query.tags())
         for crowd in tally.crowds:
             del crowd.tallies[tally]
@@ -198,9 +211,11 @@ class Census:
     def _new_crowd(self, shape: PodShape) -> _Crowd:
         crowd = _Crowd(shape)
         tags = crowd.tags()
+        for term in dict.fromkeys(shape.rules.terms):
+            if term not in self._crowd_index.by_tag:
+                self._term_index.add(term, term.scope.tags())
+                self.excluding_keys.update(_excluding_keys(term))
         self._crowd_index.add(crowd, tags)
-        for term in shape.rules.terms:
-            self._term_index.add(term, term.scope.tags())
         for tally in self._tally_index.find(tags):
             if self.answers(shape, tally.query):
                 crowd.tallies[tally] = tally.crowds[crowd] = None
@@ -211,8 +226,22 @@ class Census:
         for term in set(crowd.shape.rules.terms):
             if term not in self._crowd_index.by_tag:
                 self._term_index.remove(term, term.scope.tags())
+                for key in _excluding_keys(term):
+                    self.excluding_keys[key] -= 1
+                    if not self.excluding_keys[key]:
+                        del self.excluding_keys[key]
         for tally in crowd.tallies:
             del tally.crowds[crowd]
+
+    def as_filtered(self, shape: PodShape) -> PodShape:
+        """Returns the shape without the labels that no filter reads now.
+
+        The pods of a StatefulSet or an indexed Job differ in such labels, and still fit the same nodes.
+        """
+        rules = (*shape.rules.terms, *shape.rules.spreads)
+        own = {each.key for rule in rules if rule.is_required for each in rule.scope.selector.requirements}
+        labels = [each for each in shape.labels if each[0] in own or each[0] in self.excluding_keys]
+        return replace(shape, labels=tuple(labels))
 
     def is_in(self, shape: PodShape, *scopes: Scope) -> bool:
         """Whether a pod is in all of the scopes."""
@@ -235,7 +264,7 @@ class Census:
             self._tallies.move_to_end(name)
             return tally
         if len(self._tallies) >= TALLIES_KEPT:
-            self._drop_oldest()
+            self._drop(next(iter(self._tallies)))
         tally = self._tallies[name] = Tally(self._nodes, query, key, within)
         tags = query.tags()
         self._tally_index.add(tally, tags)

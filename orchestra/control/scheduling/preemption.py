@@ -63,7 +63,11 @@ def choose(
     Kubernetes, all victims are on one node, even if a rule is about its whole zone.
     """
     suited = sorted(cycle.listed(cycle.suited(shape)), key=lambda node: node.name != first)
-    candidates = filter(None, (_on_node(cycle, shape, node, occupants(node.name)) for node in suited))
+    # A pod that is too large for every node must not cost a trial of all pods of the cluster.
+    large = (
+        n for n in suited if all(amount <= n.allocatable.get(name, 0) for name, amount in shape.requests)
+    )
+    candidates = filter(None, (_on_node(cycle, shape, node, occupants(node.name)) for node in large))
     return min(islice(candidates, CANDIDATES_MAX), key=_harm, default=None)
 
 

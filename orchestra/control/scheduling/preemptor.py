@@ -25,8 +25,9 @@ class Preemptor:
         self._recorder = recorder
         self._pods = informers.of(POD)
         self._priorities: Counter[int] = Counter()
-        # The last search that found nothing. The next pod of the same template need not repeat it.
-        self._in_vain: tuple[Cycle, int, int, PodShape] | None = None
+        # The searches that found nothing in one version of a view. Pods of the same template skip them.
+        self._in_vain: set[tuple[int, PodShape]] = set()
+        self._searched: tuple[Cycle, int] | None = None
         self._pods.subscribe(self._pod_changed)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
@@ -48,8 +49,11 @@ class Preemptor:
         `assumed` has the uids of pods that are bound although the cache does not show it yet.
         """
         view, priority = cycle.view, pod.spec.priority
-        search = (cycle, view.version, priority, shape)
-        if not self.may_preempt(pod) or search == self._in_vain:
+        if not self.may_preempt(pod):
+            return None
+        if self._searched != (cycle, view.version):
+            self._searched, self._in_vain = (cycle, view.version), set()
+        if (search := (priority, view.census.as_filtered(shape))) in self._in_vain:
             return None
         unbound = defaultdict(list)
         for each in self._pods.by_index(BY_NODE, ""):
@@ -72,7 +76,8 @@ class Preemptor:
         # The nominated node comes first, so that the search cannot end before the node whose victims are
         # leaving already.
         found = choose(cycle, shape, occupants, pod.status.nominatedNodeName)
-        self._in_vain = None if found else search
+        if found is None:
+            self._in_vain.add(search)
         return found
 
     async def evict(self, preemption: Preemption, for_pod: core.Pod) -> None:

@@ -57,6 +57,11 @@ class SchedulingQueue:
         self._entries.pop(key, None)
         self._parked.pop(key, None)
 
+    def rank(self, key: str) -> tuple[int, int]:
+        """Returns a pod's place in the order of the queue. The lowest goes first."""
+        entry = self._entries[key]
+        return -entry.priority, entry.arrival
+
     def pop(self, now_ns: int) -> str | None:
         """The next pod to schedule, None if none is due. remove() or failed() must follow."""
         while self._timed and self._timed[0][0] <= now_ns:

@@ -57,6 +57,8 @@ log = get_logger("scheduler")
 
 # At most this many pods are scheduled in one round. Their bindings share commits.
 BATCH = 256
+# A round of costly decisions ends after this time, so that the leader's other work goes on.
+ROUND_NS = NS_PER_SECOND // 10
 # A failed pod counts against its node until it would be this old.
 FAILURE_COUNTS_NS = 300 * NS_PER_SECOND
 
@@ -96,9 +98,7 @@ class Scheduler:
         self._cycle = Cycle(self._view, seed=self._clock.monotonic_ns() & 0xFFFFFFFF)
         self._claims = PodClaims(self._volumes, self._view, self.space)
         self._queue = SchedulingQueue()
-        self._waiting = WaitingPods(self._cycle)
-        # The version of the view when parked pods were last considered.
-        self._version = self._view.version
+        self._waiting = WaitingPods(self._cycle, self._clock.monotonic_ns)
         self._has_node_changed = False
         self._uids: dict[str, str] = {}
         # The uids of pods whose binding is being written, or is not in the cache yet.
@@ -183,13 +183,13 @@ class Scheduler:
         self._retry_helped()
         if await self._schedule():
             self._wake.set()
-        elif self._waiting.has_work or self._version != self._view.version:
-            await asyncio.sleep(0)
         else:
             await self._idle()
 
     async def _idle(self) -> None:
-        due = self._queue.next_ns()
+        due = min(
+            (ns for ns in (self._queue.next_ns(), self._waiting.next_ns()) if ns is not None), default=None
+        )
         seconds = None if due is None else max(0.0, (due - self._clock.monotonic_ns()) / NS_PER_SECOND)
         try:
             async with asyncio.timeout(seconds):
@@ -210,7 +210,6 @@ class Scheduler:
     def _retry_helped(self) -> None:
         """Activates the parked pods that the changes since the last round may have helped."""
         now_ns = self._clock.monotonic_ns()
-        self._version = self._view.version
         if self._has_node_changed:
             self._has_node_changed = False
             self._waiting.nodes_changed()
@@ -292,7 +291,9 @@ class Scheduler:
         now_ns = self._clock.monotonic_ns()
         self._view.expire_failures(now_ns)
         writes: list[Callable[[], Coroutine[None, None, None]]] = []
-        while len(writes) < BATCH and (key := self._queue.pop(now_ns)) is not None:
+        while len(writes) < BATCH and not (writes and self._clock.monotonic_ns() > now_ns + ROUND_NS):
+            if (key := self._queue.pop(now_ns)) is None:
+                break
             pod = self._pods.get(*key.split("/", 1))
             if pod is None:
                 self._dequeue(key)
@@ -303,7 +304,7 @@ class Scheduler:
             if refused is None:
                 self._waiting.remove(key)
             else:
-                self._waiting.add(key, pod.spec.priority, refused)
+                self._waiting.add(key, self._queue.rank(key), refused)
                 self._nearest.refused(pod, refused, needs.obstacle)
             if node is not None and preemption is None and not needs.unbound:
                 self._assumed.add(pod.metadata.uid)

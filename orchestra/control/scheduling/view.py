@@ -45,10 +45,12 @@ class ClusterView:
         name = node.metadata.name
         is_new = name not in self.nodes
         view = self.numbered.add(name) if is_new else self.nodes[name]
-        labels = view.labels
+        labels, taints = view.labels, view.taints
         has_changed = self.numbered.update(view, node) or is_new
         if is_new or view.labels != labels:
             self.census.drop_tallies()
+        elif view.taints != taints:
+            self.census.drop_partial_tallies()
         for shape in self.pods_on(name).values() if is_new else ():
             self.count(view, shape, 1)
         if has_changed:

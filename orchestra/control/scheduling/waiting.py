@@ -1,16 +1,20 @@
 """Pods that fit no node, in groups of equal needs, and the decision when one of them is worth another try."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
-from itertools import count, islice
 from typing import Final
 
+from orchestra.base.units import NS_PER_MS
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.shape import PodShape, without_neighbours
 
-# One round checks at most this many groups.
-GROUPS_PER_ROUND: Final = 256
+# One round checks groups for at most this long.
+SLICE_NS: Final = 10 * NS_PER_MS
+# After a pass that took several rounds, changes of pods gather for so many times its duration, up to a limit.
+# So thousands of different pods that wait do not take all of the leader's time.
+REST_FACTOR: Final = 4
+REST_LIMIT_NS: Final = 5000 * NS_PER_MS
 
 
 @dataclass(slots=True, eq=False)
@@ -20,6 +24,8 @@ class _Group:
     reasons: tuple[tuple[str, int], ...]
     # Whether nodes have changed since then.
     is_outdated: bool = False
+    # The keys of the labels that its pods have and the shape lacks.
+    unread: set[str] = field(default_factory=set)
     # The item of each pod in `order`, by the pod's key.
     pods: dict[str, tuple[int, int, str]] = field(default_factory=dict)
     # A heap of (-priority, arrival, key). Items that `pods` does not have are skipped.
@@ -32,8 +38,8 @@ class WaitingPods:
     A group that fits gives up one pod at a time, so that room for one costs one try, however many wait.
     """
 
-    def __init__(self, cycle: Cycle) -> None:
-        self._cycle = cycle
+    def __init__(self, cycle: Cycle, now_ns: Callable[[], int]) -> None:
+        self._cycle, self._now_ns = cycle, now_ns
         self._groups: dict[PodShape, _Group] = {}
         self._group_of: dict[str, _Group] = {}
         # The groups that the rules of affinity and spread hold back. Any placed pod may help them.
@@ -43,25 +49,28 @@ class WaitingPods:
         # For each pod that has been given up and not tried yet, its group.
         self._ahead: dict[str, _Group] = {}
         self._version, self._openings = cycle.view.version, cycle.view.openings.position
-        self._arrivals = count()
+        # How long the present pass over groups has taken, and when the next may begin.
+        self._spent_ns = self._rest_until_ns = 0
 
-    @property
-    def has_work(self) -> bool:
-        """Whether `helped` has more to do at once."""
-        return bool(self._due)
+    def next_ns(self) -> int | None:
+        """When `helped` has more to do, or None if that takes another change."""
+        if self._due:
+            return 0
+        return self._rest_until_ns if self._groups and self._version != self._cycle.view.version else None
 
-    def add(self, key: str, priority: int, shape: PodShape) -> None:
-        """Adds a pod that the cycle has just refused."""
+    def add(self, key: str, rank: tuple[int, int], shape: PodShape) -> None:
+        """Adds a pod that the cycle has just refused. `rank` is its place in the queue."""
         self._leave(key)
         plain = without_neighbours(shape)
         is_barred = self._cycle.fits(plain)
-        shape = shape if is_barred else plain
+        labels, shape = shape.labels, self._cycle.view.census.as_filtered(shape) if is_barred else plain
         group = self._groups.get(shape)
         if group is None:
             group = self._groups[shape] = _Group(shape, self._cycle.choose(shape).reasons)
         if is_barred:
             self._barred[group] = None
-        item = group.pods[key] = (-priority, next(self._arrivals), key)
+            group.unread.update(label[0] for label in labels if label not in shape.labels)
+        item = group.pods[key] = (*rank, key)
         heappush(group.order, item)
         self._group_of[key] = group
         if len(group.order) > 2 * len(group.pods):
@@ -90,20 +99,34 @@ class WaitingPods:
 
     def helped(self) -> Iterator[tuple[str, bool]]:
         """Yields the pods to try again, each with whether it fits now. The others have new reasons."""
-        view = self._cycle.view
-        if self._version != view.version:
+        view, began_ns = self._cycle.view, self._now_ns()
+        if self._version != view.version and not self._spent_ns and began_ns >= self._rest_until_ns:
             for group in self._barred if self._openings == view.openings.position else self._groups.values():
                 self._due[group] = None
             self._version, self._openings = view.version, view.openings.position
-        for group in list(islice(self._due, GROUPS_PER_ROUND)):
+        for group in list(self._due):
             del self._due[group]
-            if (key := self._next_of(group)) is not None:
-                yield key, True
-            elif group.is_outdated and group.pods:
-                group.is_outdated = False
-                before, group.reasons = group.reasons, self._cycle.choose(group.shape).reasons
-                if group.reasons != before:
-                    yield from ((key, False) for key in list(group.pods))
+            yield from self._check(group)
+            if (spent_ns := self._now_ns() - began_ns) > SLICE_NS and self._due:
+                self._spent_ns += spent_ns
+                return
+        if self._spent_ns:
+            self._rest_until_ns = self._now_ns() + min(REST_FACTOR * self._spent_ns, REST_LIMIT_NS)
+            self._spent_ns = 0
+
+    def _check(self, group: _Group) -> Iterator[tuple[str, bool]]:
+        if any(key in self._cycle.view.census.excluding_keys for key in group.unread):
+            # A new rule tells its pods apart. Their tries put them into other groups.
+            for key in list(group.pods):
+                self._leave(key)
+                yield key, False
+        elif (first := self._next_of(group)) is not None:
+            yield first, True
+        elif group.is_outdated and group.pods:
+            group.is_outdated = False
+            before, group.reasons = group.reasons, self._cycle.choose(group.shape).reasons
+            if group.reasons != before:
+                yield from ((key, False) for key in list(group.pods))
 
     def _next_of(self, group: _Group) -> str | None:
         if not group.pods or not self._cycle.fits(group.shape):

@@ -268,3 +268,15 @@ async def test_a_new_toleration_has_the_pod_tried_at_once() -> None:
         await refused(objects, "p")
         await objects.mutate(POD, "default", "p", lambda pod: pod.spec.tolerations.add(operator="Exists"))
         await bound(objects, "p")
+
+
+async def test_a_pod_that_loses_a_race_for_room_keeps_its_turn() -> None:
+    async with scheduling() as (objects, _):
+        await add_node(objects, "a")
+        for name, cpu in (("first", "600m"), ("second", "700m"), ("third", "600m"), ("fourth", "600m")):
+            await add_pod(objects, name, cpu)
+            await failures(objects)
+        for ending, following in (("first", "second"), ("second", "third")):
+            await objects.delete(POD, "default", ending, meta.DeleteOptions(gracePeriodSeconds=0))
+            await failures(objects)
+            assert (await objects.get(POD, "default", following)).spec.nodeName
