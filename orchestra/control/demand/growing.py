@@ -35,6 +35,8 @@ class Growth:
         self._new: dict[str, str] = {}
         self._sizes: Counter[str] = Counter()
         self._examples: dict[str, core.Node | None] = {}
+        # The name of each shape's youngest node that is open to pods, or "".
+        self._newest: dict[str, str] = {}
         # Why pods that ask for the same got no node. It holds until another pod is placed.
         self._refused: dict[PodShape, str] = {}
 
@@ -53,6 +55,9 @@ class Growth:
         """Adds the nodes that are on their way, and orders those that the shape's minimum lacks."""
         nodes, record = self._model.of_shape[shape.name], self._cluster.record(shape)
         self._examples[shape.name] = next(filter(is_usable, nodes), None)
+        open_ones = [node for node in nodes if is_usable(node) and not node.spec.unschedulable]
+        open_ones.sort(key=lambda node: node.metadata.creationTimestamp.seconds)
+        self._newest[shape.name] = name_of(open_ones[-1]) if open_ones else ""
         coming = min(record.coming, shape.most)
         self._sizes[shape.name] = len(nodes) + max(0, coming - len(record.newcomers(nodes)))
         for _ in range(coming):
@@ -99,12 +104,24 @@ class Growth:
         for shape in self._cluster.shapes:
             if not (why := self._why_no_more(shape)):
                 name = self._imagine(shape)
-                if not (why := self._model.refusal(pod, name)):
+                if not (why := self._model.refusal(pod, name) or self._why_in_vain(shape, pod)):
                     self._order(shape, name)
                     return name, ""
                 self._forget_last()
             reasons.append(f"{shape.name}: {why}")
         return None, "; ".join(reasons)
+
+    def _why_in_vain(self, shape: Shape, pod: core.Pod) -> str:
+        """Says so if the shape's newest node is idle and still refuses a pod that the template would take.
+
+        Real nodes then differ from the template, and no number of them helps. That node stays as the proof,
+        or else it would be removed and ordered in turns.
+        """
+        model, name = self._model, self._newest[shape.name]
+        if not name or name in model.needed or model.movable(name) or not (why := model.refusal(pod, name)):
+            return ""
+        self._plan.kept.setdefault(name, f"it does not take pod {name_of(pod)}, which would order another")
+        return f"its newest node {name} is idle and does not take the pod: {why}"
 
     def _why_no_more(self, shape: Shape) -> str:
         record = self._cluster.record(shape)

@@ -13,8 +13,10 @@ from orchestra.control.scheduling.view import ClusterView
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, name_of
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.static_pods import mirrored
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import claim_names
+from orchestra.objects.workloads.replacements import is_daemon
 from orchestra.pb import apps, core, networking, policy, storage
 
 
@@ -109,6 +111,10 @@ class Model:
                     if not pod.spec.nodeName:
                         self.needed.add(node_name)
             yield
+
+    def movable(self, node: str) -> list[core.Pod]:
+        """Returns a node's pods without those of DaemonSets and the static ones."""
+        return [pod for pod in self.pods.get(node, ()) if not is_daemon(pod) and not mirrored(pod)]
 
     def wants(self, pod: core.Pod) -> tuple[PodShape, str]:
         """Returns what a pod asks of the present nodes, and why its claims rule out all nodes, or ""."""

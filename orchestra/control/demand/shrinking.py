@@ -77,7 +77,7 @@ class Shrinkage:
 
     def _consider(self, node: core.Node) -> None:
         name, shape = name_of(node), self._shapes[shape_name(node)]
-        if name in self._model.needed or self._staying[shape.name] <= shape.least:
+        if name in self._model.needed or name in self._plan.kept or self._staying[shape.name] <= shape.least:
             return
         if why := self._why_kept(node) or self._spent_budget(node):
             self._plan.kept[name] = why
@@ -127,8 +127,7 @@ class Shrinkage:
         return ""
 
     def _movable(self, node: core.Node) -> list[core.Pod]:
-        pods = self._model.pods.get(name_of(node), ())
-        return [pod for pod in pods if not is_daemon(pod) and not mirrored(pod)]
+        return self._model.movable(name_of(node))
 
     def _move_pods(self, node: core.Node) -> core.Pod | None:
         """Cordons a node of the model and moves its pods, or else returns a pod that does not fit."""
@@ -156,14 +155,21 @@ class Shrinkage:
             return "a master runs on it"
         if node.metadata.annotations.get(SCALE_DOWN_DISABLED) == "true":
             return f"it has the annotation {SCALE_DOWN_DISABLED}"
-        held, local = self._volumes
-        near = (name_of(each) for each in local if is_reachable(each, node.metadata))
+        held, limited = self._volumes
+        near = (name_of(each) for each in limited if self._depends_on(each, node))
         if volume := held.get(name_of(node)) or next(near, ""):
             return f"it has the data of persistentvolume {volume}"
         for pod in self._model.pods.get(name_of(node), ()):
             if not is_deleting(pod) and (why := self._why_stays(pod)):
                 return f"pod {name_of(pod)} {why}"
         return ""
+
+    def _depends_on(self, volume: storage.PersistentVolume, node: core.Node) -> bool:
+        """Whether a volume may be on a node's disk. A CSI driver's is taken to be if no other reaches it."""
+        if not is_reachable(volume, node.metadata):
+            return False
+        others = (each.metadata for each in self._cluster.nodes if name_of(each) != name_of(node))
+        return _is_local(volume) or not any(is_reachable(volume, each) for each in others)
 
     def _why_stays(self, pod: core.Pod) -> str:
         consent, owner = pod.metadata.annotations.get(SAFE_TO_EVICT), owner_of(pod)
@@ -221,14 +227,16 @@ class Shrinkage:
 
     @cached_property
     def _volumes(self) -> tuple[dict[str, str], Sequence[storage.PersistentVolume]]:
-        """A provisioned volume of each node that holds any, and the other volumes on nodes' disks."""
-        held, local = {}, []
+        """A provisioned volume of each node that holds any, and one of the others for each node affinity."""
+        held, limited = {}, {}
         for volume in self._cluster.volumes:
-            source = volume.spec.persistentVolumeSource
             if holders := volumes.holders(volume):
                 held.update(dict.fromkeys(holders, name_of(volume)))
-            elif volume.spec.HasField("nodeAffinity") and (
-                source.HasField("local") or source.HasField("hostPath")
-            ):
-                local.append(volume)
-        return held, local
+            elif volume.spec.HasField("nodeAffinity"):
+                limited[volume.spec.nodeAffinity.SerializeToString(), _is_local(volume)] = volume
+        return held, list(limited.values())
+
+
+def _is_local(volume: storage.PersistentVolume) -> bool:
+    source = volume.spec.persistentVolumeSource
+    return source.HasField("local") or source.HasField("hostPath")

@@ -85,6 +85,20 @@ def test_pods_that_avoid_each_other_get_a_node_each():
     assert plan([], apart).add == {"pi": 3}
 
 
+@pytest.mark.parametrize("surprise", ["label", "taint"])
+def test_a_new_node_that_is_of_no_use_ends_the_orders_and_stays(surprise: str):
+    old, new, its_pods = shaped("a"), shaped("b"), pods("aaaa?")
+    old.metadata.labels["disk"] = its_pods[-1].spec.nodeSelector["disk"] = "ssd"
+    if surprise == "taint":
+        new.metadata.labels["disk"] = "ssd"
+        new.spec.taints.add(key="k", effect="NoSchedule")
+    assert plan([old], its_pods).add == {"pi": 1}
+    made = plan([old, new], its_pods, overdue={"b"})
+    assert (made.add, made.stages, set(made.kept)) == ({}, {}, {"b"})
+    assert made.unhelped[0][1].startswith("pi: its newest node b is idle and does not take the pod: ")
+    assert plan([old, new], its_pods[:-1]).unneeded == {"b"}
+
+
 NO_DEMAND = {
     "it preempts": lambda pod: setattr(pod.status, "nominatedNodeName", "a"),
     "it has a gate": lambda pod: pod.spec.schedulingGates.add(name="g"),
@@ -152,6 +166,19 @@ def _volume(*, provisioned: bool) -> storage.PersistentVolume:
     return made
 
 
+def _csi_volume(*nodes: str) -> storage.PersistentVolume:
+    made = storage.PersistentVolume(metadata=meta.ObjectMeta(name="v"))
+    made.spec.persistentVolumeSource.csi.driver = "example.com"
+    for name in nodes:
+        term = made.spec.nodeAffinity.required.nodeSelectorTerms.add()
+        term.matchFields.add(key="metadata.name", operator="In", values=[name])
+    return made
+
+
+def test_a_volume_that_several_nodes_reach_keeps_none():
+    assert plan([node("a"), shaped("b")], [], volumes=[_csi_volume("a", "b")]).unneeded == {"b"}
+
+
 SPENT = policy.PodDisruptionBudget(metadata=meta.ObjectMeta(namespace="default"), spec={"selector": {}})
 TIED = apps.ReplicaSet(spec={"template": {"spec": {"nodeName": "b"}}})
 # Each changes the node or its pod, or returns fields of the Cluster.
@@ -171,6 +198,7 @@ KEEPS = {
     "a pod that names it": lambda node, pod: {"owners": {"w": TIED}},
     "a budget": lambda node, pod: {"budgets": [SPENT]},
     "a volume's copy": lambda node, pod: {"volumes": [_volume(provisioned=True)]},
+    "a CSI volume that no other node reaches": lambda node, pod: {"volumes": [_csi_volume("b")]},
     "a local volume": lambda node, pod: {"volumes": [_volume(provisioned=False)]},
 }
 
