@@ -409,10 +409,10 @@ class Scheduler:
         except (NotFound, Conflict) as error:
             # The pod is gone, or another scheduler has bound it. The cache will show it.
             log.debug("pod has changed, not bound", pod=key, node=node, error=error)
-            self._unassume(pod, key)
+            self._unassume(pod, key, error)
         except ApiError as error:
             log.warning("binding failed, retrying", pod=key, node=node, error=error)
-            self._unassume(pod, key)
+            self._unassume(pod, key, error)
             if error.is_from_review:
                 self._recorder.record(pod, "Warning", "FailedScheduling", f"Binding rejected: {error}")
         else:
@@ -422,9 +422,11 @@ class Scheduler:
             message = f"Successfully assigned {key} to {node}"
             self._recorder.record(pod, "Normal", "Scheduled", message)
 
-    def _unassume(self, pod: core.Pod, key: str) -> None:
+    def _unassume(self, pod: core.Pod, key: str, error: ApiError) -> None:
         self._assumed.discard(pod.metadata.uid)
-        self._view.release(pod.metadata.uid)
+        # After any other error this try or an earlier one may have bound the pod, so it keeps its room.
+        if error.is_from_review:
+            self._view.release(pod.metadata.uid)
         self._queue.failed(key, self._clock.monotonic_ns(), parked=False)
         self._changed(POD, pod, pod)
 

@@ -50,10 +50,13 @@ def _why_barred(cycle: Cycle, pods: Sequence[core.Pod], staying: Sequence[core.P
         view.without((view.nodes[node], shape) for node, shape in placed if node and shape),
         ExitStack() as undo,
     ):
-        for pod in staying:
-            shape = replace(shape_of(pod), is_ending=False)
-            if why := next((bar.reason for bar in cycle.bars(shape) if bar.nodes & target.bit), ""):
-                return f'pod "{pod.metadata.name}" ({why})'
+        rest = [(pod.metadata.name, replace(shape_of(pod), is_ending=False)) for pod in staying]
+        while rest:
+            # A pod may need another one of these beside it, so any that fits goes next.
+            whys = [next((b.reason for b in cycle.bars(s) if b.nodes & target.bit), "") for _, s in rest]
+            if all(whys):
+                return f'pod "{rest[0][0]}" ({whys[0]})'
+            _, shape = rest.pop(whys.index(""))
             view.count(target, shape, 1)
             undo.callback(view.count, target, shape, -1)
     return ""

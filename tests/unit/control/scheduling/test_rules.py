@@ -9,9 +9,20 @@ from hypothesis import strategies as st
 
 from orchestra.control.scheduling import census, node_sets, nodes, room
 from orchestra.control.scheduling.cycle import Cycle
+from orchestra.control.scheduling.trial import why_unplaced
 from orchestra.control.scheduling.view import ClusterView
 from orchestra.pb import core
-from tests.unit.control.scheduling.making import HOST, ZONE, apart, in_zone, near, shape, spread, zoned
+from tests.unit.control.scheduling.making import (
+    HOST,
+    ZONE,
+    apart,
+    in_zone,
+    labelled,
+    near,
+    shape,
+    spread,
+    zoned,
+)
 
 NODES = ("a1", "a2", "b1", "x1")
 SOFT = {"whenUnsatisfiable": "ScheduleAnyway"}
@@ -193,3 +204,11 @@ def test_what_the_cycle_keeps_gives_the_answers_of_a_new_one(kept, monkeypatch):
                     view.place(uid, *placed[uid])
 
     check()
+
+
+def test_pods_that_move_together_may_need_each_other_in_any_order():
+    _, cycle = zoned("a1")
+    web, db = labelled("web", near("db")), labelled("db")
+    web.metadata.uid, db.metadata.uid = "web", "db"
+    assert why_unplaced([web, db], in_zone("a1"), [], cluster=cycle) == ""
+    assert "pod affinity" in why_unplaced([web], in_zone("a1"), [], cluster=cycle)

@@ -13,6 +13,7 @@ from orchestra.objects.kinds import EVENT, NAMESPACE, NETWORK_POLICY, NODE, POD,
 from orchestra.pb import core, meta
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
+from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.unit.control.scheduling.making import HOST, apart, labelled, near, spread
@@ -21,9 +22,9 @@ from tests.waiting import until
 
 
 @asynccontextmanager
-async def scheduling() -> AsyncIterator[tuple[ObjectStore, Scheduler]]:
+async def scheduling(store: MemoryStore | None = None) -> AsyncIterator[tuple[ObjectStore, Scheduler]]:
     clock = SystemClock()
-    objects = ObjectStore(MemoryStore(), clock=clock)
+    objects = ObjectStore(store or MemoryStore(), clock=clock)
     await objects.ensure_namespaces()
     informers = Informers(objects)
     recorder = EventRecorder(objects, "scheduler")
@@ -280,3 +281,30 @@ async def test_a_pod_that_loses_a_race_for_room_keeps_its_turn() -> None:
             await objects.delete(POD, "default", ending, meta.DeleteOptions(gracePeriodSeconds=0))
             await failures(objects)
             assert (await objects.get(POD, "default", following)).spec.nodeName
+
+
+class Late(MemoryStore):
+    """Reports the first binding to the node `late-node` as failed, and commits it a moment later."""
+
+    commit: asyncio.Task | None = None
+
+    async def txn(self, request):
+        if self.commit is None and all(word in repr(request) for word in ("/pods/", "late-node")):
+            self.commit = asyncio.create_task(self._later(request))
+            raise StoreUnavailable("timed out")
+        return await super().txn(request)
+
+    async def _later(self, request) -> None:
+        await asyncio.sleep(0.02)
+        await super().txn(request)
+
+
+async def test_a_binding_with_an_unknown_outcome_keeps_its_room() -> None:
+    async with scheduling(store := Late()) as (objects, _):
+        for name in ("first", "second"):
+            await add_pod(objects, name)
+            await failures(objects)
+        await add_node(objects, "late-node")
+        await failures(objects)
+        assert store.commit.done()
+        assert [pod.spec.nodeName for pod in (await objects.list(POD)).items] == ["late-node", ""]
