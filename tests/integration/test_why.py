@@ -12,6 +12,7 @@ from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.objects.kinds import EVENT, NODE, POD
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.simulated import SimulatedAgent
 from tests.integration import test_agent as agents
 from tests.integration.access.secure_master import secure_master
@@ -28,6 +29,14 @@ class Pi(SimulatedAgent):
             found.capacity[resource].string = found.allocatable[resource].string = amount
         return found
 
+    def open_stream(self, order, stub):
+        """Answers a request for measurements: each pod has used 90Mi."""
+        pods = [{"uid": uid, "usage": {"memory_peak_bytes": 90 << 20}} for uid in self.pods]
+        self.tasks.create_task(self._push(stub, wire.UsageReport(id=order.measure.id, pods=pods)))
+
+    async def _push(self, stub, report):
+        await stub.PushUsage(report)
+
 
 @asynccontextmanager
 async def three_nodes(folder):
@@ -35,6 +44,7 @@ async def three_nodes(folder):
         running = []
         for number in (1, 2, 3):
             agent = Pi(f"pi{number}", f"192.0.2.{number}", master.address)
+            agent.tasks = tasks
             await agent.join(master.channel(NO_CREDENTIALS))
             running.append(tasks.create_task(agent.run()))
         await until(
@@ -135,6 +145,7 @@ async def test_advice_for_room_taints_and_labels_helps(master):
     out = await why(master, "deploy/web")
     assert "deployment/web wants 4 pods: 3 are on pi1, pi2 and pi3; 1 gets no node." in out
     assert "lacks 176Mi of memory (424Mi of 1Gi free)" in out
+    assert "the pod asks 600Mi, and its 3 running replicas have used at most 90Mi." in out
     await follow_advice(master, "deploy/web", 4, "memory request from 600Mi to")
 
     await master.good("cordon pi1")
@@ -211,7 +222,10 @@ async def test_single_pods_and_daemons(master):
     assert "pi3    has the taint gpu:NoSchedule" in out
     assert "Above 0 it could evict hog from pi2." in out
     assert "pod/hog runs on pi2." in await why(master, "hog", 0)
-    await follow_advice(master, "ds/logs", 2, "from 200Mi to 124Mi")
+    assert "orchestra set resources daemonset/logs --requests=memory=124Mi" in out
+    await follow_advice(
+        master, "ds/logs", 2, "hog on pi2, which has used at most 90Mi, from 900Mi to 824Mi", 1
+    )
 
 
 async def test_a_manifest_gets_admission_and_changes_nothing(master):
@@ -243,6 +257,12 @@ async def test_a_manifest_gets_admission_and_changes_nothing(master):
     assert 'claim "lost" not found' in await why(
         master, f"-f {written(master, bare('p', pod_spec(volumes=volumes)))}"
     )
+    job = {"template": {"spec": pod_spec("2Gi", restartPolicy="Never")}, "parallelism": 2}
+    made = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "work"}, "spec": job}
+    assert "job/work wants 2 pods: 2 get no node." in await why(master, f"-f {written(master, made)}")
+    ephemeral = [{"name": "v", "ephemeral": {"volumeClaimTemplate": {"spec": claim}}}]
+    out = await why(master, f"-f {written(master, bare('p', pod_spec(volumes=ephemeral, nodeName='pi2')))}")
+    assert "pi2    lacks 1Gi of disk space" in out
     assert not (await master.owner.list(POD)).items
 
     for line, said in {

@@ -14,8 +14,8 @@ from orchestra.objects.kinds import ApiObject, Kind, kind_of, name_of
 from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.pb import core, meta
 
-# Agents need one second for a measurement. An answer does without one that takes much longer.
-_MEASURING_SECONDS: Final = 4.0
+# A master gives up on a silent agent after four seconds, and then answers with the others' measurements.
+_MEASURING_SECONDS: Final = 6.0
 # Without these, the user sees less than the scheduler's filters do.
 _ESSENTIAL: Final = (
     kinds.NODE,
