@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Final, Generic, NamedTuple, TypeVar
 
-from orchestra.control.scheduling.node_sets import Levels, NodeSet, toggle
+from orchestra.control.scheduling.node_sets import Levels, NodeSet, toggle, union
 from orchestra.control.scheduling.nodes import Nodes, NodeView
 from orchestra.control.scheduling.rules import Scope, Term, tags_of
 from orchestra.control.scheduling.shape import NOWHERE, PodShape
@@ -89,18 +89,28 @@ class Tally:
 
     def __init__(self, nodes: Nodes, query: Query, key: str, within: NodeSet) -> None:
         self.query, self.key = query, key
-        self._within = within
-        self._domains: Mapping[str | None, NodeSet] = {}
-        if key == EACH_ZONE:
-            self._domains = nodes.divide(key, self.domain_of)
-        elif key != EACH_NODE:
-            self._domains = nodes.domains(key)
+        self._nodes, self._within = nodes, within
         self.crowds: dict[_Crowd, None] = {}
         # By the value of the topology key, for the domains that have any pod.
         self.counts: dict[str, int] = {}
-        # The nodes of those domains, by the count.
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Makes the sets of nodes from the counts."""
+        # While this is set, nodes have changed their domains, and only the counts are right.
+        self.is_stale = False
+        self._domains: Mapping[str | None, NodeSet] = {}
+        if self.key == EACH_ZONE:
+            self._domains = self._nodes.divide(self.key, self.domain_of)
+        elif self.key != EACH_NODE:
+            self._domains = self._nodes.domains(self.key)
+        vars(self).pop("domain_count", None)
+        # The nodes of the domains that have any pod, by the count.
         self.levels: Levels = {}
-        self.occupied: NodeSet = 0
+        for domain, count in self.counts.items():
+            nodes = self._nodes.by_name[domain].bit if self.key == EACH_NODE else self._domains[domain]
+            toggle(self.levels, count, nodes)
+        self.occupied: NodeSet = union(self.levels.values())
 
     def domain_of(self, node: NodeView) -> str | None:
         """Returns the name of a node's domain, or None if it is in none."""
@@ -131,14 +141,16 @@ class Tally:
         domain = self.domain_of(node)
         if domain is None or not (self._within == EVERYWHERE or self._within & node.bit):
             return
-        nodes = node.bit if self.key == EACH_NODE else self._domains[domain]
         before = self.counts.pop(domain, 0)
-        after = before + pods
+        if after := before + pods:
+            self.counts[domain] = after
+        if self.is_stale:
+            return
+        nodes = node.bit if self.key == EACH_NODE else self._domains[domain]
         if before:
             toggle(self.levels, before, nodes)
         if after:
             toggle(self.levels, after, nodes)
-            self.counts[domain] = after
         if not before or not after:
             self.occupied ^= nodes
 
@@ -176,17 +188,19 @@ class Census:
         if not labels:
             del self._namespaces[name]
         if (name,) in self._crowd_index.by_tag:
-            self.drop_tallies()
+            for each in list(self._tallies):
+                self._drop(each)
         return True
 
-    def drop_tallies(self) -> None:
-        """Drops all counts. That is due whenever the domains of nodes change."""
-        while self._tallies:
-            self._drop(next(iter(self._tallies)))
+    def domains_changed(self) -> None:
+        """Notes that a node has come, gone or got other labels. Its pods must be counted out meanwhile."""
+        self.drop_partial_tallies()
+        for tally in self._tallies.values():
+            tally.is_stale = True
 
     def drop_partial_tallies(self) -> None:
         """Drops the counts that leave nodes out. After a change of taints, pods ask for other ones."""
-        for name in [name for name in self._tallies if name[2] not in (EVERYWHERE, self._nodes.all)]:
+        for name in [name for name in self._tallies if name[2] != EVERYWHERE]:
             self._drop(name)
 
     def _drop(self, name: tuple[Query, str, NodeSet]) -> None:
@@ -258,10 +272,13 @@ class Census:
 
     def tally(self, query: Query, key: str, within: NodeSet = EVERYWHERE) -> Tally:
         """Returns the counts of a query by a topology key, of the pods on the nodes `within`."""
+        within = EVERYWHERE if within == self._nodes.all else within
         name = query, key, within
         tally = self._tallies.get(name)
         if tally is not None:
             self._tallies.move_to_end(name)
+            if tally.is_stale:
+                tally.refresh()
             return tally
         if len(self._tallies) >= TALLIES_KEPT:
             self._drop(next(iter(self._tallies)))

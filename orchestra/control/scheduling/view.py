@@ -45,13 +45,16 @@ class ClusterView:
         name = node.metadata.name
         is_new = name not in self.nodes
         view = self.numbered.add(name) if is_new else self.nodes[name]
-        labels, taints = view.labels, view.taints
+        taints, changes_domains = view.taints, is_new or view.labels != dict(node.metadata.labels)
+        moving = self.pods_on(name).values() if changes_domains else ()
+        for shape in () if is_new else moving:
+            self.count(view, shape, -1)
         has_changed = self.numbered.update(view, node) or is_new
-        if is_new or view.labels != labels:
-            self.census.drop_tallies()
+        if changes_domains:
+            self.census.domains_changed()
         elif view.taints != taints:
             self.census.drop_partial_tallies()
-        for shape in self.pods_on(name).values() if is_new else ():
+        for shape in moving:
             self.count(view, shape, 1)
         if has_changed:
             self._changed(view, is_opening=True)
@@ -62,7 +65,7 @@ class ClusterView:
         view = self.nodes.get(name)
         if view is None:
             return False
-        self.census.drop_tallies()
+        self.census.domains_changed()
         for shape in self.pods_on(name).values():
             self.count(view, shape, -1)
         toggle(self.free, self._free_of.pop(name), view.bit)
