@@ -96,6 +96,7 @@ class _Dice(random.Random):
         super().__init__(seed)
         # In a third of the clusters resources mostly decide, in a third spreads do, and in the rest affinity.
         self.crowded, self.spreading = seed % 3 == 0, seed % 3 == 1
+        self._taken_ports: set[tuple[str, int]] = set()
 
     def chance(self, share: float) -> bool:
         return self.random() < share
@@ -188,7 +189,14 @@ class _Dice(random.Random):
 
     def bound_pod(self, name: str) -> Manifest:
         pod = self.pod(name, 0.1)
-        pod["spec"]["nodeName"] = self.choice(_NODES)
+        spec = pod["spec"]
+        spec["nodeName"] = self.choice(_NODES)
+        # No node runs two pods with one port. kube-scheduler would free the port with the first that goes.
+        for container in (*spec["containers"], *spec.get("initContainers", ())):
+            for port in container.get("ports", ()):
+                if (taken := (spec["nodeName"], port["hostPort"])) in self._taken_ports:
+                    del container["ports"]
+                self._taken_ports.add(taken)
         return pod
 
     def pod(self, name: str, share: float) -> Manifest:
