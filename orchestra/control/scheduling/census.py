@@ -13,7 +13,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 from orchestra.control.scheduling.node_sets import Levels, NodeSet, toggle, union
 from orchestra.control.scheduling.nodes import Nodes, NodeView
-from orchestra.control.scheduling.rules import Scope, Term, tags_of
+from orchestra.control.scheduling.rules import Scope, Spread, Term, tags_of
 from orchestra.control.scheduling.shape import NOWHERE, PodShape
 
 T = TypeVar("T", bound=Hashable)
@@ -136,6 +136,10 @@ class Tally:
                 seen.add(each)
                 yield each
 
+    def hosts(self) -> NodeSet:
+        """Returns the nodes that have any pod of the query."""
+        return union(node.bit for node in {node for crowd in self.crowds for node in crowd.counts})
+
     def add(self, node: NodeView, pods: int) -> None:
         """Counts further pods on a node, or fewer."""
         domain = self.domain_of(node)
@@ -252,7 +256,7 @@ class Census:
 
         The pods of a StatefulSet or an indexed Job differ in such labels, and still fit the same nodes.
         """
-        rules = (*shape.rules.terms, *shape.rules.spreads)
+        rules: list[Term | Spread] = [*shape.rules.terms, *shape.rules.spreads]
         own = {each.key for rule in rules if rule.is_required for each in rule.scope.selector.requirements}
         labels = [each for each in shape.labels if each[0] in own or each[0] in self.excluding_keys]
         return replace(shape, labels=tuple(labels))

@@ -62,7 +62,11 @@ def choose(
     `occupants` returns the pods of a lower priority on a node. The search begins with the node `first`. As in
     Kubernetes, all victims are on one node, even if a rule is about its whole zone.
     """
-    suited = sorted(cycle.listed(cycle.suited(shape)), key=lambda node: node.name != first)
+    nodes = cycle.suited(shape)
+    for bar in cycle.bars(shape):
+        # Evictions lift a rule only on a node that has some of the pods which it counts.
+        nodes &= ~bar.nodes | (bar.tally.hosts() if bar.tally else 0)
+    suited = sorted(cycle.listed(nodes), key=lambda node: node.name != first)
     # A pod that is too large for every node must not cost a trial of all pods of the cluster.
     large = (
         n for n in suited if all(amount <= n.allocatable.get(name, 0) for name, amount in shape.requests)
@@ -87,6 +91,9 @@ def _on_node(
         cycle.view,
         [term.scope for term in shape.rules.terms if term.is_required and term.weight > 0],
     )
+    queries = [bar.tally.query for bar in cycle.bars(shape) if bar.tally and bar.nodes & node.bit]
+    if not all(any(view.census.answers(each.shape, query) for each in occupants) for query in queries):
+        return None
     if wanted:
         with view.without((node, each.shape) for each in occupants):
             needs_them = any(bar.nodes & node.bit and not bar.yields_to_eviction for bar in cycle.bars(shape))

@@ -76,6 +76,17 @@ def test_victims_under_the_rules_of_affinity_and_spread(wanting, present, victim
     assert cycle.choose(wanting) == before
 
 
+@pytest.mark.parametrize(
+    ("wanting", "asked"), [(shape("web", apart("db", ZONE)), ["a2"]), (shape("web", cpu="99"), [])]
+)
+def test_the_search_leaves_out_nodes_where_no_eviction_can_help(wanting, asked):
+    view, cycle = zoned("a1", "a2", "a3")
+    view.place("db", "a2", shape("db"))
+    seen = []
+    assert choose(cycle, wanting, lambda name: seen.append(name) or []) is None
+    assert seen == asked
+
+
 async def add(objects, name, cpu, priority, outcome, policy="PreemptLowerPriority", **spec):
     class_ = priority_class(name, priority)
     class_.preemptionPolicy = policy
