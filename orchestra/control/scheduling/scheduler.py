@@ -13,16 +13,16 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.claims import PodClaims, VolumeNeeds
 from orchestra.control.scheduling.cycle import Cycle
 from orchestra.control.scheduling.nearest import NearestNodes
+from orchestra.control.scheduling.pod_states import (
+    failure_counts_ns,
+    has_new_needs,
+    mark_unschedulable,
+    matters,
+)
 from orchestra.control.scheduling.preemption import Preemption
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.queue import SchedulingQueue
-from orchestra.control.scheduling.shape import (
-    PodShape,
-    is_for_this_scheduler,
-    labels_of,
-    requests_of,
-    shape_of,
-)
+from orchestra.control.scheduling.shape import PodShape, is_for_this_scheduler, labels_of, shape_of
 from orchestra.control.scheduling.trial import why_unplaced
 from orchestra.control.scheduling.view import ClusterView
 from orchestra.control.scheduling.waiting import WaitingPods
@@ -39,7 +39,6 @@ from orchestra.objects.kinds import (
     name_of,
 )
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import SELECTED_NODE
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, reservation_key
@@ -59,8 +58,6 @@ log = get_logger("scheduler")
 BATCH = 256
 # A round of costly decisions ends after this time, so that the leader's other work goes on.
 ROUND_NS = NS_PER_SECOND // 10
-# A failed pod counts against its node until it would be this old.
-FAILURE_COUNTS_NS = 300 * NS_PER_SECOND
 
 
 class Scheduler:
@@ -116,25 +113,10 @@ class Scheduler:
         return why_unplaced(pods, node, present, self.selections, self._cycle)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        """Ignores status updates of running pods: only their end, labels, owner, spec and size matter."""
-        if (
-            old is None
-            or new is None
-            or not old.spec.nodeName
-            or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
-            or old.metadata.uid != new.metadata.uid
-            or old.metadata.ownerReferences != new.metadata.ownerReferences
-            or old.metadata.HasField("deletionTimestamp") != new.metadata.HasField("deletionTimestamp")
-            or old.spec != new.spec
-            or labels_of(old) != labels_of(new)
-            # The status says how far a resize has come.
-            or (new.metadata.generation > 1 and requests_of(old) != requests_of(new))
-        ):
+        if old is None or new is None or matters(old, new):
             self._changed(POD, old, new)
-            if old is None or new is None or new.spec.nodeName:
-                return
-            if old.spec != new.spec or labels_of(old) != labels_of(new):
-                self._queue.retry(name_of(new))
+        if old is not None and new is not None and not new.spec.nodeName and has_new_needs(old, new):
+            self._queue.retry(name_of(new))
 
     def _policy_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         self.selections.policy_changed(old, new)
@@ -271,10 +253,8 @@ class Scheduler:
             # A drain has ended it. That must not keep pods off the node when it is back.
             return
         controller = next((o.uid for o in pod.metadata.ownerReferences if o.controller), None)
-        age_ns = max(0, self._clock.wall_ns() - ns_of(pod.metadata.creationTimestamp))
-        if controller and pod.spec.nodeName and pod.status.phase == "Failed" and age_ns < FAILURE_COUNTS_NS:
-            until_ns = self._clock.monotonic_ns() + FAILURE_COUNTS_NS - age_ns
-            self._view.failed(pod.spec.nodeName, controller, until_ns)
+        if controller and (for_ns := failure_counts_ns(pod, self._clock.wall_ns())):
+            self._view.failed(pod.spec.nodeName, controller, self._clock.monotonic_ns() + for_ns)
 
     def _forget(self, key: str, uid: str) -> None:
         del self._uids[key]
@@ -432,35 +412,11 @@ class Scheduler:
 
     async def _report_unschedulable(self, pod: core.Pod, message: str, nominated: str = "") -> None:
         """Sets the condition PodScheduled to False, and the nominated node, unless they are so already."""
-        key = f"{pod.metadata.namespace}/{pod.metadata.name}"
-        now = time_from_ns(self._clock.wall_ns())
-
-        def change(fresh: core.Pod) -> bool:
-            condition = next((c for c in fresh.status.conditions if c.type == "PodScheduled"), None)
-            if condition is None:
-                condition = fresh.status.conditions.add(type="PodScheduled")
-            reported = (condition.status, condition.message, fresh.status.nominatedNodeName)
-            if fresh.spec.nodeName or reported == ("False", message, nominated):
-                return False
-            fresh.status.ClearField("nominatedNodeName")
-            if nominated:
-                fresh.status.nominatedNodeName = nominated
-            if condition.status != "False":
-                condition.lastTransitionTime.CopyFrom(now)
-            condition.status = "False"
-            condition.reason = "Unschedulable"
-            condition.message = message
-            return True
-
+        its, change = pod.metadata, partial(mark_unschedulable, message, nominated, self._clock.wall_ns())
         self._recorder.record(pod, "Warning", "FailedScheduling", message)
         try:
             await self._objects.mutate(
-                POD,
-                pod.metadata.namespace,
-                pod.metadata.name,
-                change,
-                subresource="status",
-                uid=pod.metadata.uid,
+                POD, its.namespace, its.name, change, subresource="status", uid=its.uid
             )
         except ApiError as error:
-            log.debug("the condition PodScheduled could not be written", pod=key, error=error)
+            log.debug("the condition PodScheduled could not be written", pod=name_of(pod), error=error)

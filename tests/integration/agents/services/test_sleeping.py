@@ -119,7 +119,9 @@ async def test_the_wait_ends_with_a_reset_the_time_limit_or_the_setting(node: Sl
         assert await staying == "pod"
 
 
-async def test_a_held_connection_follows_a_pod_to_another_node_despite_a_local_policy(node: SleepyNode) -> None:
+async def test_a_held_connection_follows_a_pod_to_another_node_despite_a_local_policy(
+    node: SleepyNode,
+) -> None:
     await node.web(externalTrafficPolicy="Local")
     asking = asyncio.create_task(ask((HOST, node.node_port)))
     await node.holding(1)

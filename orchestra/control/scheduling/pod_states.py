@@ -1,0 +1,55 @@
+"""What the scheduler reads of a pod's changes and of its status, and what it writes there."""
+
+from typing import Final
+
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.scheduling.shape import labels_of, requests_of
+from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.times import ns_of, time_from_ns
+from orchestra.pb import core
+
+# A failed pod counts against its node until it would be this old.
+FAILURE_COUNTS_NS: Final = 300 * NS_PER_SECOND
+
+
+def has_new_needs(old: core.Pod, new: core.Pod) -> bool:
+    """Whether a change may let a pod fit other nodes."""
+    return old.spec != new.spec or labels_of(old) != labels_of(new)
+
+
+def matters(old: core.Pod, new: core.Pod) -> bool:
+    """Whether a change concerns the scheduler. Most changes of a running pod do not."""
+    return (
+        not old.spec.nodeName
+        or (old.status.phase in FINISHED) != (new.status.phase in FINISHED)
+        or old.metadata.uid != new.metadata.uid
+        or old.metadata.ownerReferences != new.metadata.ownerReferences
+        or old.metadata.HasField("deletionTimestamp") != new.metadata.HasField("deletionTimestamp")
+        or has_new_needs(old, new)
+        # The status says how far a resize has come.
+        or (new.metadata.generation > 1 and requests_of(old) != requests_of(new))
+    )
+
+
+def failure_counts_ns(pod: core.Pod, wall_ns: int) -> int:
+    """Returns for how much longer the end of a pod keeps its owner's pods off its node; 0 if it does not."""
+    if not pod.spec.nodeName or pod.status.phase != "Failed":
+        return 0
+    return max(0, FAILURE_COUNTS_NS - max(0, wall_ns - ns_of(pod.metadata.creationTimestamp)))
+
+
+def mark_unschedulable(message: str, nominated: str, wall_ns: int, pod: core.Pod) -> bool:
+    """Sets the condition PodScheduled to False, and the nominated node. Returns whether that is a change."""
+    condition = next((c for c in pod.status.conditions if c.type == "PodScheduled"), None)
+    if condition is None:
+        condition = pod.status.conditions.add(type="PodScheduled")
+    reported = (condition.status, condition.message, pod.status.nominatedNodeName)
+    if pod.spec.nodeName or reported == ("False", message, nominated):
+        return False
+    pod.status.ClearField("nominatedNodeName")
+    if nominated:
+        pod.status.nominatedNodeName = nominated
+    if condition.status != "False":
+        condition.lastTransitionTime.CopyFrom(time_from_ns(wall_ns))
+    condition.status, condition.reason, condition.message = "False", "Unschedulable", message
+    return True
