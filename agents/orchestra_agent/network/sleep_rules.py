@@ -9,6 +9,7 @@ and all packets of other protocols, renew the time-out of an element, so that th
 
 from typing import Final
 
+from orchestra.objects.workloads.sleeping import HOLD_SECONDS
 from orchestra_agent.network.base_rules import WITH_PORTS, keyword
 from orchestra_agent.network.layout import Names
 
@@ -27,13 +28,19 @@ def sleep_table(names: Names, version: int) -> str:
     return f"""table {ip} {names.table} {{
     set {USED_SET} {{ type {frontend}; flags dynamic, timeout; timeout {USED_SECONDS // 86_400}d; }}
     set held_pace {{ type {frontend}; flags dynamic, timeout; timeout 10s; }}
+    set waking {{ type {frontend}; flags dynamic, timeout; timeout {HOLD_SECONDS}s; }}
     chain {QUEUE_CHAIN} {{
     }}
     chain {HOLDING_CHAIN} {{
         # A flood must keep neither the agent busy nor other Services out of the queue.
         update @held_pace {{ {arriving} limit rate over 1000/second burst 1024 packets }} drop
+        update @waking {{ {arriving} }}
         jump {QUEUE_CHAIN}
         drop
+    }}
+    # A held client repeats its SYN, which may reach a pod that is ready and does not listen yet.
+    chain refused {{
+        {WITH_PORTS} {asked} @waking drop
     }}
     # It runs after firewalls and NetworkPolicies, so that what they drop is no use.
     chain note_use {{

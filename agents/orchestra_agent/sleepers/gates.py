@@ -4,23 +4,20 @@ Nothing is read from a held connection, so its bytes wait in the kernel's buffer
 """
 
 import asyncio
+import contextlib
 import itertools
 import select
-import socket
 from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Final
 
 from orchestra.objects.workloads.sleeping import HOLD_SECONDS
-from orchestra_agent.kernel import netns
+from orchestra_agent.sleepers.listening import until_listening
 from orchestra_agent.sleepers.sleepers import REPEAT_S
 
 # One Service whose pods never get ready must leave room for the others.
 HELD_MAX: Final = 2048
 HELD_PER_SERVICE_MAX: Final = 1024
-# The shortest and the longest pause between two tries of a pod that does not listen yet.
-_HASTE_S, _PAUSE_S = 0.002, 0.1
-_CONNECT_S: Final = 0.3
 # Connections pass in batches, because a pod's queue of connections to accept often has only 128 places.
 _BATCH, _BATCH_PAUSE_S = 50, 0.01
 _GONE: Final = select.POLLERR | select.POLLHUP | select.POLLNVAL
@@ -170,14 +167,9 @@ class Gate:
             self._trying = None
 
     async def _open_when_listening(self) -> None:
-        now = asyncio.get_running_loop().time
-        begun, tries = now(), 0
-        while self.waiting and now() < begun + self._room.hold_s:
-            endpoints = sorted(self._endpoints)
-            if not await _refuses(*endpoints[tries % len(endpoints)], self._sources):
-                break
-            tries += 1
-            await asyncio.sleep(min(max((now() - begun) / 20, _HASTE_S), _PAUSE_S))
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._room.hold_s):
+                await until_listening(lambda: self._endpoints if self.waiting else (), self._sources)
         self.is_shut, self._trying = False, None
         self._opened()
 
@@ -189,17 +181,3 @@ def _with_events(sockets: dict["asyncio.Future[bool]", int], events: int) -> lis
         poll.register(descriptor, events)
     found = {descriptor for descriptor, happened in poll.poll(0) if happened & (events | _GONE)}
     return [verdict for verdict, descriptor in sockets.items() if descriptor in found]
-
-
-async def _refuses(host: str, port: int, sources: Collection[str]) -> bool:
-    """Returns whether nothing listens at an endpoint. Any other trouble is left to the proxy."""
-    try:
-        with netns.socket_towards(host, socket.SOCK_STREAM) as probe:
-            for source in sources:
-                if (":" in source) == (":" in host) and not host.startswith("127.") and host != "::1":
-                    probe.bind((source, 0))
-            async with asyncio.timeout(_CONNECT_S):
-                await asyncio.get_running_loop().sock_connect(probe, (host, port))
-    except (OSError, OverflowError) as error:
-        return isinstance(error, ConnectionRefusedError)
-    return False

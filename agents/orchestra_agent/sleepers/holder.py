@@ -1,8 +1,8 @@
 """Holds the first packets of connections to sleeping Services in the kernel, until there is an endpoint.
 
 The node's rules send such a packet to a queue in place of an endpoint. The holder asks the leader to wake the
-Service. As soon as the rules have an endpoint, the packet meets them again, and goes its ordinary way. So no
-connection depends on the agent, and if a packet is lost with the agent, the client sends it again.
+Service. Once the rules have an endpoint that listens, the packet meets them again, and goes its ordinary way.
+So no connection depends on the agent, and if a packet is lost with the agent, the client sends it again.
 """
 
 import asyncio
@@ -12,11 +12,12 @@ from typing import Final
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra_agent.life.instructions import RecordEvent
-from orchestra_agent.network.frontends import Rank
+from orchestra_agent.network.frontends import PROTOCOLS, Frontend, Rank
 from orchestra_agent.network.kernel_services import KernelServices
 from orchestra_agent.network.ruleset import Ruleset
 from orchestra_agent.services.catalog import Key, ServiceCatalog
 from orchestra_agent.sleepers import kernel_use
+from orchestra_agent.sleepers.listening import until_listening
 from orchestra_agent.sleepers.packet_queue import PacketQueue, Verdict, open_queue
 from orchestra_agent.sleepers.sleepers import REPEAT_S, Sleepers
 from orchestra_agent.sleepers.waiting_room import Packet, WaitingRoom
@@ -25,6 +26,8 @@ log = get_logger("agent.sleepers")
 
 # After reading this many packets, the holder lets other tasks run.
 _PER_TURN: Final = 256
+# A NetworkPolicy may drop the agent's try of a pod on another node, which delays the wake by this much.
+_CONNECT_S: Final = 0.05
 
 
 class Holder:
@@ -49,6 +52,8 @@ class Holder:
         # The queue, and the model of the tables that lead to it.
         self._attached: tuple[PacketQueue, Ruleset] | None = None
         self._timer: asyncio.TimerHandle | None = None
+        # The tasks that wait until an endpoint of a frontend listens.
+        self._trying: dict[Frontend, asyncio.Task[None]] = {}
         # Whether the kernel has refused to hold packets. The node then keeps all Services awake.
         self._is_unable = False
         sleepers.add_source(self.idle_ms)
@@ -77,6 +82,8 @@ class Holder:
             self._attached[0].close()
         if self._timer is not None:
             self._timer.cancel()
+        while self._trying:
+            self._trying.popitem()[1].cancel()
         self._attached, self._timer, self._room, self._is_unable = None, None, WaitingRoom(), False
 
     def release(self) -> None:
@@ -86,11 +93,27 @@ class Holder:
         if self._attached is None:
             return
         self._read()
-        queue, rules = self._attached
+        rules = self._attached[1]
         for service in self._room.services():
-            if ready := {each for each in self._room.frontends(service) if not rules.holds(each)}:
-                for packet in self._room.take(service, ready):
-                    queue.decide(packet.number, _onward(packet, rules))
+            for frontend in self._room.frontends(service) - self._trying.keys():
+                if frontend.protocol == PROTOCOLS["TCP"] and _endpoints(frontend, rules):
+                    self._trying[frontend] = asyncio.create_task(self._try(service, frontend, rules))
+                else:
+                    self._let_go(service, frontend)
+
+    async def _try(self, service: Key, frontend: Frontend, rules: Ruleset) -> None:
+        """Releases packets when a pod listens. After a refusal, their clients would pause for a second."""
+        await until_listening(
+            lambda: _endpoints(frontend, rules) if service in self._room else (), connect_s=_CONNECT_S
+        )
+        del self._trying[frontend]
+        self._let_go(service, frontend)
+
+    def _let_go(self, service: Key, frontend: Frontend) -> None:
+        if self._attached is not None and service in self._room:
+            queue, rules = self._attached
+            for packet in () if rules.holds(frontend) else self._room.take(service, {frontend}):
+                queue.decide(packet.number, _onward(packet, rules))
 
     def _read(self) -> None:
         if self._attached is None:
@@ -144,7 +167,13 @@ class Holder:
             servers = {host for each in slices for endpoint in each.endpoints for host in endpoint.addresses}
             if frontends := rules.frontends(key):
                 watched[service] = kernel_use.Watched(frontends, servers)
-        return await asyncio.to_thread(kernel_use.idle_ms, rules.layout.names.table, watched)
+        held = {"/".join(each): 0 for each in self._room.services()}
+        return await asyncio.to_thread(kernel_use.idle_ms, rules.layout.names.table, watched) | held
+
+
+def _endpoints(frontend: Frontend, rules: Ruleset) -> list[tuple[str, int]]:
+    target = rules.target(frontend)
+    return [(each.host, each.port) for each in target.endpoints] if target and target.wakes else []
 
 
 def _onward(packet: Packet, rules: Ruleset) -> Verdict:

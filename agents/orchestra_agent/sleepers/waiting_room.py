@@ -42,6 +42,9 @@ class WaitingRoom:
         self._lines: dict[Key, _Line] = {}
         self._count = self._size = 0
 
+    def __contains__(self, service: Key) -> bool:
+        return service in self._lines
+
     def services(self) -> list[Key]:
         """Returns the Services for which packets wait."""
         return list(self._lines)

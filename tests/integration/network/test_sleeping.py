@@ -133,9 +133,13 @@ class Node:
         return client
 
     async def accept(self) -> tuple[socket.socket, str]:
+        """The next open connection. The agent closes its own tries before it releases packets."""
+        await self.holds(0)
         async with asyncio.timeout(DEADLINE_SECONDS):
-            server, client = await asyncio.get_running_loop().sock_accept(self.servers[TCP])
-        return self.stack.enter_context(server), client[0].removeprefix("::ffff:")
+            while True:
+                server, client = await asyncio.get_running_loop().sock_accept(self.servers[TCP])
+                if not select.select([self.stack.enter_context(server)], [], [], 0)[0]:
+                    return server, client[0].removeprefix("::ffff:")
 
     async def receive(self) -> tuple[bytes, str]:
         await until(lambda: select.select([self.servers[UDP]], [], [], 0)[0])
@@ -181,11 +185,23 @@ async def test_every_way_in_is_held_and_goes_on_with_the_clients_address(node: N
     assert await until(node.woken) == [WEB]
     assert await node.idle_ms() == 0
     await node.set_pod(is_ready=True)
-    assert held() == 0
     clients = sorted(way[3] for way in WAYS)
     assert sorted([await node.receive() for _ in WAYS]) == [(b"first", each) for each in clients]
     assert sorted([(await node.accept())[1] for _ in WAYS]) == clients
     assert not node.events
+
+
+async def test_a_pod_that_is_ready_long_before_it_listens_refuses_no_held_client(node: Node) -> None:
+    node.servers[TCP].shutdown(socket.SHUT_RD)
+    client = node.dial("pod", "10.96.0.9", 80)
+    await node.holds(1)
+    await node.set_pod(is_ready=True)
+    # An ordinary client gets the third refusal, which comes within 3 s.
+    await asyncio.sleep(3.5)
+    assert not client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+    assert (held(), await node.idle_ms()) == (1, 0)
+    node.servers[TCP].listen()
+    assert (await node.accept())[1] == "10.244.1.3"
 
 
 async def test_a_held_packet_meets_the_filters_with_the_device_by_which_it_came(node: Node) -> None:

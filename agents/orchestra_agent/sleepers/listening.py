@@ -1,0 +1,40 @@
+"""Waits until a woken pod listens. A pod without a readiness probe is ready before it does."""
+
+import asyncio
+import socket
+from collections.abc import Callable, Collection
+from typing import Final
+
+from orchestra_agent.kernel import netns
+
+# The shortest and the longest pause between two tries of a pod that does not listen yet.
+_HASTE_S, _PAUSE_S = 0.002, 0.1
+_CONNECT_S: Final = 0.3
+
+
+async def until_listening(
+    endpoints: Callable[[], Collection[tuple[str, int]]],
+    sources: Collection[str] = (),
+    *,
+    connect_s: float = _CONNECT_S,
+) -> None:
+    """Tries the endpoints in turn, from one of `sources`, until one does not refuse or none is left."""
+    now = asyncio.get_running_loop().time
+    begun, tries = now(), 0
+    while (found := sorted(endpoints())) and await _refuses(*found[tries % len(found)], sources, connect_s):
+        tries += 1
+        await asyncio.sleep(min(max((now() - begun) / 20, _HASTE_S), _PAUSE_S))
+
+
+async def _refuses(host: str, port: int, sources: Collection[str], connect_s: float) -> bool:
+    """Returns whether nothing listens at an endpoint. Any other trouble is left to the connection itself."""
+    try:
+        with netns.socket_towards(host, socket.SOCK_STREAM) as probe:
+            for source in sources:
+                if (":" in source) == (":" in host) and not host.startswith("127.") and host != "::1":
+                    probe.bind((source, 0))
+            async with asyncio.timeout(connect_s):
+                await asyncio.get_running_loop().sock_connect(probe, (host, port))
+    except (OSError, OverflowError) as error:
+        return isinstance(error, ConnectionRefusedError)
+    return False
