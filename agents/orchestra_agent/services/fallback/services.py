@@ -39,6 +39,10 @@ _UNSEEN: Final = (
     "cannot see the use of this Service, whose pod listens on the Service's own port at every address. So "
     "the pods never sleep. Have them listen on another port"
 )
+_DEAF: Final = (
+    "has left a port of this Service to a pod that does not listen on it. So the pods never sleep. Check the "
+    "Service's targetPort"
+)
 
 
 class LoopbackServices:
@@ -122,21 +126,21 @@ class LoopbackServices:
     def _routes(self, key: Key) -> list[Route]:
         service, slices = self._catalog.service(key), self._catalog.slices(key)
         self._plan(key, service)
-        names, routes, left_out, unseen = [], [], False, False
+        names, routes, left_out, why_awake = [], [], False, ""
         if service is not None:
             if service.spec.clusterIP == "None":
                 names = self._headless_names(key, headless_names(service, slices))
             places = node_ports(service) + (self._plans[key].listen if key in self._plans else [])
             # Connections that are held must outlast the moment in which their port is left to the new pod.
             unserved = self._unserved(key) if self._catalog.wakes(key) else []
-            unseen, served = bool(unserved) and not self._plans[key].waits, {place for place, _ in places}
+            why_awake, served = self._why_awake(key, unserved), {place for place, _ in places}
             places, offline = places + unserved, self._catalog.offline
             direct = routes_of(service, slices, self._node, places=places, zone=self._zone, offline=offline)
             for route, (_, port) in zip(direct, places, strict=True):
                 reachable = self._detours.reachable(route.addresses, port.nodePort)
                 left_out |= not port.nodePort and reachable != route.addresses
                 routes.append(replace(route, addresses=reachable, listens=route.place in served))
-        self._say(key, "Warning", "StaysAwake", _UNSEEN if unseen else "")
+        self._say(key, "Warning", "StaysAwake", why_awake)
         self._say(key, "Warning", "EndpointsUnreachable", _LEFT_OUT if left_out else "")
         if names != self._headless.get(key, []):
             self.names_changed.set()
@@ -149,6 +153,15 @@ class LoopbackServices:
         """Returns the places that clients are told, but where the proxy does not listen."""
         plan = self._plans.get(key)
         return [each for each in plan.told if each not in plan.listen] if plan else []
+
+    def _why_awake(self, key: Key, unserved: list[tuple[Place, core.ServicePort]]) -> str:
+        """Says why the proxy leaves a Service's ports unserved, unless a pod still has time to listen."""
+        if not unserved:
+            return ""
+        if not self._plans[key].waits:
+            return _UNSEEN
+        is_awaited = any(place[:2] == own[:2] for place in self._awaited for own, _ in unserved)
+        return "" if is_awaited else _DEAF
 
     def _headless_names(self, key: Key, listed: list[Name]) -> list[Name]:
         """Returns the names that lead somewhere. The proxy stands in for a sole pod that is apart."""

@@ -175,6 +175,12 @@ async def test_held_connections_outlast_a_pod_that_takes_the_port_of_its_service
         assert (await node.idle_ms(), node.events[-1].reason) == (0, "StaysAwake")
 
 
+async def test_a_pod_that_leaves_the_port_of_its_service_unused_is_reported(node: SleepyNode) -> None:
+    await node.web((HOST, node.port))
+    assert await node.idle_ms() == 0
+    assert any(each.reason == "StaysAwake" and "does not listen" in each.message for each in node.events)
+
+
 async def test_datagrams_wait_in_order_within_their_bound_until_the_pod_listens(node: SleepyNode) -> None:
     loop, told, pod = asyncio.get_running_loop(), await node.web(protocol="UDP"), (HOST, free_port())
     size = PORT_BYTES_MAX // 20 - OVERHEAD_BYTES
