@@ -164,8 +164,10 @@ def missing_nft(facts: Facts) -> Iterator[Finding]:
 def _network_tools(facts: Facts) -> Iterator[Finding]:
     yield from missing_nft(facts)
     if facts.missing_modules:
+        only_queues = all(name.endswith("_queue") for name in facts.missing_modules)
+        user = "scaling to zero" if only_queues else "the pod network"
         yield Finding(
-            f"the kernel lacks modules that the pod network uses: {', '.join(facts.missing_modules)}",
+            f"the kernel lacks modules that {user} uses: {', '.join(facts.missing_modules)}",
             "install the kernel's extra modules (Ubuntu on a Raspberry Pi: linux-modules-extra-raspi)",
             False,
         )

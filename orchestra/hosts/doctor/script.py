@@ -51,9 +51,11 @@ for file in /boot/firmware/current/cmdline.txt /boot/firmware/cmdline.txt /boot/
     break
 done
 if has modprobe && [ -e "/lib/modules/$(uname -r)/modules.dep" ]; then
-    for name in veth bridge nf_tables vxlan; do
-        [ -d "/sys/module/$name" ] || modprobe -n "$name" >/dev/null || say no_module "$name"
+    module() { [ -d "/sys/module/$1" ] || modprobe -n "$1" >/dev/null; }
+    for name in veth bridge nf_tables vxlan nfnetlink_queue; do
+        module "$name" || say no_module "$name"
     done
+    module nft_queue || { module nft_compat && module xt_NFQUEUE; } || say no_module nft_queue
 fi
 
 say written "$(date -r /etc/passwd +%s)"

@@ -60,6 +60,7 @@ def test_a_strange_answer_is_an_error(output: str) -> None:
     [
         ("elf" + " 00" * 18 + " 28 00", NODE, "programs are armv7l"),
         ("no_module vxlan", NODE, "linux-modules-extra"),
+        ("no_module nft_queue", NODE, "scaling to zero uses: nft_queue"),
         ("no_module vxlan", Purpose(flags={AGENT: {"network": "host"}}), ""),
         ("port tcp 00:1B9E", BOTH, "TCP port 7070"),
         ("port tcp 00:1B9E", NODE, ""),
