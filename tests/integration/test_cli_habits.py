@@ -3,6 +3,7 @@
 import yaml
 
 from orchestra.objects.kinds import DEPLOYMENT
+from orchestra.objects.workloads.sleeping import ASLEEP, SLEEP_AFTER
 from orchestra.pb import apps, core
 from tests.integration.shell import Shell
 
@@ -185,3 +186,15 @@ async def test_chart_with_unsupported_kinds(shell: Shell) -> None:
         1, deleted, absent
     )  # fmt: skip
     assert await shell(f"delete -f {path} --ignore-not-found") == (1, "", absent)
+
+
+async def test_a_table_with_a_sleeping_workload_gets_a_hint(shell: Shell) -> None:
+    await shell.good("create deployment down --replicas=0 -- sleep 1")
+    web = await shell.master.client.get(DEPLOYMENT, "default", "down")
+    made = apps.Deployment(spec=web.spec)
+    made.metadata.name, made.metadata.namespace = "web", "default"
+    made.metadata.annotations.update({SLEEP_AFTER: "1h", ASLEEP: "1"})
+    await shell.good("expose deployment down --port=80")
+    await shell.master.client.create(made)
+    assert (await shell("get all"))[::2] == (0, "Asleep until the next connection: deployment/web\n")
+    await shell.good("get deployments --no-headers")

@@ -1,7 +1,7 @@
 """`orchestra get` prints and watches objects, as tables and in the formats of -o."""
 
 from collections.abc import AsyncIterator, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import Expired, NotFound, UsageError
 from orchestra.cli.command import Command
@@ -22,9 +22,13 @@ from orchestra.cli.resources.arguments import Selection, select_served, views_na
 from orchestra.cli.resources.finding import Found, check_words, filenames, find, scope
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.objects.workloads.sleeping import ASLEEP, waking_replicas
 
 if TYPE_CHECKING:
     from orchestra.client import WatchEvent
+
+# A hint names so many sleeping workloads.
+_NAMED_MAX: Final = 5
 
 
 def _table_options(session: Session, output: Output, *, with_kind: bool, namespaced: bool) -> TableOptions:
@@ -79,6 +83,23 @@ def _print_tables(
         session.write(table.text(_sorted(session.options.sort_by, objects), now))
     if not printed and not found.failures and not session.options.ignore_not_found:
         session.warn(_none_found(session, kinds))
+    marked = [obj for obj in found.objects if ASLEEP in obj.metadata.annotations]
+    if marked and not session.options.no_headers:
+        _hint_at_sleepers(session, marked)
+
+
+def _hint_at_sleepers(session: Session, objects: Sequence[ApiObject]) -> None:
+    """A table shows a sleeping workload like one that was scaled to 0, as programs expect of its columns."""
+    from orchestra.objects.validation.sleeping import SLEEPING_KINDS
+
+    names = [
+        f"{kind_of(obj).kind.lower()}/{obj.metadata.name}"
+        for obj in objects
+        if kind_of(obj) in SLEEPING_KINDS and waking_replicas(obj)
+    ]
+    if names:
+        more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
+        session.hint(f"Asleep until the next connection: {', '.join(names[:_NAMED_MAX])}{more}")
 
 
 async def _get(session: Session) -> int:
