@@ -135,9 +135,12 @@ def test_a_new_leader_gives_nodes_time_to_connect(masters: int) -> None:
         await world.start_master()
         assert world.record.leader_term is not None
         began = world.record.leader_term.moment
+        others = [node for node in world.nodes.values() if node.name != "n5"]
+        await world.until(wants(lambda: all(node.connected for node in others), "not all back"), 5.0, 0.01)
+        # The grace period starts again with the last node that reconnects.
+        back = world.now()
         await world.until(wants(lambda: not _on(world, "n5"), "still there"), 20.0, 0.01)
-        # The other nodes reconnect at once. The grace period starts with the last of them.
-        assert STARTUP_SECONDS <= world.now() - began <= STARTUP_SECONDS + GRACE_SECONDS + 1.0
+        assert began + STARTUP_SECONDS <= world.now() <= back + STARTUP_SECONDS + GRACE_SECONDS + 0.1
         world.nodes["n5"].start_agent()
         await world.converge()
 
