@@ -121,6 +121,8 @@ class AutoscalersReconciler:
             spec.scaleTargetRef,
         ):
             memory = self._memories[key] = _Memory(spec, autoscaler.metadata.uid)
+            # The new history does not know how many pods served when an earlier answer was given.
+            self._adapters.follow(key, {})
         try:
             scale = await self._targets.scale(autoscaler)
         except ApiError as error:

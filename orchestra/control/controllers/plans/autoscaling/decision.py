@@ -120,6 +120,7 @@ def _by_metrics(seen: Observed, history: History, report: Report) -> Plan:
         current=current,
         wanted=wanted,
         sustained=max(each.sustained for each in proposals.values()),
+        steady=max((each.replicas for each in proposals.values() if not each.is_brief), default=0),
         floor=max(each.floor for each in proposals.values()),
     )
     report.set(ABLE, paced.able, holds=True)

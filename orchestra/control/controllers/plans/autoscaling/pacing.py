@@ -49,9 +49,13 @@ def pace(
     current: int,
     wanted: int,
     sustained: int,
+    steady: int,
     floor: int,
 ) -> Paced:
-    """Applies the behavior to a recommendation. `sustained` and `floor` are as in a Proposal."""
+    """Applies the behavior to a recommendation. `sustained` and `floor` are as in a Proposal.
+
+    `steady` is the highest proposal that has no brief measurement.
+    """
     history = history.begun(current, now_ns)
 
     def before(seconds: int) -> int:
@@ -80,7 +84,9 @@ def pace(
     elif stable < max(least, spec.minReplicas):
         replicas, limited = (least, _DOWN_LIMIT) if least > spec.minReplicas else (spec.minReplicas, TOO_FEW)
     # What the limit has held back is not remembered, so that a load that has passed adds no further pods.
-    history = history.with_recommendation(wanted, min(wanted, most), sustained, now_ns)
+    # Nor is more of a spike than it justifies, or spikes would keep the replicas of an earlier load for ever.
+    allowed = min(wanted, most, max(justified, steady))
+    history = history.with_recommendation(wanted, allowed, sustained, now_ns)
     return Paced(replicas, able, limited, history)
 
 

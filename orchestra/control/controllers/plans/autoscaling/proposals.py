@@ -31,6 +31,10 @@ from orchestra.pb import core
 _TOLERANCE: Final = 0.1
 _CPU_INITIALIZATION_NS: Final = 300 * NS_PER_SECOND
 _INITIAL_READINESS_NS: Final = 30 * NS_PER_SECOND
+# For so long after a pod has become ready, its cpu may still be that of its start.
+_YOUNG_NS: Final = 60 * NS_PER_SECOND
+# A pod on a lost node may still serve. After so long it is evicted, unless it has a toleration of its own.
+_DOUBTED_NS: Final = 300 * NS_PER_SECOND
 # The time that traffic takes to reach a pod that has become ready.
 _SHIFT_NS: Final = NS_PER_SECOND
 # A mean of the cpu over a shorter window may show only a spike or a pause.
@@ -59,6 +63,8 @@ class Proposal:
     # Fewer replicas than these would rest on measurements that are missing or outdated.
     floor: int
     current: v2.MetricValueStatus
+    # Whether some of the measurements are brief.
+    is_brief: bool = False
 
 
 class _Sample(NamedTuple):
@@ -225,8 +231,9 @@ def _of_resource(seen: Observed, history: History, source: Any) -> Proposal:
         has_container |= bool(names)
         if (sample := _sample(seen.loads.get(pod.metadata.uid), names, resource)) is not None:
             samples[pod.metadata.name] = sample
-        elif names and (pod.metadata.uid in history.serving or is_doubted(pod)):
-            is_blind = True
+        elif names:
+            is_blind |= pod.metadata.uid in history.serving
+            is_blind |= is_doubted(pod) and seen.wall_ns < _readiness_changed_ns(pod) + _DOUBTED_NS
     if seen.pods and not has_container:
         raise Unusable(f"no pod of the target has a container named {container}")
     if not samples:
@@ -234,6 +241,28 @@ def _of_resource(seen: Observed, history: History, source: Any) -> Proposal:
             f"unable to get metrics for resource {resource}: no metrics returned from resource metrics API"
         )
     return _over_pods(seen, history, samples, aim, resource, is_blind=is_blind)
+
+
+def _readiness_changed_ns(pod: core.Pod) -> int:
+    """When the pod last became ready or unready, by the wall clock."""
+    return ns_of((condition(pod, "Ready") or core.PodCondition()).lastTransitionTime)
+
+
+def _without_starts(
+    seen: Observed, samples: Mapping[str, _Sample], values: Mapping[str, int]
+) -> dict[str, int]:
+    """The cpu of each pod, with that of a young one cut to the most that an older one uses.
+
+    An application may be ready before it has finished starting. Each new pod would then call for more.
+    """
+    since = {pod.metadata.name: _readiness_changed_ns(pod) for pod in seen.pods}
+    first_ns, to_wall_ns = min(since[name] for name in values), seen.wall_ns - seen.now_ns
+    most = max(
+        value
+        for name, value in values.items()
+        if since[name] <= max(first_ns, samples[name].began_ns + to_wall_ns - _YOUNG_NS)
+    )
+    return {name: min(value, most) for name, value in values.items()}
 
 
 def _is_warming_up(seen: Observed, pod: core.Pod, sample: _Sample) -> bool:
@@ -296,7 +325,8 @@ def _over_pods(
     # The pods without a usable value get one that works against the change.
     current, measured = seen.scale.spec.replicas, aim.ratio(values)
     if measured > 1:
-        filled = values | dict.fromkeys((*missing, *unready), 0)
+        filled = _without_starts(seen, samples, values) if resource == "cpu" else values
+        filled = filled | dict.fromkeys((*missing, *unready), 0)
     else:
         filled = values | {name: aim.assumed(name) for name in missing}
     ratio = aim.ratio(filled)
@@ -315,4 +345,5 @@ def _over_pods(
         (name for name in values if samples[name].began_ns < joined.get(name, samples[name].began_ns)),
     )
     floor = replicas + len(unsure) + sum(until_ns > began_ns for _, until_ns in history.left)
-    return Proposal(replicas, sustained, current if is_blind else min(floor, current), aim.status(values))
+    floor = current if is_blind else min(floor, current)
+    return Proposal(replicas, sustained, floor, aim.status(values), bool(brief))

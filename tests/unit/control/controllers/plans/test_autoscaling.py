@@ -5,6 +5,7 @@ import pytest
 from orchestra.control.controllers.plans.autoscaling.decision import plan
 from orchestra.control.controllers.plans.autoscaling.history import History
 from orchestra.control.controllers.plans.autoscaling.model import Load, Observed, Reading
+from orchestra.objects.pods.readiness import NODE_NOT_READY
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import autoscaling, core
 from tests.unit.control.controllers.autoscalers import (
@@ -133,7 +134,7 @@ def test_the_cpu_of_a_pod_counts_once_its_whole_window_was_ready():
             pod.status.startTime.seconds, pod.status.conditions[0].lastTransitionTime.seconds = 990, 1010
 
     web.change_pod = started_lately
-    assert (web.step(60, 140), web.step(60, 140)) == (2, 4)
+    assert (web.step(60, 140), web.step(60, 140)) == (2, 3)
 
 
 @pytest.mark.parametrize(
@@ -274,3 +275,38 @@ def test_the_status_follows_the_load_and_not_its_noise():
         3,
         45,
     )
+
+
+def test_spikes_do_not_keep_the_replicas_of_a_load_that_has_passed():
+    web = Workload(20, behavior=None)
+    for _ in range(8):
+        for _ in range(7):
+            web.share(40)
+        web.share(2000, window=2)
+    assert web.replicas == 4
+
+
+def test_a_young_pod_calls_for_no_more_pods_than_the_older_ones_do():
+    def step(*cpus, ready_at=990):
+        web = Workload(3)
+
+        def started_lately(pod):
+            if pod.metadata.name == "p2":
+                pod.status.conditions[0].lastTransitionTime.seconds = ready_at
+
+        web.change_pod = started_lately
+        return web.step(*cpus)
+
+    assert (step(20, 20, 500), step(100, 100, 500), step(20, 20, 500, ready_at=900)) == (3, 6, 7)
+
+
+def test_a_pod_on_a_node_that_stays_lost_stops_a_scale_down_for_five_minutes():
+    web = Workload(9)
+
+    def lost(pod):
+        if pod.metadata.name == "p8":
+            ready = pod.status.conditions[0]
+            ready.reason, ready.lastTransitionTime.seconds = NODE_NOT_READY, 1000
+
+    web.change_pod = lost
+    assert [web.step(*[0] * 8, STARTING, after=200) for _ in range(2)] == [9, 2]
