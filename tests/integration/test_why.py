@@ -146,6 +146,9 @@ async def test_advice_for_room_taints_and_labels_helps(master):
     assert "deployment/web wants 4 pods: 3 are on pi1, pi2 and pi3; 1 gets no node." in out
     assert "lacks 176Mi of memory (424Mi of 1Gi free)" in out
     assert "the pod asks 600Mi, and its 3 running replicas have used at most 90Mi." in out
+    assert "orchestra scale deployment/web --replicas=3 --server=" in out
+    await master.good("autoscale deployment web --min=4 --max=4 --memory=1Gi")
+    assert "orchestra scale" not in await why(master, "deploy/web")
     await follow_advice(master, "deploy/web", 4, "memory request from 600Mi to")
 
     await master.good("cordon pi1")

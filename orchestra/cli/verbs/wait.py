@@ -12,7 +12,6 @@ from orchestra.cli.printing.words import object_name, typed_name
 from orchestra.cli.resources.arguments import select_served
 from orchestra.cli.resources.finding import Found, find, scope
 from orchestra.cli.session import Session
-from orchestra.cli.why.hints import short_form
 from orchestra.client.waiting.unready import outcome_of, unready_reasons
 from orchestra.client.waiting.watches import gone, until
 from orchestra.objects.kinds import (
@@ -146,6 +145,8 @@ async def _wait(session: Session) -> int:
             plural = kind.resource if kind.is_built_in else kind.plural
             lines.append(f"error: timed out waiting for the condition on {plural}/{name}")
             if obj is not None and wanted.startswith("condition=") and len(names) <= _EXPLAINED_MAX:
+                from orchestra.cli.why.hints import short_form
+
                 lines += await unready_reasons(session.client, obj)
                 lines += await short_form(session, obj) if len(names) == 1 else []
         elif isinstance(answer, Exception):

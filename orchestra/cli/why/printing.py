@@ -1,5 +1,6 @@
 """Writes the answers of `orchestra why` as text, in a short form, and as data."""
 
+import shlex
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final
@@ -51,11 +52,8 @@ def short_lines(result: Result, namespace: str) -> list[str]:
         sentence, commands = _advice(answer, advice, namespace)
         lines += [f"  {sentence}", *(f"    {command}" for command in commands)]
     its = result.asked.metadata
-    return [
-        *lines,
-        f"  See: orchestra why {target_of(result.asked)}"
-        + f" -n {its.namespace}" * (its.namespace != namespace),
-    ]
+    where = [*["-n", its.namespace] * (its.namespace != namespace), *answer.subject.flags]
+    return [*lines, f"  See: {shlex.join(['orchestra', 'why', target_of(result.asked), *where])}"]
 
 
 def data_of(result: Result, namespace: str) -> dict[str, Any]:

@@ -69,7 +69,17 @@ class Subjects:
             for template in source.spec.volumeClaimTemplates if kind_of(source) is kinds.STATEFUL_SET else ():
                 for pod in subject.waiting:
                     storage.add_claim(set_claims.new_claim(source, template, pod.metadata.name))
-        return replace(subject, file=file)
+        options = self._reading.session.options
+        flags = [f"--{name}={value}" for name in ("context", "server") if (value := getattr(options, name))]
+        return replace(subject, file=file, is_autoscaled=await self._is_autoscaled(subject), flags=flags)
+
+    async def _is_autoscaled(self, subject: Subject) -> bool:
+        kind, its = kind_of(subject.source), subject.source.metadata
+        if not kind.scalable or not subject.waiting:
+            return False
+        autoscalers = await self._reading.written(kinds.HORIZONTAL_POD_AUTOSCALER, its.namespace)
+        targets = (each.spec.scaleTargetRef for each in autoscalers)
+        return any((each.kind, each.name) == (kind.kind, its.name) for each in targets)
 
     async def _of_pod(self, pod: core.Pod, *, alone: bool) -> Subject:
         top, uid = pod, pod.metadata.uid

@@ -60,8 +60,8 @@ class NearestNodes:
     async def _text(self, shape: PodShape) -> str:
         """Returns the reasons of the nearest node, or "" if there is no node or one fits by now."""
         cycle = self._cycle()
-        # The event names no other pod, because its readers may have no right to know that one.
-        examiner = Examiner(cycle, shape, lambda uid: "", {})
+        # The event's readers may have no right to see nodes or other pods.
+        examiner = Examiner(cycle, shape, None, {})
         best: tuple[float, str, list[Reason]] | None = None
         for number, node in enumerate(examiner.candidates()):
             if number % _SLICE == _SLICE - 1:

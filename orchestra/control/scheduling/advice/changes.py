@@ -82,7 +82,7 @@ def commands_of(subject: Subject, changes: Sequence[Change], namespace: str) -> 
     elif edits:
         by_hand = f"in the manifest of {target_of(subject.source)}, which has to be created again"
     lines = [words[:-2] if tuple(words[-2:]) == ("-n", namespace) else words for words in lines]
-    return [shlex.join(["orchestra", *words]) for words in lines], by_hand
+    return [shlex.join(["orchestra", *words, *subject.flags]) for words in lines], by_hand
 
 
 def for_hold(reason: Reason) -> Iterator[Change]:

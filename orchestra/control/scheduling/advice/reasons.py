@@ -88,15 +88,16 @@ def requirement_text(wanted: core.NodeSelectorRequirement) -> str:
 class Examiner:
     """Finds the reasons of nodes for one pod. It changes nothing, and so may use the scheduler's own view.
 
-    `name_of` returns the name of a pod by its uid, or "" if the reader may not know it. `space`
-    has the wanted and the free bytes of each node that lacks space for the pod's claims.
+    `name_of` returns the name of a pod by its uid. Without it the reasons are for a reader who may see only
+    this pod: they have no other pod's name or rule, and no value of a node's label. `space` has the wanted
+    and the free bytes of each node that lacks space for the pod's claims.
     """
 
     def __init__(
         self,
         cycle: Cycle,
         shape: PodShape,
-        name_of: Callable[[str], str],
+        name_of: Callable[[str], str] | None,
         space: Mapping[str, tuple[int, int]],
     ) -> None:
         self._space = space
@@ -163,10 +164,18 @@ class Examiner:
     def _labels(self, node: NodeView) -> Iterator[Reason]:
         for wanted in unmet(self._shape, node):
             key, written = wanted.key, requirement_text(wanted)
-            has = f"has {key}={node.labels[key]}" if key in node.labels else f"has no label {key}"
             if key == "metadata.name":
-                has = "has another name"
-            yield Reason("label", f"{has}, and the pod wants {written}", written)
+                text = f"has another name, and the pod wants {written}"
+            elif wanted.operator == "Exists":
+                text = f"has no label {key}, which the pod wants"
+            elif wanted.operator == "DoesNotExist":
+                text = f"has the label {key}, which the pod rules out"
+            elif self._name_of is None:
+                text = f"does not match {written}, which the pod wants"
+            else:
+                has = f"has {key}={node.labels[key]}" if key in node.labels else f"has no label {key}"
+                text = f"{has}, and the pod wants {written}"
+            yield Reason("label", text, written)
 
     def _ports(self, node: NodeView) -> Iterator[Reason]:
         for port in self._shape.host_ports:
@@ -178,7 +187,7 @@ class Examiner:
                 yield Reason("port", f"has its port {written} taken{by}", written, names)
 
     def _names(self, uids: Sequence[str]) -> list[str]:
-        return sorted(filter(None, map(self._name_of, uids)))
+        return sorted(filter(None, map(self._name_of, uids))) if self._name_of else []
 
     def _rule(self, obstacle: Obstacle) -> Reason:
         bar, rule, names = obstacle.bar, obstacle.bar.rule, self._names(obstacle.pods)
@@ -186,7 +195,10 @@ class Examiner:
             return _plain(bar.reason)
         kind = "spread" if isinstance(rule, Spread) else _RULES[bar.reason]
         key, wanted = rule.key, str(rule.scope.selector)
-        where = "" if key == HOSTNAME else f" in its domain {key}={obstacle.domain}"
+        domain = f"{key}={obstacle.domain}"
+        if self._name_of is None:
+            domain, wanted = f"of {key}", wanted * (kind != "existingAntiAffinity")
+        where = "" if key == HOSTNAME else f" in its domain {domain}"
         pods = some(names, obstacle.count) if names else counted(obstacle.count, "pod")
         if obstacle.domain is None:
             text = f"has no label {key}, which the pod's {kind} needs"

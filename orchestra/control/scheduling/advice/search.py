@@ -200,7 +200,7 @@ class Search:
 
     def _scaling(self) -> Iterator[Change]:
         subject, source, count = self._subject, self._subject.source, self._placed
-        if kind_of(source) in _SCALED and count and not subject.outdated:
+        if kind_of(source) in _SCALED and count and not subject.outdated and not subject.is_autoscaled:
             words = ("scale", target_of(source), f"--replicas={count}", "-n", source.metadata.namespace)
             yield Change(
                 f"scale to {counted(count, 'replica')}",

@@ -60,6 +60,10 @@ class Subject:
     file: str = ""
     # Why admission refuses to create the waiting pods, or "".
     refusal: str = ""
+    # Whether an autoscaler sets the replicas, and so would undo a change of them.
+    is_autoscaled: bool = False
+    # The flags with which the user has chosen the cluster. Each advised command repeats them.
+    flags: Sequence[str] = ()
 
     @property
     def replicas(self) -> int:

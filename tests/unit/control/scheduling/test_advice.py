@@ -16,7 +16,7 @@ from orchestra.control.scheduling.advice.model import Facts, Model
 from orchestra.control.scheduling.advice.rehearsal import rehearse
 from orchestra.control.scheduling.advice.subject import Subject
 from orchestra.objects.kinds import EVENT
-from orchestra.pb import apps
+from orchestra.pb import apps, core
 from orchestra.pb.metrics_v1_pb2 import Usage
 from tests.unit.control.scheduling.test_cycle import node, pod
 from tests.unit.control.scheduling.test_scheduler import add_node, add_pod, bound, refused, scheduling
@@ -211,3 +211,16 @@ async def test_a_waiting_pod_gets_one_event_and_a_passing_wait_gets_none():
             "b lacks 1600m of cpu (400m of 1 free); the pod asks 2. See: orchestra why pod/large -n default"
         )
         assert [(each.message, each.count) for each in events] == [(text, 1)]
+
+
+async def test_the_event_tells_no_value_of_a_nodes_label():
+    async with scheduling() as (objects, _):
+        await add_node(objects, "a")
+        probing = core.Pod(metadata={"name": "probing"})
+        probing.spec.containers.add(name="c", command=["true"])
+        probing.spec.nodeSelector["kubernetes.io/hostname"] = "guess"
+        await objects.create(probing)
+        await asyncio.sleep(10)
+        events = (await objects.list(EVENT, "default")).items
+        (text,) = (each.message for each in events if each.reason == "NearestNode")
+        assert text.startswith("a does not match kubernetes.io/hostname=guess, which the pod wants. See: ")
