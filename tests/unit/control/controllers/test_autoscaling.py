@@ -236,3 +236,25 @@ async def test_a_custom_object_is_scaled(world):
     found = await good(rest, "GET", f"{path}/web")
     assert found["spec"]["size"] == 3
     assert "kube-controller-manager" in owners(found)
+
+
+async def test_an_autoscaler_or_its_target_may_be_replaced(world):
+    await serve(world)
+    # The load is three quarters of the target, which two or three pods leave as they are.
+    made = autoscaler(metric(EXTERNAL, value="40"), behavior={"scaleDown": {"stabilizationWindowSeconds": 0}})
+    await world.objects.create(made)
+    await until_replicas(world, 1)
+    await world.objects.delete(DEPLOYMENT, "default", "web")
+    await until_said(world, "FailedGetScale")
+    await world.objects.create(deployment("web", 3))
+    await asyncio.sleep(20)
+
+    def retarget(live):
+        live.spec.scaleTargetRef.apiVersion = "apps/v1beta2"
+
+    await world.objects.mutate(HORIZONTAL_POD_AUTOSCALER, "default", "web", retarget)
+    await asyncio.sleep(20)
+    await world.objects.delete(HORIZONTAL_POD_AUTOSCALER, "default", "web")
+    await world.objects.create(made)
+    await until_said(world, "ValidMetricFound")
+    assert len(world.active()) == 3
