@@ -1,6 +1,8 @@
 """Waits until a woken pod listens. A pod without a readiness probe is ready before it does."""
 
 import asyncio
+import contextlib
+import errno
 import socket
 from collections.abc import Callable, Collection
 from typing import Final
@@ -33,8 +35,21 @@ async def _refuses(host: str, port: int, sources: Collection[str], connect_s: fl
             for source in sources:
                 if (":" in source) == (":" in host) and not host.startswith("127.") and host != "::1":
                     probe.bind((source, 0))
-            async with asyncio.timeout(connect_s):
-                await asyncio.get_running_loop().sock_connect(probe, (host, port))
-    except (OSError, OverflowError) as error:
-        return isinstance(error, ConnectionRefusedError)
-    return False
+            if (result := probe.connect_ex((host, port))) == errno.EINPROGRESS:
+                await _writable(probe, connect_s)
+                # A busy agent may notice the time-out before an answer that came in time.
+                result = probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+    except (OSError, OverflowError):
+        return False
+    return result == errno.ECONNREFUSED
+
+
+async def _writable(probe: socket.socket, seconds: float) -> None:
+    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_writer(probe.fileno(), ready.set)
+    try:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await ready.wait()
+    finally:
+        loop.remove_writer(probe.fileno())
