@@ -122,6 +122,7 @@ def _by_metrics(seen: Observed, history: History, report: Report) -> Plan:
         sustained=max(each.sustained for each in proposals.values()),
         steady=max((each.replicas for each in proposals.values() if not each.is_brief), default=0),
         floor=max(each.floor for each in proposals.values()),
+        may_be_low=any(each.is_brief or each.has_latecomers for each in proposals.values()),
     )
     report.set(ABLE, paced.able, holds=True)
     message = f"the HPA was able to successfully calculate a replica count from {name}"

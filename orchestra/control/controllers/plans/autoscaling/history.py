@@ -38,6 +38,8 @@ class History:
     # The recommendations that may still be the highest of a window, and those that may be the lowest.
     highs: Series = ()
     lows: Series = ()
+    # Like `lows`, without the dips that brief measurements and new pods have caused.
+    lasting_lows: Series = ()
     # Like `highs`, for the replicas that the load needs without its brief measurements.
     sustained: Series = ()
     # The replicas that the autoscaler has added, and as negative numbers those that it has removed.
@@ -65,12 +67,18 @@ class History:
             return self
         return self.with_recommendation(replicas, replicas, replicas, now_ns)
 
-    def with_recommendation(self, wanted: int, allowed: int, sustained: int, now_ns: int) -> "History":
+    def with_recommendation(
+        self, wanted: int, allowed: int, sustained: int, now_ns: int, *, may_be_low: bool = False
+    ) -> "History":
         """Notes a recommendation. `allowed` is as much of it as the limit of a scale-up lets through."""
+        lasting = self.lasting_lows
+        # Kubernetes would average a short pause away, so it must not restart the window of a scale-up.
+        is_pause = may_be_low and lasting and wanted < lasting[-1][1]
         return replace(
             self,
             highs=_with_extreme(self.highs, now_ns, allowed),
             lows=_with_extreme(self.lows, now_ns, wanted, -1),
+            lasting_lows=lasting if is_pause else _with_extreme(lasting, now_ns, wanted, -1),
             sustained=_with_extreme(self.sustained, now_ns, sustained),
         )
 

@@ -51,10 +51,12 @@ def pace(
     sustained: int,
     steady: int,
     floor: int,
+    may_be_low: bool,
 ) -> Paced:
     """Applies the behavior to a recommendation. `sustained` and `floor` are as in a Proposal.
 
-    `steady` is the highest proposal that has no brief measurement.
+    `steady` is the highest proposal that has no brief measurement. `may_be_low` says that the measurements
+    may show less than the lasting load.
     """
     history = history.begun(current, now_ns)
 
@@ -84,9 +86,10 @@ def pace(
     elif stable < max(least, spec.minReplicas):
         replicas, limited = (least, _DOWN_LIMIT) if least > spec.minReplicas else (spec.minReplicas, TOO_FEW)
     # What the limit has held back is not remembered, so that a load that has passed adds no further pods.
-    # Nor is more of a spike than it justifies, or spikes would keep the replicas of an earlier load for ever.
+    # Nor is more of a spike than it justifies, or spikes would keep the replicas of an earlier load
+    # indefinitely.
     allowed = min(wanted, most, max(justified, steady))
-    history = history.with_recommendation(wanted, allowed, sustained, now_ns)
+    history = history.with_recommendation(wanted, allowed, sustained, now_ns, may_be_low=may_be_low)
     return Paced(replicas, able, limited, history)
 
 
@@ -99,7 +102,9 @@ def _stabilized(
     highest = max([wanted, *within(history.highs, seconds, now_ns)])
     if not spec.HasField("behavior"):
         return highest
-    lowest = min([wanted, *within(history.lows, spec.behavior.scaleUp.stabilizationWindowSeconds, now_ns)])
+    lowest = min(
+        [wanted, *within(history.lasting_lows, spec.behavior.scaleUp.stabilizationWindowSeconds, now_ns)]
+    )
     return min(max(current, lowest), highest)
 
 

@@ -65,6 +65,8 @@ class Proposal:
     current: v2.MetricValueStatus
     # Whether some of the measurements are brief.
     is_brief: bool = False
+    # Whether a new pod counts as idle, so that the load may be higher than it seems.
+    has_latecomers: bool = False
 
 
 class _Sample(NamedTuple):
@@ -316,7 +318,8 @@ def _over_pods(
             unready.append(name)
         else:
             values[name] = samples[name].value
-    for name in _latecomers({name: joined[name] for name in values if name in joined}, samples):
+    late = list(_latecomers({name: joined[name] for name in values if name in joined}, samples))
+    for name in late:
         del values[name]
         unready.append(name)
     if not values:
@@ -346,4 +349,4 @@ def _over_pods(
     )
     floor = replicas + len(unsure) + sum(until_ns > began_ns for _, until_ns in history.left)
     floor = current if is_blind else min(floor, current)
-    return Proposal(replicas, sustained, floor, aim.status(values), bool(brief))
+    return Proposal(replicas, sustained, floor, aim.status(values), bool(brief), bool(late))

@@ -310,3 +310,18 @@ def test_a_pod_on_a_node_that_stays_lost_stops_a_scale_down_for_five_minutes():
 
     web.change_pod = lost
     assert [web.step(*[0] * 8, STARTING, after=200) for _ in range(2)] == [9, 2]
+
+
+@pytest.mark.parametrize(("window", "expected"), [(1, 4), (15, 2)])
+def test_only_a_lasting_pause_restarts_the_window_of_a_scale_up(window, expected):
+    web = Workload(2, behavior={"scaleUp": {"stabilizationWindowSeconds": 50}})
+    assert [web.share(200) for _ in range(3)] == [2, 2, 2]
+    assert web.share(100, after=5, window=window) == 2
+    assert web.share(200, after=20) == expected
+
+
+def test_a_brief_pause_removes_no_pod():
+    web = Workload(4)
+    assert web.share(200) == 4
+    assert web.share(0, after=5, window=1) == 4
+    assert web.share(0) == 1
