@@ -23,7 +23,7 @@ _MEMORY_FLOOR_KIB: Final = 4096
 class Sample(NamedTuple):
     """The counters of a running container."""
 
-    # A restart changes the run, and begins the cpu's counter anew.
+    # A restart changes the run, and begins the cpu's counter again.
     run: int
     age_ns: int
     cpu_ns: int

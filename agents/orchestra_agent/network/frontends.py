@@ -12,10 +12,11 @@ from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
 from orchestra.objects.network.dns_service import is_served_by_nodes
+from orchestra.objects.workloads.sleeping import wakes
 from orchestra.pb import core, discovery
 from orchestra_agent.kernel.ip import Ip, Range
 from orchestra_agent.network.layout import DNS_PORT, Layout
-from orchestra_agent.services.routes import Address, affinity_seconds, endpoints_of, has_endpoints, wakes
+from orchestra_agent.services.routes import Address, affinity_seconds, endpoints_of, has_endpoints
 
 # IANA's protocol numbers, by the names that a port's spec uses.
 PROTOCOLS: Final = {"": 6, "TCP": 6, "UDP": 17, "SCTP": 132}

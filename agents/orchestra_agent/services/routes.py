@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from orchestra.objects.workloads.sleeping import WAKES
+from orchestra.objects.workloads.sleeping import wakes
 from orchestra.pb import core, discovery
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
@@ -121,11 +121,6 @@ def endpoints_of(
 def is_ready(endpoint: discovery.Endpoint) -> bool:
     """Returns whether an endpoint is ready. If the condition is unset, it is, as in Kubernetes."""
     return endpoint.conditions.ready or not endpoint.conditions.HasField("ready")
-
-
-def wakes(slices: Iterable[discovery.EndpointSlice]) -> bool:
-    """Returns whether the pods of the Service with these slices may sleep."""
-    return any(each.metadata.annotations.get(WAKES) == "true" for each in slices)
 
 
 def is_asleep(service: core.Service, slices: Collection[discovery.EndpointSlice]) -> bool:

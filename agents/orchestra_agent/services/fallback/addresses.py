@@ -12,11 +12,12 @@ from dataclasses import astuple, dataclass, field
 from ipaddress import ip_address
 from typing import Final
 
+from orchestra.objects.workloads.sleeping import wakes
 from orchestra.pb import core, discovery
 from orchestra_agent.network.frontends import MASTERS
 from orchestra_agent.node.address import is_assigned
 from orchestra_agent.services.catalog import Key
-from orchestra_agent.services.routes import Place, proxied_ports, wakes
+from orchestra_agent.services.routes import Place, proxied_ports
 from orchestra_agent.services.sockets import bind_error
 
 PORTS_MAX: Final = 512

@@ -2,7 +2,7 @@
 
 A workload falls asleep in three steps. All nodes say that its Services were unused. Then its endpoints are
 withdrawn while its pods run on, so that new connections are held. All nodes say the same again, which shows
-that none has slipped in. Only then do the pods stop. Any use on the way begins everything anew.
+that none has slipped in. Only then do the pods stop. Any use on the way begins everything again.
 """
 
 from collections.abc import Mapping, Sequence

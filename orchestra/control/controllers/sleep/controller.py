@@ -47,7 +47,7 @@ class _Known:
     """What the controller keeps of a workload between two reconciles."""
 
     memory: Memory
-    # Its Services and its pods when it was last settled. A change of either begins the idle time anew.
+    # Its Services and its pods when it was last settled. A change of either begins the idle time again.
     parts: frozenset[str] = field(default_factory=frozenset)
     # The obstacle that an event has told of.
     obstacle: str = ""
@@ -231,7 +231,7 @@ class SleepReconciler:
         )
 
     async def _scale(self, workload: ApiObject, change: Callable[[ApiObject], bool]) -> None:
-        """Whoever manages spec.replicas goes on doing so, or its next server-side apply would conflict."""
+        """Keeps the manager of spec.replicas, whose next server-side apply would otherwise conflict."""
         its, how = workload.metadata, WriteOptions(keeps_managers=True)
         changed = await self._objects.mutate(
             kind_of(workload), its.namespace, its.name, change, uid=its.uid, how=how

@@ -175,15 +175,15 @@ class Sleepers:
         elif sleeper.services.get(key[1]) != has_address:
             sleeper.services[key[1]] = has_address
             self._by_service.setdefault(key, {})[sleeper.workload.metadata.uid] = sleeper
-            self._linked_anew(sleeper, key)
+            self._link_changed(sleeper, key)
 
     def _unlink(self, sleeper: Sleeper, key: Key) -> None:
         if sleeper.services.pop(key[1], None) is not None:
             del self._by_service[key][sleeper.workload.metadata.uid]
             if not self._by_service[key]:
                 del self._by_service[key]
-            self._linked_anew(sleeper, key)
+            self._link_changed(sleeper, key)
 
-    def _linked_anew(self, sleeper: Sleeper, key: Key) -> None:
+    def _link_changed(self, sleeper: Sleeper, key: Key) -> None:
         self.on_service(key)
         self.queue.add(sleeper.workload.metadata.uid)

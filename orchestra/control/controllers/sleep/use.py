@@ -37,7 +37,7 @@ class ServiceUse:
         self._open: Counter[str] = Counter()
 
     def want(self, used: str) -> None:
-        """Wakes the workloads behind a Service, or the one with this uid, and begins their idle time anew."""
+        """Wakes the workloads behind a Service, or the one with this uid, and restarts their idle time."""
         if self._sleepers is not None:
             self._sleepers.want(used)
 
