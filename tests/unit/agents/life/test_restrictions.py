@@ -20,12 +20,12 @@ MINE = {"type": "Localhost", "localhostProfile": "mine"}
 
 # What becomes of each field. A new field needs a decision: above all if it restricts a pod.
 ACTS = {
-    core.PodSpec: """activeDeadlineSeconds automountServiceAccountToken containers dnsConfig dnsPolicy
+    core.PodSpec: """activeDeadlineSeconds affinity automountServiceAccountToken containers dnsConfig dnsPolicy
         enableServiceLinks ephemeralContainers hostAliases hostIPC hostNetwork hostPID hostUsers hostname
         hostnameOverride imagePullSecrets initContainers nodeName nodeSelector os overhead preemptionPolicy priority
         priorityClassName readinessGates resources restartPolicy runtimeClassName schedulerName schedulingGates
         securityContext serviceAccount serviceAccountName setHostnameAsFQDN shareProcessNamespace subdomain
-        terminationGracePeriodSeconds tolerations volumes""",
+        terminationGracePeriodSeconds tolerations topologySpreadConstraints volumes""",
     core.PodSecurityContext: """appArmorProfile fsGroup fsGroupChangePolicy runAsGroup runAsNonRoot runAsUser
         seccompProfile supplementalGroups supplementalGroupsPolicy sysctls""",
     core.Container: """args command env envFrom image imagePullPolicy lifecycle livenessProbe name ports
@@ -43,15 +43,8 @@ WITHOUT_MEANING = {
     core.ResourceRequirements: "claims",
 }
 LABEL = {"seLinuxOptions": {"level": "s0:c1"}}
-TERM = {"topologyKey": "kubernetes.io/hostname"}
 # By message and field: a pod's spec that has it.
 WARNED_OF: dict[tuple[Any, str], dict[str, Any]] = {
-    (core.PodSpec, "affinity"): {
-        "affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [TERM]}}
-    },
-    (core.PodSpec, "topologySpreadConstraints"): {
-        "topologySpreadConstraints": [{**TERM, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]
-    },
     (core.PodSpec, "resourceClaims"): {"resourceClaims": [{"name": "gpu", "resourceClaimName": "gpu"}]},
     (core.PodSpec, "schedulingGroup"): {"schedulingGroup": {}},
     (core.PodSpec, "evictionResponders"): {"evictionResponders": [{}]},
