@@ -1,5 +1,6 @@
 """The scheduling cycle without I/O: decisions per second on 5,000 nodes, beside those of kube-scheduler."""
 
+import gc
 import random
 import time
 from collections.abc import Callable, Sequence
@@ -114,6 +115,9 @@ def _decisions_per_s(nodes: Sequence[Manifest], manifests: Sequence[Manifest]) -
         view.set_node(_stored(core.Node, node))
     cycle = Cycle(view)
     pods = [_stored(core.Pod, each) for each in manifests]
+    # The collector would go through the manifests again and again, which a master does not hold.
+    gc.collect()
+    gc.freeze()
     began = time.perf_counter()
     for pod in pods:
         shape = shape_of(pod)
@@ -121,7 +125,9 @@ def _decisions_per_s(nodes: Sequence[Manifest], manifests: Sequence[Manifest]) -
         if decision.node is None:
             raise RuntimeError(f"pod {pod.metadata.name} fits nowhere: {decision.message}")
         view.place(pod.metadata.uid, decision.node, shape)
-    return len(pods) / (time.perf_counter() - began)
+    seconds = time.perf_counter() - began
+    gc.unfreeze()
+    return len(pods) / seconds
 
 
 async def schedule_per_s() -> list[Figure]:

@@ -15,12 +15,12 @@ from orchestra.control.scheduling.plugins.contract import Candidates
 def _ladders(candidates: Candidates) -> list[list[tuple[int, NodeSet]]]:
     """Returns the weighted levels, the highest first, of each score that tells any candidates apart."""
     everything, ladders = candidates.nodes, []
-    is_single = not everything & (everything - 1)
+    is_single, is_all = not everything & (everything - 1), everything == candidates.view.numbered.all
     for plugin, weight in () if is_single else SCORES:
         if levels := plugin.levels(candidates):
             ladder, rest = [], everything
             for score, nodes in levels.items():
-                if both := nodes & everything:
+                if both := nodes if is_all else nodes & everything:
                     ladder.append((score * weight, both))
                     rest ^= both
             if rest:

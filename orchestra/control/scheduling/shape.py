@@ -4,6 +4,7 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import NamedTuple
 
+from orchestra.control.scheduling.excerpts import excerpt_of
 from orchestra.control.scheduling.rules import NO_RULES, Rules, rules_of
 from orchestra.objects.pods.images import images_of
 from orchestra.objects.pods.isolation import needs, why_own_network
@@ -17,6 +18,8 @@ DEFAULT_CPU_MILLIS = 100
 DEFAULT_MEMORY_BYTES = 200 * 1024 * 1024
 # The address of a hostPort without hostIP. It conflicts with every address.
 ANY_ADDRESS = "0.0.0.0"
+# The shape of a pod with a larger excerpt is not remembered.
+_EXCERPT_BYTES_MAX = 8192
 # The namespace of a shape that is in the scope of no rule.
 NOWHERE = " "
 
@@ -136,6 +139,17 @@ def labels_of(pod: core.Pod) -> tuple[tuple[str, str], ...]:
 
 def shape_of(pod: core.Pod, policy: str = "") -> PodShape:
     """The shape of a pod that `policy` selects."""
+    excerpt = excerpt_of(pod)
+    return _remembered(excerpt, policy) if len(excerpt) <= _EXCERPT_BYTES_MAX else read_shape(pod, policy)
+
+
+@lru_cache(1024)
+def _remembered(excerpt: bytes, policy: str) -> PodShape:
+    return read_shape(core.Pod.FromString(excerpt), policy)
+
+
+def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
+    """Returns what `shape_of` does, without its cache. It may read only what an excerpt keeps."""
     requests, spec, metadata = requests_of(pod), pod.spec, pod.metadata
     owners = [reference.uid for reference in metadata.ownerReferences[:] if reference.controller]
     tolerations = [_toleration(t.key, t.operator == "Exists", t.value, t.effect) for t in spec.tolerations[:]]

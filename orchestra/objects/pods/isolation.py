@@ -55,6 +55,8 @@ def _needs(spec: core.PodSpec) -> Iterator[str]:
     if shared.sysctls:
         yield "sysctls"
     for container in spec.initContainers[:] + spec.containers[:]:
+        if not container.HasField("securityContext") and not shared.HasField("runAsUser"):
+            continue
         own = container.securityContext
         if own.privileged:
             yield "privileged"

@@ -1,6 +1,7 @@
 """Spreads pods over nodes and zones: by their topology spread constraints, or else by their owner."""
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from math import log
 from typing import Final
 
@@ -78,13 +79,18 @@ class PodTopologySpread:
 
 def siblings(view: ClusterView, shape: PodShape, key: str = EACH_NODE) -> Tally:
     """Returns the counts of the pods with the same owner that are not being deleted."""
-    return view.census.tally(Query(owner=shape.owner, counts_ending=False), key)
+    return view.census.tally(_of_owner(shape.owner), key)
+
+
+@lru_cache(1024)
+def _of_owner(uid: str) -> Query:
+    return Query(owner=uid, counts_ending=False)
 
 
 def _fewer_is_better(candidates: Candidates, tally: Tally) -> Levels:
     """Scores 100, 50, 33, … for domains with 0, 1, 2, … pods."""
     scores = rescaled(tally.levels, lambda count: MAX_SCORE // (1 + count))
-    scores[MAX_SCORE] = candidates.nodes & ~tally.occupied
+    scores[MAX_SCORE] = candidates.view.numbered.all ^ tally.occupied
     return scores
 
 
