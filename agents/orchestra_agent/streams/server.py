@@ -18,11 +18,7 @@ from orchestra.pb import streams_v1_pb2 as streams
 from orchestra_agent.images.contract import Images
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.worker import PodWorker
-from orchestra_agent.streams.attach import attach
 from orchestra_agent.streams.call import StreamCall
-from orchestra_agent.streams.exec import run_command
-from orchestra_agent.streams.logs import push_log
-from orchestra_agent.streams.port_forward import connect_node_port, connect_port
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
@@ -113,6 +109,7 @@ class StreamServer:
     async def _serve(self, order: wire.MasterMessage, grpc_call: Any, call: StreamCall) -> None:
         """Serves one order of the master, by handing it to the module for its kind of stream.
 
+        Each of these modules is loaded at its first use, which keeps an idle agent small.
         Raises: OrchestraError, whose text the client gets.
         """
         if order.open_stream.request.port.for_master:
@@ -125,6 +122,8 @@ class StreamServer:
                 f"this node serves {STREAMS_MAX} logs, commands and connections already: close some"
             )
         if order.HasField("open_log"):
+            from orchestra_agent.streams.logs import push_log
+
             await push_log(grpc_call, order.open_log, self._pod(order.open_log.uid))
             return
         if order.open_stream.HasField("images"):
@@ -140,16 +139,21 @@ class StreamServer:
             await copies.run_command(call, order.open_stream.copy, self._context())
             return
         request = order.open_stream.request
-        if request.port.node:
-            await connect_node_port(call, self._context().node.address, request.port.port)
-            return
-        worker = self._pod(order.open_stream.uid)
         if request.HasField("port"):
-            await connect_port(call, request, worker)
+            from orchestra_agent.streams.port_forward import connect_node_port, connect_port
+
+            if request.port.node:
+                await connect_node_port(call, self._context().node.address, request.port.port)
+            else:
+                await connect_port(call, request, self._pod(order.open_stream.uid))
         elif request.HasField("attach"):
-            await attach(call, request, worker)
+            from orchestra_agent.streams.attach import attach
+
+            await attach(call, request, self._pod(order.open_stream.uid))
         else:
-            await run_command(call, request, worker)
+            from orchestra_agent.streams.exec import run_command
+
+            await run_command(call, request, self._pod(order.open_stream.uid))
 
     def _pod(self, uid: str) -> PodWorker:
         worker = self._find(uid)
