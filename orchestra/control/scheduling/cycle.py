@@ -18,6 +18,7 @@ from orchestra.control.scheduling.plugins import (
     FILTERS_OF_ROOM,
     SCORES,
     affinity,
+    volumes,
 )
 from orchestra.control.scheduling.plugins.contract import Bar, Candidates
 from orchestra.control.scheduling.room import Rooms, shortages
@@ -118,11 +119,7 @@ class Cycle:
             needs = shape.isolation, shape.needs_pod_network, shape.policy
             key = "suited", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
             classes = nodes.divide(key, partial(_unsuited, shape))
-        for names, reason in shape.volume_nodes:
-            suited = classes.get(None, 0)
-            near = suited & union(nodes.by_name[name].bit for name in names if name in nodes.by_name)
-            classes = {**classes, None: near, reason: classes.get(reason, 0) | (suited ^ near)}
-        return classes
+        return volumes.narrowed(classes, shape, nodes)
 
     def suited(self, shape: PodShape) -> NodeSet:
         """Returns the nodes that would take the pod if no other pod were in its way."""
@@ -165,7 +162,7 @@ class Cycle:
 
     def _refusals(self, shape: PodShape, node: NodeView) -> Iterator[str]:
         yield from filter(None, (plugin.refusal(shape, node) for plugin in FILTERS_OF_NODE))
-        yield from (reason for names, reason in shape.volume_nodes if node.name not in names)
+        yield from volumes.refusals(shape, node)
         for plugin in FILTERS_OF_ROOM:
             yield from plugin.refusals(shape, node)
         yield from (bar.reason for bar in self.bars(shape) if bar.nodes & node.bit)

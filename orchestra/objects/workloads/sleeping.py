@@ -37,7 +37,7 @@ def sleep_text(workload: Any) -> str:
 
 def wakes(slices: Iterable[Any]) -> bool:
     """Whether these are the EndpointSlices of a Service whose pods may sleep."""
-    return any(WAKES in each.metadata.annotations for each in slices)
+    return any(each.metadata.annotations.get(WAKES) == "true" for each in slices)
 
 
 def is_waiting(slices: Sequence[Any]) -> bool:
