@@ -9,6 +9,7 @@ from functools import partial
 
 from orchestra.aio import notify
 from orchestra.aio.memory import share_one_heap
+from orchestra.aio.slices import slice_by_time
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
@@ -58,6 +59,7 @@ async def run_master(live: Live[MasterSettings], stop: asyncio.Event) -> None:
     """Runs a master until `stop` is set. Raises: OrchestraError, with a message for the operator."""
     raise_open_files_limit()
     share_one_heap()
+    slice_by_time()
     settings = live.value
     backend = await _open_unless_stopped(settings, stop)
     if backend is None:

@@ -1,0 +1,87 @@
+"""Cuts bulk work into slices, so that no turn of the loop grows with the size of the cluster.
+
+All tasks of a loop share one allowance for each turn. A task calls `give_way` between two small steps, and
+waits there for a later turn once the allowance is spent.
+"""
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import AsyncIterator, Iterable
+from typing import Final, TypeVar
+from weakref import WeakKeyDictionary
+
+T = TypeVar("T")
+
+SLICE_SECONDS: Final = 0.005
+# The allowance of a loop that reads no clock, so that a simulation repeats exactly.
+SLICE_STEPS: Final = 64
+# How many waiting tasks wake in one turn. Those for which the allowance does not suffice stay first in line.
+_WAKE_AT_ONCE: Final = 32
+
+
+class _Allowance:
+    """What bulk work has used of the current turn, and the tasks that wait for a later one."""
+
+    def __init__(self) -> None:
+        self.is_timed = False
+        self.waiting: deque[asyncio.Future[None]] = deque()
+        self.woken: list[asyncio.Future[None]] = []
+        self._steps = 0
+        self._ends = 0.0
+        self._is_renewal_due = False
+
+    def take_step(self) -> bool:
+        """Counts a step if the allowance has room for it."""
+        self._steps += 1
+        if self._steps == 1:
+            self._ends = time.monotonic() + SLICE_SECONDS if self.is_timed else 0.0
+            self.renew_soon()
+            return True
+        return time.monotonic() < self._ends if self.is_timed else self._steps <= SLICE_STEPS
+
+    def renew_soon(self) -> None:
+        if not self._is_renewal_due:
+            self._is_renewal_due = True
+            asyncio.get_running_loop().call_soon(self._renew)
+
+    def _renew(self) -> None:
+        self._steps, self._is_renewal_due = 0, False
+        self.waiting.extendleft(reversed(self.woken))
+        self.woken.clear()
+        for _ in range(min(_WAKE_AT_ONCE, len(self.waiting))):
+            if not (waiter := self.waiting.popleft()).done():
+                waiter.set_result(None)
+        if self.waiting:
+            self.renew_soon()
+
+
+_allowances: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, _Allowance]] = WeakKeyDictionary()
+
+
+def _allowance() -> _Allowance:
+    loop = asyncio.get_running_loop()
+    return _allowances.get(loop) or _allowances.setdefault(loop, _Allowance())
+
+
+def slice_by_time() -> None:
+    """Measures the allowance of this loop in SLICE_SECONDS from now on. A daemon calls it at its start."""
+    _allowance().is_timed = True
+
+
+async def give_way() -> None:
+    """Returns when the caller may take a small step, which is at once while this turn has room for it."""
+    allowance = _allowance()
+    line: deque[asyncio.Future[None]] | list[asyncio.Future[None]] = allowance.waiting
+    while not allowance.take_step():
+        waiter = asyncio.get_running_loop().create_future()
+        line.append(waiter)
+        await waiter
+        line = allowance.woken
+
+
+async def sliced(items: Iterable[T]) -> AsyncIterator[T]:
+    """Yields the items, and gives way before each. Pass a copy of a collection that may change meanwhile."""
+    for item in items:
+        await give_way()
+        yield item
