@@ -9,7 +9,8 @@ import asyncio
 import contextlib
 import os
 import resource
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from itertools import accumulate
 
 from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import OrchestraError
@@ -39,6 +40,21 @@ class Metrics:
     def counter(self, name: str, help_: str, value: float, /, **labels: str) -> None:
         """Adds a sample of a counter."""
         self._add("counter", name, help_, value, labels)
+
+    def histogram(
+        self, name: str, help_: str, bounds: Sequence[float], counts: Sequence[int], total: float
+    ) -> None:
+        """Adds a histogram. `counts` has each bucket's own count, and then the count above all bounds."""
+        self._families[name] = [
+            f"# HELP {name} {help_}",
+            f"# TYPE {name} histogram",
+            *(
+                f'{name}_bucket{{le="{bound}"}} {count}'
+                for bound, count in zip((*bounds, "+Inf"), accumulate(counts), strict=True)
+            ),
+            f"{name}_sum {total}",
+            f"{name}_count {sum(counts)}",
+        ]
 
     def _add(self, kind: str, name: str, help_: str, value: float, labels: Mapping[str, str]) -> None:
         lines = self._families.get(name)

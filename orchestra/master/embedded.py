@@ -157,7 +157,9 @@ class EmbeddedBackend:
             supervisor.start("backups", partial(self._backups.run, recorder, items))
 
     def add_metrics(self, metrics: "Metrics") -> None:
-        """Adds the metrics of the log's disk to a scrape, and those of scheduled backups if there are any."""
+        """Adds the metrics of Raft and its disk, and those of scheduled backups if there are any."""
+        term = self._member.core.term
+        metrics.gauge("orchestra_raft_term", "Raft's term, which each election raises by one.", term)
         pace = self._member.disk_pace
         metrics.counter("orchestra_store_syncs_total", "Writes of the log, each with a sync.", pace.writes)
         metrics.counter("orchestra_store_sync_seconds_total", "The time that they took.", pace.seconds)

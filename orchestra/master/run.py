@@ -11,6 +11,7 @@ from orchestra.aio import notify
 from orchestra.aio.memory import share_one_heap
 from orchestra.aio.slices import slice_by_time
 from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.turn_watch import TurnWatch
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.deflection import Deflection
@@ -71,8 +72,11 @@ async def run_master(live: Live[MasterSettings], stop: asyncio.Event) -> None:
     # While a thread computes, the loop waits this long for the interpreter after each system call.
     sys.setswitchinterval(0.0005)
     try:
-        with live.following(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)):
-            await serve(backend, live, stop)
+        with (
+            TurnWatch() as turns,
+            live.following(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
+        ):
+            await serve(backend, live, stop, turns)
     finally:
         await backend.close()
 
@@ -101,7 +105,9 @@ async def _open(settings: MasterSettings) -> StoreBackend:
     return await open_embedded(settings)
 
 
-async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio.Event) -> None:
+async def serve(
+    backend: StoreBackend, live: Live[MasterSettings], stop: asyncio.Event, turns: TurnWatch | None = None
+) -> None:
     """Serves the API on an open store, and takes part in the leader election, until `stop` is set.
 
     Raises: OrchestraError when the store fails.
@@ -118,6 +124,7 @@ async def serve(backend: StoreBackend, live: Live[MasterSettings], stop: asyncio
             disk_bytes_written=lambda: backend.disk_bytes_written,
             actors=lambda: (*supervisor.status(), *runner.actors()),
             add_metrics=backend.add_metrics,
+            turns=turns,
         )
         registry = _start_registry(backend, settings, supervisor, stack)
         web = WebDoors(backend, objects, registry, lambda: server)

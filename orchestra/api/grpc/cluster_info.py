@@ -23,6 +23,7 @@ from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
+    from orchestra.aio.turn_watch import TurnWatch
 
 REGISTRY: Final = kinds.REGISTRY.encode()
 DETOURS_MAX: Final = 100
@@ -38,6 +39,7 @@ class MasterInfo:
     disk_bytes_written: Callable[[], int] = field(default=lambda: 0)
     actors: Callable[[], Sequence[ActorStatus]] = field(default=lambda: ())
     add_metrics: Callable[["Metrics"], None] = field(default=lambda metrics: None)
+    turns: "TurnWatch | None" = None
 
 
 class ClusterService:

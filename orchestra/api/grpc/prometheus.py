@@ -45,6 +45,8 @@ async def master_metrics(
             figures.gauge("orchestra_store_unavailable", "Set while the store does not answer.", 1)
     _add_webhooks(figures, objects)
     info.add_metrics(figures)
+    if info.turns is not None:
+        info.turns.add_metrics(figures)
     add_process_metrics(figures)
     return figures
 
