@@ -9,6 +9,10 @@ from orchestra.objects.network.ranges import ClusterRanges, Network, joined, poo
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 
 _PODS, _SERVICES = "--pod-cidr", "--service-cidr"
+# The prefixes to which a default pod range may grow, by IP version: room for 16,384 and 65,536 nodes.
+_WIDEST = {4: 10, 6: 48}
+# A default pod range is preferred if it can grow to this many addresses, which are enough for 8,192 nodes.
+_ROOMY = 1 << 21
 
 
 def _candidates(flag: str, version: int) -> Iterator[Network]:
@@ -20,6 +24,8 @@ def _candidates(flag: str, version: int) -> Iterator[Network]:
         length = 56 if flag == _PODS else 112
         yield ip_network(f"10.{number}.0.0/16" if version == 4 else f"fd00:10:{number}::/{length}")
     if version == 4:
+        if flag == _PODS:
+            yield ip_network("10.160.0.0/16")
         # For a machine with a route to all of 10.0.0.0/8.
         yield from (ip_network(f"172.{number}.0.0/16") for number in range(30, 19, -1))
         yield from (ip_network(f"100.{number}.0.0/16") for number in range(80, 96))
@@ -45,22 +51,45 @@ def choose(
     used |= dict.fromkeys(own, "another range of this cluster")
     versions = [int(each.version) for each in asked.pods or asked.services] or versions
     notes: list[str] = []
-    pods = asked.pods or tuple(_free(_PODS, each, used, notes) for each in versions)
+    outside = [*(route.network for route in routes if not route.is_agents), *own]
+    pods = asked.pods or tuple(_free(_PODS, each, used, notes, outside) for each in versions)
     used |= dict.fromkeys(pods, "the pod range")
     services = asked.services or tuple(_free(_SERVICES, each, used, notes) for each in versions)
-    return ClusterRanges(pods, services, asked.domain or DEFAULT_DOMAIN, asked.pool), notes
+    limits = () if asked.pods else tuple(_limit(each, [*outside, *services]) for each in pods)
+    return ClusterRanges(pods, services, asked.domain or DEFAULT_DOMAIN, asked.pool, limits), notes
 
 
-def _free(flag: str, version: int, used: Mapping[Network, str], notes: list[str]) -> Network:
-    why = ""
-    for candidate in _candidates(flag, version):
-        user = next((what for block, what in used.items() if block.overlaps(candidate)), "")
-        if not user:
-            if why:
-                notes.append(f"{why}: this cluster uses {candidate}")
-            return candidate
-        why = why or f"the default {flag} {candidate} overlaps {user}"
-    raise OrchestraError(f"{why}, and no other default is free: give {flag} a range that nothing else uses")
+def _limit(block: Network, outside: Sequence[Network]) -> Network:
+    """Returns the widest private range around a pod range that overlaps none of the networks `outside`."""
+    # 172.16.0.0/12 ends before the usual limit.
+    widest = 12 if block[0].packed[0] == 172 else _WIDEST[block.version]
+    while block.prefixlen > widest and not any(map(block.supernet().overlaps, outside)):
+        block = block.supernet()
+    return block
+
+
+def _free(
+    flag: str, version: int, used: Mapping[Network, str], notes: list[str], outside: Sequence[Network] = ()
+) -> Network:
+    """Returns the first free default. It prefers one that can grow without meeting a network `outside`."""
+    default, *_ = candidates = list(_candidates(flag, version))
+    free = [each for each in candidates if not any(map(each.overlaps, used))]
+    # Growth is no reason to leave 10.0.0.0/8, since VPNs and container engines use the other defaults.
+    near = (each for each in free if flag == _PODS and each[0].packed[0] == 10)
+    roomy = (each for each in near if _limit(each, outside).num_addresses >= _ROOMY)
+    chosen = next(roomy, free[0] if free else None)
+    if chosen == default:
+        return default
+    user = next((what for block, what in used.items() if block.overlaps(default)), "")
+    why = f"the default {flag} {default} " + (
+        f"overlaps {user}" if user else "is too near to another network to grow with the cluster"
+    )
+    if chosen is None:
+        raise OrchestraError(
+            f"{why}, and no other default is free: give {flag} a range that nothing else uses"
+        )
+    notes.append(f"{why}: this cluster uses {chosen}")
+    return chosen
 
 
 def _route_text(route: Route) -> str:

@@ -9,7 +9,7 @@ import pytest
 
 from orchestra.control.agents.node_ranges import NodeRanges
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
-from orchestra.objects.network.ranges import POD_CIDRS
+from orchestra.objects.network.ranges import POD_CIDR_LIMITS, POD_CIDRS
 from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.objects.pods.network import HOST, NETWORK_LABEL, POD_NETWORK, PODS, VXLAN, ZONE_LABEL
 from orchestra.pb import agent_v1_pb2 as agent
@@ -94,6 +94,24 @@ async def test_nodes_wait_for_a_free_or_a_wider_range(master: Master, join: Join
         SERVICE_CIDR, "", "kubernetes", lambda live: live.metadata.annotations.update(wider)
     )
     await last.until(lambda: own(last) == "10.244.8.0/24")
+
+
+async def test_a_full_range_doubles_until_it_meets_a_node(master: Master, join: Join) -> None:
+    limits = {POD_CIDR_LIMITS: "10.244.0.0/16"}
+    await master.objects.mutate(
+        SERVICE_CIDR, "", "kubernetes", lambda live: live.metadata.annotations.update(limits)
+    )
+    neighbour = samples.node("neighbour")
+    neighbour.status.addresses.add(type="InternalIP", address="10.244.20.1")
+    await master.objects.create(neighbour)
+    nodes = await asyncio.gather(*(join(f"n{number}") for number in range(16)))
+    assert {own(node) for node in nodes} == {f"10.244.{number}.0/24" for number in range(16)}
+    await nodes[0].until(lambda: nodes[0].cluster.pod_cidrs == ["10.244.0.0/20", "fd00:1::/56"])
+    late = await join("late")
+    why = "cannot grow to 10.244.0.0/19 (node neighbour has the address 10.244.20.1)"
+    assert why in late.networks["late"].why_no_cidrs
+    await master.objects.delete(NODE, "", "neighbour")
+    await late.until(lambda: own(late) == "10.244.16.0/24")
 
 
 async def test_the_first_range_waits_for_old_agents(join: Join) -> None:

@@ -1,25 +1,30 @@
 """Gives nodes their ranges of pod addresses.
 
-A range is taken while a Node has it in its spec, so none can leak. Each assignment also writes one key, and
-only if that key is unchanged since the Nodes were read: a write that arrives late cannot give a range twice.
+A range is taken while a Node has it in its spec, so none can leak. Each assignment also writes a key that is
+named after the range, and only if that key is unchanged since the Nodes were read: a write that arrives late
+cannot give a range twice.
 """
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network
 from typing import Final
 
+from orchestra.aio.slices import sliced
+from orchestra.base.errors import Forbidden
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, SERVICE_CIDR, ApiObject
-from orchestra.objects.network.node_ranges import next_range, node_prefix, wished_range
-from orchestra.objects.network.ranges import KUBERNETES, Network, joined, ranges_of, split
+from orchestra.objects.network.node_ranges import TakenRanges, doubled, node_prefix
+from orchestra.objects.network.ranges import KUBERNETES, POD_CIDRS, Network, joined, ranges_of, split
 from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.objects.pods.network import NETWORK_LABEL, PODS, VXLAN
-from orchestra.objects.validation.addresses import FAMILIES, cidr_problem
+from orchestra.objects.validation.addresses import FAMILIES, cidr_problem, ip_problem
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.informer import Informers
+from orchestra.store.mvcc.model import Put
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.authors import EXEMPT, writing_as
 from orchestra.store.objects.claims import NO_CLAIMS, Claim, Claims
 from orchestra.store.objects.guarded_store import GuardedStore
 
@@ -39,35 +44,49 @@ def _has_old_agent(node: core.Node) -> bool:
 
 
 class NodeRanges:
-    """Assigns ranges to nodes whose agents can use them, one node at a time."""
+    """Assigns ranges to nodes whose agents can use them, and widens a default pod range that is full."""
 
     def __init__(self, objects: ObjectStore, informers: Informers) -> None:
         self._objects = objects
         self._store = GuardedStore(objects.store)
         self._nodes = informers.of(NODE)
         self._cidrs = informers.of(SERVICE_CIDR)
-        self._taken: dict[str, list[Network]] = {}
+        self._of_nodes: dict[str, list[Network]] = {}
+        # The ranges of the Nodes, and those whose writes are under way.
+        self._taken = TakenRanges()
+        # The range that was assigned last, by IP version.
+        self._last: dict[int, Network] = {}
         self._old_agents: set[str] = set()
-        self._turn = asyncio.Lock()
+        self._widening = asyncio.Lock()
+        # Why a pod range could not be widened. It is tried again after a relevant change.
+        self._not_widened: dict[Network, str] = {}
         # This event is set, and replaced by a new one, when a waiting node may get its ranges.
         self._changed = asyncio.Event()
         self._nodes.subscribe(self._node_changed)
         self._cidrs.subscribe(lambda old, new: self._wake())
 
     def _wake(self) -> None:
+        self._not_widened.clear()
         self._changed.set()
         self._changed = asyncio.Event()
 
     def _node_changed(self, old: ApiObject, new: ApiObject) -> None:
         name = (old if new is None else new).metadata.name
-        before = self._taken.pop(name, None), name in self._old_agents
+        was_old = name in self._old_agents
         self._old_agents.discard(name)
-        if new is not None and new.spec.podCIDRs:
-            self._taken[name] = _networks(new.spec.podCIDRs)
         if new is not None and _has_old_agent(new):
             self._old_agents.add(name)
-        if before != (self._taken.get(name), name in self._old_agents):
-            self._wake()
+        texts = new.spec.podCIDRs[:] if new is not None else []
+        if texts != (old.spec.podCIDRs[:] if old is not None else []):
+            for block in self._of_nodes.pop(name, ()):
+                self._taken.remove(block)
+            if texts:
+                self._of_nodes[name] = _networks(texts)
+                for block in self._of_nodes[name]:
+                    self._taken.add(block)
+        elif new is not None and was_old == (name in self._old_agents):
+            return
+        self._wake()
 
     async def assign(self, register: agent.Register) -> str:
         """Gives the agent's Node its ranges if it needs them. Returns why it has to wait, "" if it does not.
@@ -77,29 +96,35 @@ class NodeRanges:
         if register.labels.get(NETWORK_LABEL) not in (PODS, VXLAN):
             return ""
         await self._nodes.wait_revision(self._objects.store.revision)
-        if register.name in self._taken:
+        if register.name in self._of_nodes:
             return ""
         why = ""
+        held: list[Network] = []
+        wished = _networks(register.pod_cidrs[: len(FAMILIES)])
 
         async def plan(node: core.Node) -> Claims:
             nonlocal why
             why = ""
-            if node.spec.podCIDRs:
-                return NO_CLAIMS
-            found = await self._store.get(LAST_KEY)
-            for informer in (self._nodes, self._cidrs):
-                await informer.wait_revision(self._objects.store.revision)
-            last = {
-                int(each.version): each for each in _networks(split(found.value.decode()) if found else ())
-            }
-            why = self._choose(node, _networks(register.pod_cidrs[: len(FAMILIES)]), last)
-            claim = Claim(
-                LAST_KEY, joined(last.values()).encode(), revision=found.mod_revision if found else 0
-            )
-            return NO_CLAIMS if why else Claims([claim])
+            while not node.spec.podCIDRs:
+                if why := await self._hold(held, wished):
+                    break
+                keys = [LAST_KEY + f"/{block}".encode() for block in held]
+                found = [await self._store.get(key) for key in keys]
+                await self._nodes.wait_revision(self._objects.store.revision)
+                if all(self._taken.count(block) == 1 for block in held):
+                    node.spec.podCIDR, node.spec.podCIDRs[:] = str(held[0]), map(str, held)
+                    claims = [
+                        Claim(key, b"", revision=kv.mod_revision if kv else 0)
+                        for key, kv in zip(keys, found, strict=True)
+                    ]
+                    return Claims(claims, [Put(LAST_KEY, joined(self._last.values()).encode())])
+            return NO_CLAIMS
 
-        async with self._turn:
+        try:
             node = await self._objects.allocate(NODE, "", register.name, plan)
+            await self._nodes.wait_revision(int(node.metadata.resourceVersion))
+        finally:
+            self._release(held)
         if not why:
             log.info("node has its pod range", node=register.name, range=",".join(node.spec.podCIDRs))
         return why
@@ -116,31 +141,78 @@ class NodeRanges:
             waits(why)
             await changed.wait()
 
-    def _choose(self, node: core.Node, wished: Sequence[Network], last: dict[int, Network]) -> str:
-        """Sets the Node's ranges and returns "", or returns the reason why it cannot.
+    def _release(self, held: list[Network]) -> None:
+        while held:
+            self._taken.remove(held.pop())
 
-        `last` holds the range that was assigned last for each IP version, and is updated in place.
+    async def _hold(self, held: list[Network], wished: Sequence[Network]) -> str:
+        """Takes a free range of each family into `held` and returns "", or returns the reason why it cannot.
+
+        It prefers the ranges that `held` has from an earlier attempt, and then those that are `wished`.
         """
-        default = self._cidrs.get("", KUBERNETES)
-        if default is None:
-            return "the masters have not settled the cluster's pod range yet"
-        if self._old_agents and not self._taken:
-            return (
-                f"node {min(self._old_agents)} has an agent of version 0.3.0, which cannot reach pod "
-                "addresses: upgrade it, or delete its Node"
-            )
-        taken = [each for blocks in self._taken.values() for each in blocks]
-        chosen = []
-        for cluster in ranges_of(default).pods:
-            block = wished_range(cluster, taken, wished)
-            if block is None:
-                block = next_range(cluster, taken, last.values())
-                if block is None:
-                    return (
-                        f"every /{node_prefix(cluster)} of the pod range {cluster} is taken: delete a Node, "
-                        "or widen the range with `orchestra edit servicecidr kubernetes`"
-                    )
-                last[cluster.version] = block
-            chosen.append(str(block))
-        node.spec.podCIDR, node.spec.podCIDRs[:] = chosen[0], chosen
+        wished = [*held, *wished]
+        if not self._last and (found := await self._store.get(LAST_KEY)):
+            self._last = {each.version: each for each in _networks(split(found.value.decode()))} | self._last
+        while True:
+            for informer in (self._nodes, self._cidrs):
+                await informer.wait_revision(self._objects.store.revision)
+            self._release(held)
+            default = self._cidrs.get("", KUBERNETES)
+            if default is None:
+                return "the masters have not settled the cluster's pod range yet"
+            if self._old_agents and not self._of_nodes:
+                return (
+                    f"node {min(self._old_agents)} has an agent of version 0.3.0, which cannot reach pod "
+                    "addresses: upgrade it, or delete its Node"
+                )
+            ranges = ranges_of(default)
+            for cluster in ranges.pods:
+                if (block := self._taken.wished(cluster, wished)) is None:
+                    if (block := self._taken.next_free(cluster, self._last.values())) is None:
+                        break
+                    self._last[cluster.version] = block
+                self._taken.add(block)
+                held.append(block)
+            else:
+                return ""
+            wider = doubled(cluster, ranges.pod_limits)
+            if wider is None or (hindrance := await self._widen(cluster, wider)):
+                return (
+                    f"every /{node_prefix(cluster)} of the pod range {cluster} is taken"
+                    + (f", and it cannot grow to {wider} ({hindrance})" if wider else "")
+                    + ": delete a Node, or widen the range with `orchestra edit servicecidr kubernetes`"
+                )
+
+    async def _widen(self, cluster: Network, wider: Network) -> str:
+        """Replaces a pod range by a wider one and returns "", or returns what is in the way."""
+
+        def replace(live: ApiObject) -> None:
+            blocks = (wider if each == cluster else each for each in ranges_of(live).pods)
+            live.metadata.annotations[POD_CIDRS] = joined(blocks)
+
+        async with self._widening:
+            await self._cidrs.wait_revision(self._objects.store.revision)
+            if cluster not in ranges_of(self._cidrs.get("", KUBERNETES)).pods:
+                return ""
+            why = self._not_widened.get(cluster) or await self._node_within(wider, cluster)
+            if not why:
+                try:
+                    with writing_as(EXEMPT):
+                        await self._objects.mutate(SERVICE_CIDR, "", KUBERNETES, replace)
+                except Forbidden as error:
+                    why = str(error)
+                else:
+                    log.info("the pod range was full and has grown", range=wider)
+                    return ""
+            self._not_widened[cluster] = why
+            return why
+
+    async def _node_within(self, wider: Network, cluster: Network) -> str:
+        """Names a node whose own address lies in the part that widening would add, or returns ""."""
+        async for node in sliced(self._nodes.list()):
+            for each in node.status.addresses:
+                if each.type.endswith("IP") and not ip_problem(each.address):
+                    address = ip_address(each.address)
+                    if address in wider and address not in cluster:
+                        return f"node {node.metadata.name} has the address {address}"
         return ""

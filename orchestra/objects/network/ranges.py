@@ -30,6 +30,7 @@ Span = tuple[Address, Address]
 # The name of the default ServiceCIDR, and of the masters' own Service in the namespace `default`.
 KUBERNETES: Final = "kubernetes"
 POD_CIDRS: Final = "orchestra.dev/pod-cidrs"
+POD_CIDR_LIMITS: Final = "orchestra.dev/pod-cidr-limits"
 DOMAIN: Final = "orchestra.dev/cluster-domain"
 POOL: Final = "orchestra.dev/load-balancer-pool"
 
@@ -64,6 +65,8 @@ class ClusterRanges:
     domain: str = ""
     # The addresses for LoadBalancer Services, as `parse_pool` reads them.
     pool: str = ""
+    # The ranges within which the pod ranges double when they are full.
+    pod_limits: tuple[Network, ...] = ()
 
     @property
     def api_address(self) -> Address:
@@ -77,6 +80,8 @@ class ClusterRanges:
         made.metadata.annotations.update({POD_CIDRS: joined(self.pods), DOMAIN: self.domain})
         if self.pool:
             made.metadata.annotations[POOL] = self.pool
+        if self.pod_limits:
+            made.metadata.annotations[POD_CIDR_LIMITS] = joined(self.pod_limits)
         made.spec.cidrs.extend(map(str, self.services))
         return made
 
@@ -89,6 +94,7 @@ def ranges_of(default: networking.ServiceCIDR) -> ClusterRanges:
         tuple(map(ip_network, default.spec.cidrs)),
         notes.get(DOMAIN, ""),
         notes.get(POOL, ""),
+        tuple(map(ip_network, split(notes.get(POD_CIDR_LIMITS, "")))),
     )
 
 

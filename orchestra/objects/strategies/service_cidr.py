@@ -20,6 +20,7 @@ DOCS = {
 }
 _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.POD_CIDRS: lambda text: ranges.parse_pod_cidrs(ranges.split(text)),
+    ranges.POD_CIDR_LIMITS: lambda text: ranges.split(text) and ranges.parse_pod_cidrs(ranges.split(text)),
     ranges.DOMAIN: ranges.parse_domain,
     ranges.POOL: ranges.parse_pool,
 }

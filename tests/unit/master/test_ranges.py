@@ -9,7 +9,7 @@ from orchestra.cli.daemons.network_flags import FLAGS, asked_ranges, passed_on
 from orchestra.cli.flags import parse
 from orchestra.master.machine_networks import Route
 from orchestra.master.range_choice import choose
-from orchestra.objects.network.node_ranges import next_range
+from orchestra.objects.network.node_ranges import TakenRanges
 from orchestra.objects.network.ranges import joined
 
 
@@ -52,7 +52,9 @@ def test_up_passes_the_flags_on():
     [
         ("", 4, "192.168.1.0/24", "eth0", "10.244.0.0/16,10.96.0.0/16", 0),
         ("", 6, "2001:db8::/64", "eth0", "fd00:10:244::/56,fd00:10:96::/112", 0),
-        ("", 4, "10.244.7.0/24", "eth0", "10.245.0.0/16,10.96.0.0/16", 1),
+        ("", 4, "10.244.7.0/24", "eth0", "10.192.0.0/16,10.96.0.0/16", 1),
+        ("", 4, "10.224.0.0/16", "eth0", "10.192.0.0/16,10.96.0.0/16", 1),
+        ("", 4, "10.244.7.0/24", "orch1", "10.245.0.0/16,10.96.0.0/16", 1),
         ("", 4, "10.0.0.0/8", "tun0", "172.30.0.0/16,172.29.0.0/16", 2),
         (
             "--pod-cidr fd00::/56,10.96.0.0/16",
@@ -67,6 +69,22 @@ def test_up_passes_the_flags_on():
 def test_defaults_avoid_what_is_in_use(line, version, route, device, ranges, notes):
     chosen, said = choose(asked(line), [version], [Route(ip_network(route), device)], [])
     assert (joined((*chosen.pods, *chosen.services)), len(said)) == (ranges, notes)
+
+
+@pytest.mark.parametrize(
+    ("line", "version", "route", "limits"),
+    [
+        ("", 4, "192.168.1.0/24", "10.192.0.0/10"),
+        ("", 4, "10.200.0.0/24", "10.224.0.0/11"),
+        ("", 4, "10.240.0.0/16", "10.192.0.0/11"),
+        ("", 4, "10.0.0.0/8", "172.30.0.0/15"),
+        ("", 6, "2001:db8::/64", "fd00:10:244::/48"),
+        ("--pod-cidr 10.244.0.0/16", 4, "192.168.1.0/24", ""),
+    ],
+)
+def test_a_default_pod_range_has_room_for_thousands_of_nodes(line, version, route, limits):
+    chosen, _ = choose(asked(line), [version], [Route(ip_network(route), "eth0")], [])
+    assert joined(chosen.pod_limits) == limits
 
 
 def test_a_flag_that_overlaps_is_refused():
@@ -84,5 +102,5 @@ def test_a_flag_that_overlaps_is_refused():
     ],
 )
 def test_the_next_range_of_a_node(cluster, taken, last, chosen):
-    lists = (list(map(ip_network, each.split())) for each in (taken, last))
-    assert str(next_range(ip_network(cluster), *lists)) == chosen
+    ranges = TakenRanges(map(ip_network, taken.split()))
+    assert str(ranges.next_free(ip_network(cluster), map(ip_network, last.split()))) == chosen
