@@ -31,7 +31,7 @@ class Pi(SimulatedAgent):
 
     def open_stream(self, order, stub):
         """Answers a request for measurements: each pod has used 90Mi."""
-        pods = [{"uid": uid, "usage": {"memory_peak_bytes": 90 << 20}} for uid in self.pods]
+        pods = [{"uid": uid, "usage": {"memory_peak_bytes": 90 << 20}} for uid in self.pods.running]
         self.tasks.create_task(self._push(stub, wire.UsageReport(id=order.measure.id, pods=pods)))
 
     async def _push(self, stub, report):
