@@ -57,6 +57,10 @@ class StoreBackend(Protocol):
         """The names of all masters; none on etcd."""
         ...
 
+    def image_holders(self) -> int:
+        """How many masters keep images. A majority of them must have a piece before its push is answered."""
+        ...
+
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Starts background tasks, and makes this master a candidate. `api_address` is this master's own."""
         ...

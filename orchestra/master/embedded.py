@@ -124,6 +124,10 @@ class EmbeddedBackend:
         """Returns the names of all members that have one."""
         return tuple(info.name for info in self._member.membership() if info.name)
 
+    def image_holders(self) -> int:
+        """Returns the number of members, also of those that are down."""
+        return len(self.names())
+
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Serves etcd's API if that is enabled, and publishes this master's addresses."""
         settings, etcd_address = self._settings, ""

@@ -1,4 +1,4 @@
-"""An etcd cluster as the store: the masters keep no data, and are elected through a key in etcd."""
+"""An etcd cluster as the store: the masters keep only images, and are elected through a key in etcd."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -39,14 +39,16 @@ class EtcdBackend:
     # The disk is etcd's.
     disk_bytes_written = 0
 
-    def __init__(self, store: EtcdStore, election: EtcdElection, stack: AsyncExitStack, gate: Gate) -> None:
+    def __init__(
+        self, store: EtcdStore, election: EtcdElection, stack: AsyncExitStack, gate: Gate, presence: Presence
+    ) -> None:
         self.gate = gate
         # The masters form no group that this one could lose touch with.
         self.contact = Contact()
         self._store = store
         self._election = election
         self._stack = stack
-        self._presence = Presence(store)
+        self._presence = presence
 
     @property
     def store(self) -> Store:
@@ -63,12 +65,15 @@ class EtcdBackend:
         return f"{self._store.cluster_id:x}"
 
     def addresses(self) -> tuple[str, ...]:
-        """The leader's address only."""
-        leader = self._election.leader
-        return () if leader is None or not leader.address else (leader.address,)
+        """Returns the API addresses of the masters that announce their presence in etcd."""
+        return tuple(sorted(self._presence.masters))
+
+    def image_holders(self) -> int:
+        """Returns how many masters run that keep images. This one counts before it has announced itself."""
+        return len({self.gate.keys.name, *filter(None, self._presence.masters.values())})
 
     async def live_addresses(self) -> list[str]:
-        """Returns the API addresses of the masters that announce their presence in etcd."""
+        """Reads the addresses of `addresses` from etcd itself."""
         with mapped():
             return await self._presence.addresses()
 
@@ -79,6 +84,7 @@ class EtcdBackend:
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Announces this master's API address in etcd, and makes it a candidate in the election."""
         supervisor.start("presence", lambda: self._presence.keep(api_address))
+        supervisor.start("masters", self._presence.follow)
         await self._stack.enter_async_context(self._election)
 
     def lead(self, supervisor: Supervisor, recorder: Recorder, items: BackupsService | None = None) -> None:
@@ -118,5 +124,8 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
         # A new cluster stores its keys before its first namespace.
         namespaces = await store.range(Range(NAMESPACE.key("", NAMESPACE_DEFAULT).encode(), count_only=True))
         gate = await open_gate(settings, is_new=not namespaces.count)
-        return EtcdBackend(store, election, stack.pop_all(), gate)
+        presence = Presence(store, settings.name)
+        # The first push must not find the master alone when it is not.
+        await presence.load()
+        return EtcdBackend(store, election, stack.pop_all(), gate, presence)
     raise AssertionError("unreachable")

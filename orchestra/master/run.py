@@ -198,7 +198,9 @@ def _start_registry(
     registry = RegistryService(
         backend.store,
         backend.gate,
-        None if settings.etcd else settings.data_dir / FOLDER,
+        # On etcd nothing locks the data directory. Another master may use it too, even one of another
+        # cluster, and each would remove the other's pieces as garbage.
+        settings.data_dir / (f"{FOLDER}-{settings.name}" if settings.etcd else FOLDER),
         backend,
         (host_of(settings.listen), host_of(settings.advertise), *settings.tls_names),
         lambda: backend.contact.problem,

@@ -45,7 +45,7 @@ COMMANDS = (
     orchestra master --data-dir /var/lib/orchestra --join "$STRING"
 
     # With an etcd cluster as the store
-    orchestra master --listen 10.0.0.1:7070 --store etcd://10.0.0.1:2379,10.0.0.2:2379
+    orchestra master --name m1 --listen 10.0.0.1:7070 --store etcd://10.0.0.1:2379,10.0.0.2:2379
 
     # With an etcd cluster that uses TLS and authentication
     orchestra master --listen 10.0.0.1:7070 --store https://10.0.0.1:2379,https://10.0.0.2:2379 \\

@@ -16,7 +16,6 @@ from orchestra.objects.names import dns_subdomain
 from orchestra.store.kv.etcd_access import EtcdAccess
 
 _EMBEDDED_ONLY = (
-    "data-dir",
     "peer-listen",
     "initial-cluster",
     "join",
@@ -44,7 +43,7 @@ DEFAULT_DATA_DIR = "./orchestra-master"
 FLAGS = (
     CONFIG,
     Flag("name", "The name of this master, unique in the cluster.", default="m1"),
-    Flag("data-dir", "The directory of the store.", default=DEFAULT_DATA_DIR),
+    Flag("data-dir", "The directory of the store and of pushed images.", default=DEFAULT_DATA_DIR),
     Flag(
         "listen",
         "The address on which the API listens (HOST:PORT).",

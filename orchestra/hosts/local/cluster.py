@@ -144,10 +144,9 @@ class LocalCluster:
         assert self._block is not None
         own = self._block.master_address(int(name.removeprefix("m")))
         words = ["master", "--name", name, "--listen", self.servers[name], "--with-parent"]
+        words += ["--data-dir", str(self.data_dir / name)]
         if self._store:
             words += ["--store", self._store]
-        else:
-            words += ["--data-dir", str(self.data_dir / name)]
         if join:
             others = [server for other, server in self.servers.items() if other != name]
             words += ["--peer-listen", f"{own}:{PEER_PORT}", "--join", ",".join(others)]

@@ -110,9 +110,10 @@ class Disk:
         """Creates an empty draft."""
         self.drop_old_drafts()
         with self._lock:
-            for folder in (self._folder, self._pieces, self._drafts):
+            # A master on etcd has no data directory before its first image.
+            for folder in (self._folder.parent, self._folder, self._pieces, self._drafts):
                 if not folder.exists():
-                    folder.mkdir(0o700)
+                    folder.mkdir(0o700, parents=True, exist_ok=True)
                     _sync(folder.parent)
             self._has_folders = True
         path = self._drafts / str(uuid.uuid4())

@@ -39,7 +39,6 @@ class Exchange:
         self._request = request
         self._path, _, query = request.target.partition("?")
         self._query = dict(reversed(parse_qsl(query, keep_blank_values=True)))
-        self._has_disk = service.has_disk
         self._disk, self._pieces = service.disk, service.pieces
         self._records, self._uploads = service.records, service.uploads
         self._name, part, self._item = _split(unquote(self._path))
@@ -53,10 +52,6 @@ class Exchange:
 
     async def answer(self) -> Reply | None:
         """Runs the request's handler. Raises: ApiError, OSError, and FormatError for a malformed digest."""
-        if self._verb == "create" and not self._has_disk:
-            raise Refusal(
-                405, "UNSUPPORTED", "masters on an external etcd keep no images: push to another registry"
-            )
         return await self._handler(self)
 
     async def _version(self) -> Reply:

@@ -32,15 +32,15 @@ _RETRY_MS: Final = (200, 60_000)
 class RegistryService:
     """Holds the parts of a master's registry together, and runs its replication and garbage collection.
 
-    `folder` is None for a master without a disk. `hosts` are the names by which local callers may address it.
-    `out_of_touch` returns why the master cannot serve now, or "".
+    `hosts` are the names by which local callers may address the master. `out_of_touch` returns why it cannot
+    serve now, or "".
     """
 
     def __init__(
         self,
         store: Store,
         gate: Gate,
-        folder: Path | None,
+        folder: Path,
         masters: Masters,
         hosts: Sequence[str],
         out_of_touch: Callable[[], str] = str,
@@ -48,8 +48,7 @@ class RegistryService:
         self.out_of_touch = out_of_touch
         self.gate = gate
         self.hosts = hosts
-        self.has_disk = folder is not None
-        self.disk = Disk(folder or Path("/dev/null"))
+        self.disk = Disk(folder)
         self.records = Records(store)
         self.pieces = Pieces(self.disk, masters, gate.keys)
         self.uploads = Uploads(self.disk)
@@ -58,9 +57,8 @@ class RegistryService:
 
     def start(self, supervisor: Supervisor) -> None:
         """Starts the background work."""
-        if self.has_disk:
-            supervisor.start("image-copies", self._follow)
-            supervisor.start("image-collector", self._tidy)
+        supervisor.start("image-copies", self._follow)
+        supervisor.start("image-collector", self._tidy)
 
     async def answer(self, request: Request) -> Reply | None:
         """Answers a request for a path below /v2."""

@@ -1,4 +1,4 @@
-"""Images with three masters, and with none that has a disk."""
+"""Images with three masters, on the embedded store and on etcd."""
 
 import asyncio
 import contextlib
@@ -75,16 +75,35 @@ async def test_a_push_brings_back_what_a_backup_lacks(master, tmp_path):
     assert await pull(master.address, "web:1") == b"one"
 
 
-async def test_masters_on_etcd_have_no_images_and_say_so(tmp_path):
-    etcd = EtcdServer(tmp_path)
+async def test_masters_on_etcd_copy_their_images_and_outlast_a_master(tmp_path):
+    (tmp_path / "etcd").mkdir()
+    etcd, blob = EtcdServer(tmp_path / "etcd"), os.urandom(1 << 20)
     etcd.start()
+    store, folder = f"etcd://{etcd.address}", tmp_path / "cluster"
+
+    def holders():
+        return sorted(each.parts[-3] for each in folder.glob(f"*/*/pieces/{digest_of(blob)}"))
+
     try:
-        async with LocalCluster(0, port=0, store=f"etcd://{etcd.address}") as cluster:
-            (address,) = cluster.servers.values()
-            async with contextlib.AsyncExitStack() as stack:
-                await Callers(address, stack).until_roles()
-            assert (await ask(address, "GET", "web/manifests/1")).status == 404
-            with pytest.raises(RegistryError, match="external etcd keep no images"):
-                await push(address, "web:1", b"one")
+        async with (
+            LocalCluster(0, masters=3, port=0, store=store, data_dir=folder, keep=False) as cluster,
+            contextlib.AsyncExitStack() as stack,
+        ):
+            at = cluster.servers
+            callers = {name: Callers(address, stack) for name, address in at.items()}
+            for each in callers.values():
+                await each.until_roles()
+            # A user's context has the addresses that agents are told too.
+            await until(
+                lambda: callers["m1"].good("user create ada"),
+                lambda context: all(address in context for address in at.values()),
+            )
+            await push(at["m1"], "web:1", blob)
+            assert len(holders()) >= 2
+            cluster.kill(cluster.masters["m1"])
+            assert await pull(at["m3"], "web:1") == blob
+            await push(at["m2"], "web:2", b"second")
+            assert await pull(at["m3"], "web:2") == b"second"
+            await until(holders, lambda found: found == ["registry-m1", "registry-m2", "registry-m3"])
     finally:
         etcd.kill()

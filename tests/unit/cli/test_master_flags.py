@@ -88,7 +88,6 @@ def test_how_an_etcd_is_reached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
         (["--listen=nowhere"], '--listen: "nowhere" is not an address'),
         (["--store=sqlite"], '--store is "embedded" or "etcd://HOST:PORT'),
         (["--store=etcd://"], "names no address"),
-        (["--store=etcd://a:1", "--data-dir=d"], "--data-dir is for the embedded store"),
         (["--store=etcd://a:1", "--join=a:1"], "--join is for the embedded store"),
         (["--store=etcd://a:1", "--listen=0.0.0.0:7070"], "set --advertise HOST:PORT"),
         (["--store=https://a:1,http://b:2"], "mixes http:// and https://"),

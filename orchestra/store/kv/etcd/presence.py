@@ -1,16 +1,18 @@
 """Tracks which masters run on an etcd cluster.
 
 Each master keeps a key with a lease, which expires when the master dies. Renewing a lease writes nothing.
+The key ends with the master's API address, and its value is the master's name. Masters of a version that
+keeps no images leave the value empty.
 """
 
 import asyncio
 from typing import Final
 
 from orchestra.base.log import get_logger
-from orchestra.store.kv.contract import LeaseNotFound, Refused, Store, StoreUnavailable
+from orchestra.store.kv.contract import Compacted, LeaseNotFound, Refused, Store, StoreUnavailable
 from orchestra.store.kv.etcd.election import RESIGN_SECONDS, TTL_SECONDS
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Put, Range, Txn
+from orchestra.store.mvcc.model import EventType, KeyValue, Put, Range, Txn
 
 log = get_logger("store.etcd.presence")
 
@@ -20,8 +22,11 @@ PREFIX: Final = b"/registry/masterleases/"
 class Presence:
     """Keeps this master's key alive, and reads the keys of all masters."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, name: str = "") -> None:
         self._store = store
+        self._name = name
+        # The names of the running masters by their API addresses, while `follow` runs.
+        self.masters: dict[str, str] = {}
         self._lease = 0
         self._has_left = False
 
@@ -33,13 +38,47 @@ class Presence:
                     await self._store.lease_keep_alive(self._lease)
                 else:
                     lease = await self._store.lease_grant(TTL_SECONDS)
-                    await self._store.txn(Txn(success=[Put(PREFIX + address.encode(), b"", lease)]))
+                    own = Put(PREFIX + address.encode(), self._name.encode(), lease)
+                    await self._store.txn(Txn(success=[own]))
                     self._lease = lease
             except LeaseNotFound:
                 self._lease = 0
             except StoreUnavailable as error:
                 log.debug("cannot show that this master runs", why=error)
             await asyncio.sleep(TTL_SECONDS / 3)
+
+    async def follow(self) -> None:
+        """Keeps `masters` current until it is cancelled. While etcd is away, the last list stays."""
+        while True:
+            try:
+                revision = await self.load()
+                with self._store.watch(PREFIX, prefix_end(PREFIX), start_revision=revision + 1) as watch:
+                    async for batch in watch:
+                        for event in batch.events:
+                            self.masters.pop(_address(event.kv), None)
+                            if event.type == EventType.PUT:
+                                self._add(event.kv)
+            except (Compacted, StoreUnavailable) as error:
+                log.debug("cannot follow the other masters", why=error)
+            await asyncio.sleep(TTL_SECONDS / 3)
+
+    async def load(self) -> int:
+        """Reads `masters` anew, and returns the revision of that reading. Raises: StoreUnavailable."""
+        found = await self._store.range(Range(PREFIX, prefix_end(PREFIX)))
+        self.masters = {}
+        for kv in found.kvs:
+            self._add(kv)
+        return found.revision
+
+    def _add(self, kv: KeyValue) -> None:
+        name = kv.value.decode(errors="replace")
+        if name and (twin := next((at for at, other in self.masters.items() if other == name), "")):
+            log.warning(
+                "two masters have the same name: give each a --name of its own",
+                name=name,
+                addresses=f"{twin},{_address(kv)}",
+            )
+        self.masters[_address(kv)] = name
 
     async def leave(self) -> None:
         """Removes the key. Bound: RESIGN_SECONDS."""
@@ -53,4 +92,8 @@ class Presence:
     async def addresses(self) -> list[str]:
         """Returns the API addresses of all running masters. Raises: StoreUnavailable."""
         found = await self._store.range(Range(PREFIX, prefix_end(PREFIX), keys_only=True))
-        return [kv.key.removeprefix(PREFIX).decode() for kv in found.kvs]
+        return [_address(kv) for kv in found.kvs]
+
+
+def _address(kv: KeyValue) -> str:
+    return kv.key.removeprefix(PREFIX).decode(errors="replace")
