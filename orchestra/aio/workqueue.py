@@ -14,6 +14,9 @@ from orchestra.aio.mailbox import MailboxClosed
 
 K = TypeVar("K", bound=Hashable)
 
+# While newer keys wait too, one in so many is taken from the backlog.
+BACKLOG_EVERY = 4
+
 
 class WorkQueue(Generic[K]):
     """A queue of distinct keys, with delays and an exponential back-off for each key.
@@ -26,6 +29,10 @@ class WorkQueue(Generic[K]):
     ) -> None:
         self._ready: deque[K] = deque()
         self._queued: set[K] = set()
+        # The keys that were added during a pause, the newest last.
+        self._backlog: dict[K, None] = {}
+        self._is_paused = False
+        self._taken = 0
         self._working: set[K] = set()
         self._changed: set[K] = set()
         self._failures: dict[K, int] = {}
@@ -37,14 +44,27 @@ class WorkQueue(Generic[K]):
         self._rng = rng or random.Random()
 
     def __len__(self) -> int:
-        return len(self._ready)
+        return len(self._ready) + len(self._backlog)
+
+    def pause(self) -> None:
+        """Collects keys as a backlog until the next get(), because no worker runs yet.
+
+        The backlog is served newest first, and keys that are added later overtake it. Most of its keys need
+        no work, so it must not delay what does.
+        """
+        self._is_paused = True
 
     def add(self, key: K) -> None:
         """Enqueues the key, unless it is queued; if it is being processed, enqueues it when that is done."""
         if self._closed or key in self._queued:
             return
+        if self._backlog:
+            self._backlog.pop(key, None)
         if key in self._working:
             self._changed.add(key)
+            return
+        if self._is_paused:
+            self._backlog[key] = None
             return
         self._queued.add(key)
         self._ready.append(key)
@@ -92,7 +112,8 @@ class WorkQueue(Generic[K]):
 
     async def get(self) -> K:
         """The next key; call done() after processing it. Raises: MailboxClosed when the queue is closed."""
-        while not self._ready:
+        self._is_paused = False
+        while not self._ready and not self._backlog:
             if self._closed:
                 raise MailboxClosed("the work queue is closed")
             waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -103,8 +124,12 @@ class WorkQueue(Generic[K]):
                 if waiter.done() and not waiter.cancelled():
                     self._wake()
                 raise
-        key = self._ready.popleft()
-        self._queued.discard(key)
+        self._taken += 1
+        if self._backlog and not (self._ready and self._taken % BACKLOG_EVERY):
+            key = self._backlog.popitem()[0]
+        else:
+            key = self._ready.popleft()
+            self._queued.discard(key)
         self._working.add(key)
         return key
 
@@ -122,6 +147,7 @@ class WorkQueue(Generic[K]):
             timer.cancel()
         self._timers.clear()
         self._ready.clear()
+        self._backlog.clear()
         self._queued.clear()
         while self._waiters:
             self._wake()

@@ -1,9 +1,10 @@
 """The control plane: the scheduler, the controllers and the agents' sessions, which only the leader runs."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+import contextlib
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol, TypeVar
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import ActorStatus, Supervisor
@@ -11,7 +12,7 @@ from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.copy_streams import run_commands
 from orchestra.api.grpc.members import Members
 from orchestra.base.clock import Clock
-from orchestra.base.errors import ApiError, Unavailable
+from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.agents.restores import last_restore_ns
@@ -23,16 +24,25 @@ from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.control.edge.waking import EdgeWaker
 from orchestra.control.scheduling.scheduler import Scheduler
 from orchestra.master.unreached_leader import leave_when_unreached
-from orchestra.objects.kinds import SERVICE_CIDR
+from orchestra.objects.kinds import EVENT, POD, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.store.events import EventRecorder, Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.kv.election import LeaderElection, LeaderTerm
+from orchestra.store.kv.election import LEADER_KEY, LeaderElection, LeaderTerm
+from orchestra.store.mvcc.model import Compare, Result, Target
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
 
 log = get_logger("control-plane")
+
+T = TypeVar("T")
+
+# A waiting plane is renewed when its queues hold this many keys more than its objects account for.
+SPARE_KEYS: Final = 20_000
+_CHECK_EVERY_DELETIONS: Final = 256
+# These guards never hold, so the store refuses whatever a waiting plane might write.
+_NO_TERM: Final = (Compare(LEADER_KEY, Target.VERSION, Result.LESS, 0),)
 
 
 class AgentsEndpoint(Protocol):
@@ -48,16 +58,16 @@ class AgentsEndpoint(Protocol):
 
 
 class ControlPlane:
-    """What the leader runs during one term.
+    """What a master runs during one term, and keeps warm while it waits for that term.
 
-    Each term has a new one that starts from the store: caches and sessions of an earlier term are outdated.
-    All its writes carry the term's guards.
+    Until then its caches and their handlers run, but no worker does. So a change of leader takes the same
+    time however many objects there are. Each term has a new one, because the sessions and the memories of an
+    earlier term are outdated. All its writes carry the term's guards.
     """
 
     def __init__(
         self,
         objects: ObjectStore,
-        term: LeaderTerm,
         name: str,
         clock: Clock,
         settings: ControllerSettings,
@@ -65,8 +75,7 @@ class ControlPlane:
         api_endpoints: ApiEndpoints | None = None,
         authority: Authority | None = None,
     ) -> None:
-        self.objects = objects.guarded(term.guards)
-        self._guards = term.guards
+        self.objects = objects.guarded(_NO_TERM)
         self._needs_ranges = settings.default_objects
         self.informers = Informers(self.objects, self._report_unreadable)
         # No agent has connected yet: every node gets the full grace period to do so.
@@ -102,41 +111,89 @@ class ControlPlane:
             space=self.scheduler.space,
         )
         self.edge_waker = EdgeWaker(self.controllers.context, self.hub.routes)
+        # It is set when a waiting plane holds so many keys of deleted objects that a new one is cheaper.
+        self.is_worn = asyncio.Event()
+        self._deletions = 0
+
+    def warm(self, supervisor: Supervisor) -> None:
+        """Starts the caches and all that follows them. Nothing is written."""
+        for controller in self.controllers.controllers:
+            controller.pause()
+        self.hub.follow()
+        self.informers.of(POD).before_list = self._prepare
+        self.informers.of_all(lambda kind: kind is not EVENT, self._count_deletion)
+        supervisor.start("image-tags", self.hub.tags.run)
+        supervisor.start("informers", self.informers.run)
+        supervisor.start("scheduler-view", self.scheduler.follow)
+        supervisor.forget("scheduler-view")
+
+    async def _prepare(self) -> None:
+        """Runs before the pods are listed: a pod whose node and owner are known costs handlers no work."""
+        for informer in self.informers:
+            if informer.kind.is_built_in and informer.kind is not POD:
+                await informer.synced.wait()
+        for controller in self.controllers.controllers:
+            await controller.prepare()
+
+    def _count_deletion(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        if new is None:
+            self._deletions += 1
+            if not self._deletions % _CHECK_EVERY_DELETIONS:
+                keys = sum(len(controller.queue) for controller in self.controllers.controllers)
+                if keys > SPARE_KEYS + 4 * sum(map(len, self.informers)):
+                    self.is_worn.set()
+
+    async def catch_up(self, term: LeaderTerm) -> None:
+        """Takes over a term. Returns once the caches have all that earlier leaders have written."""
+        self.objects.guarded_store.guards = tuple(term.guards)
+        revision = await self._retrying(self.objects.newest_revision, "what the newest revision is")
+        for informer in self.informers:
+            if informer.kind.is_built_in:
+                await informer.catch_up(revision)
+            elif informer.synced.is_set() and not informer.has_seen(revision):
+                # Its kind may go meanwhile, so the wait has an end.
+                with contextlib.suppress(DeadlineExceeded):
+                    await informer.wait_revision(revision)
 
     async def run(self, supervisor: Supervisor, agents: AgentsEndpoint, cluster: str = "") -> None:
-        """Starts everything, and runs until cancelled. The caller stops the supervisor.
+        """Starts the workers after catch_up(), and runs until cancelled. The caller stops the supervisor.
 
         `cluster` is the id of the store's cluster, if it has one.
         """
         supervisor.start("namespaces", self._ensure_namespaces)
         supervisor.forget("namespaces")
-        supervisor.start("image-tags", self.hub.tags.run)
-        supervisor.start("informers", self.informers.run)
         supervisor.start("events", self.recorder.run)
         self.controllers.start(supervisor)
         self.scheduler.start(supervisor)
-        await self.informers.wait_synced()
         supervisor.start("edge", self.edge_waker.run)
         await self._wait_for_ranges()
         if cluster:
-            self.hub.restored_ns = await self._last_restore_ns(cluster)
+            guards = self.objects.guarded_store.guards
+            self.hub.restored_ns = await self._retrying(
+                partial(last_restore_ns, self.objects, self.informers, guards, cluster),
+                "whether the store was restored",
+            )
         try:
             agents.serve_agents(self.hub)
             await supervisor.failed()
         finally:
             agents.stop_agents()
 
+    def stop(self) -> None:
+        """Ends what handlers have started. Call it after the supervisor has stopped."""
+        self.hub.stop()
+
     def _report_unreadable(self, error: UnreadableObject) -> None:
         log.warning("an object cannot be read", why=error)
         self.recorder.record(error.stand_in, "Warning", "Unreadable", error.message)
 
-    async def _last_restore_ns(self, cluster: str) -> int | None:
+    async def _retrying(self, ask: Callable[[], Awaitable[T]], what: str) -> T:
         backoff = Backoff(50, 2000, rng=self.objects.rng)
         while True:
             try:
-                return await last_restore_ns(self.objects, self.informers, self._guards, cluster)
+                return await ask()
             except (ApiError, StoreUnavailable) as error:
-                log.info("cannot tell yet whether the store was restored", why=error)
+                log.info(f"cannot tell yet {what}", why=error)
                 await asyncio.sleep(backoff.next_ms() / 1000)
 
     async def _ensure_namespaces(self) -> None:
@@ -154,7 +211,7 @@ class ControlPlane:
 
 
 class LeaderRunner:
-    """Stands for election, and runs a new control plane in every term that this master wins.
+    """Stands for election with a warm control plane, and runs it in the term that this master wins.
 
     masters: the API addresses of all masters, for agents. leader_tasks: starts more tasks that only the
     leader runs. api_endpoints: the masters behind the Service `kubernetes`. maintenance: starts reboots and
@@ -205,24 +262,23 @@ class LeaderRunner:
 
     async def run(self) -> None:
         """Returns when the store has closed; the store's owner reports the reason."""
-        while True:
-            try:
-                term = await self._election.won()
-            except StoreUnavailable as error:
-                log.info("stopped standing for election", master=self._name, why=error)
-                return
-            log.info("leading", master=self._name)
-            try:
-                await self._run_term(term)
-            except Unavailable as error:
-                # The store refused a write because another master leads; the election reports it later.
-                log.info("lost leadership during a write", master=self._name, why=error)
-            log.info("stopped leading", master=self._name)
+        winning: asyncio.Future[LeaderTerm] | None = None
+        try:
+            while True:
+                winning = winning or asyncio.ensure_future(self._election.won())
+                if await self._run_plane(winning):
+                    winning = None
+        except StoreUnavailable as error:
+            log.info("stopped standing for election", master=self._name, why=error)
+        finally:
+            if winning is not None:
+                winning.cancel()
+                await asyncio.gather(winning, return_exceptions=True)
 
-    async def _run_term(self, term: LeaderTerm) -> None:
+    async def _run_plane(self, winning: "asyncio.Future[LeaderTerm]") -> bool:
+        """Keeps one plane until its term has ended, or until it is worn. Returns whether it had a term."""
         plane = ControlPlane(
             self._objects,
-            term,
             self._name,
             self._clock,
             self._settings,
@@ -230,14 +286,34 @@ class LeaderRunner:
             self._api_endpoints,
             self._authority,
         )
+        try:
+            async with Supervisor("control-plane", rng=self._objects.rng) as supervisor:
+                plane.warm(supervisor)
+                await first_of(asyncio.wait((winning,)), plane.is_worn.wait())
+                if not winning.done():
+                    return False
+                await self._run_term(plane, supervisor, winning.result())
+                return True
+        finally:
+            plane.stop()
+
+    async def _run_term(self, plane: ControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
+        log.info("leading", master=self._name)
         plane.liveness.after_planned_stop = self._ends_planned_stop()
-        async with Supervisor("control-plane", rng=self._objects.rng) as supervisor:
-            self.control_plane, self._supervisor = plane, supervisor
-            try:
-                self._leader_tasks(supervisor, plane.recorder)
-                self._maintenance(plane, supervisor)
-                if self._members is not None:
-                    supervisor.start("reach", partial(leave_when_unreached, plane.hub, self._members))
-                await first_of(term.over(), plane.run(supervisor, self._agents, self._cluster()))
-            finally:
-                self.control_plane = self._supervisor = None
+        self.control_plane, self._supervisor = plane, supervisor
+        try:
+            await first_of(term.over(), self._lead(plane, supervisor, term))
+        except Unavailable as error:
+            # The store refused a write because another master leads; the election reports it later.
+            log.info("lost leadership during a write", master=self._name, why=error)
+        finally:
+            self.control_plane = self._supervisor = None
+        log.info("stopped leading", master=self._name)
+
+    async def _lead(self, plane: ControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
+        await plane.catch_up(term)
+        self._leader_tasks(supervisor, plane.recorder)
+        self._maintenance(plane, supervisor)
+        if self._members is not None:
+            supervisor.start("reach", partial(leave_when_unreached, plane.hub, self._members))
+        await plane.run(supervisor, self._agents, self._cluster())

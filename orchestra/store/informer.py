@@ -5,7 +5,7 @@ reaches the subscribers, in the store's order.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from orchestra.aio.backoff import Backoff
@@ -84,6 +84,8 @@ class Informer:
         self._outline = outline
         self._unreadable = unreadable
         self.synced = asyncio.Event()
+        # The first list waits for this.
+        self.before_list: Callable[[], Awaitable[None]] | None = None
         self._objects = objects
         self._cache: dict[Key, ApiObject] = {}
         self._namespaces: dict[str, dict[Key, ApiObject]] = {}
@@ -123,6 +125,10 @@ class Informer:
         if namespace is None:
             return list(self._cache.values())
         return list(self._namespaces.get(namespace, {}).values())
+
+    def all_keys(self) -> Sequence[Key]:
+        """The namespace and the name of every object."""
+        return tuple(self._cache)
 
     def by_index(self, index: str, value: str) -> Objects:
         """The objects with a value in an index: BY_OWNER, BY_CONTROLLER, BY_NODE or one added."""
@@ -166,7 +172,8 @@ class Informer:
 
         Raises: DeadlineExceeded.
         """
-        if self._revision >= revision:
+        if self.has_seen(revision):
+            self._revision = max(self._revision, revision)
             return
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters[waiter] = revision
@@ -197,6 +204,9 @@ class Informer:
         While the store is unavailable it retries with back-off. Other errors are raised for the supervisor;
         the next run keeps the cache.
         """
+        if self.before_list is not None:
+            await self.before_list()
+            self.before_list = None
         backoff = Backoff(RETRY_INITIAL_MS, RETRY_LIMIT_MS, rng=self._objects.rng)
         while True:
             try:
@@ -390,6 +400,9 @@ class Informers:
             finally:
                 unfollow()
                 self._supervisor = None
+
+    def __iter__(self) -> Iterator[Informer]:
+        return iter(tuple(self._informers.values()))
 
     def status(self) -> list[ActorStatus]:
         """The state of the informers' tasks."""

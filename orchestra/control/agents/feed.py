@@ -70,6 +70,8 @@ class Feed:
         # Orders that every agent gets, encoded once.
         self._shared: dict[Hashable, bytes] = {}
         self._unsubscribe: list[Callable[[], None]] = []
+        # By uid: the pods that are being deleted, until this master leads. It is None from then on.
+        self._found_stopping: dict[str, ApiObject] | None = {}
 
     def start(self) -> None:
         """Subscribes to the informers; objects that exist count as new."""
@@ -84,6 +86,12 @@ class Feed:
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
         ]
+
+    def lead(self) -> None:
+        """Begins to drain the pods whose deletion began before this master led."""
+        found, self._found_stopping = self._found_stopping or {}, None
+        for pod in found.values():
+            self._pod_stopping(pod, is_first_sight=True)
 
     def stop(self) -> None:
         """Unsubscribes."""
@@ -185,6 +193,9 @@ class Feed:
 
         `is_first_sight` means that the pod was already being deleted when this master began to lead.
         """
+        if self._found_stopping is not None:
+            self._found_stopping[pod.metadata.uid] = pod
+            return
         session = self._sessions.get(pod.spec.nodeName)
         slice_due = self._is_slice_due(pod)
         if session is not None:
@@ -192,6 +203,8 @@ class Feed:
         self._draining.pod_stopping(pod, until_deadline=is_first_sight, slice_due=slice_due)
 
     def _pod_gone(self, pod: ApiObject) -> None:
+        if self._found_stopping:
+            self._found_stopping.pop(pod.metadata.uid, None)
         self._draining.drains.pod_gone(pod.metadata.uid)
         session = self._sessions.get(pod.spec.nodeName)
         if session is not None:

@@ -112,12 +112,18 @@ class AgentHub:
         self._unsubscribe: Callable[[], None] | None = None
         self._stopping = False
 
+    def follow(self) -> None:
+        """Follows the cluster, which a master does before it leads. Further calls change nothing."""
+        if self._unsubscribe is None:
+            self._feed.start()
+            self.resources.start()
+            self._unsubscribe = self.informers.of(NODE).subscribe(self._node_changed, replays=False)
+
     def start(self) -> None:
         """Follows the cluster, and accepts agents."""
         self.liveness.opened_ns = self._objects.clock.monotonic_ns()
-        self._feed.start()
-        self.resources.start()
-        self._unsubscribe = self.informers.of(NODE).subscribe(self._node_changed)
+        self.follow()
+        self._feed.lead()
 
     def stop(self) -> None:
         """Ends all sessions, without counting their nodes as lost."""

@@ -102,7 +102,11 @@ class Reconciler(Protocol[K]):
         ...
 
     def all_keys(self) -> Iterable[K]:
-        """The keys to reconcile when the controller starts."""
+        """The keys to reconcile when the controller starts.
+
+        A master that waits for its term calls it once, before it lists the pods. So a handler has to queue
+        whatever a new pod in any state calls for.
+        """
         ...
 
     async def reconcile(self, key: K) -> Outcome:

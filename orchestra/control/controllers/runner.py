@@ -5,6 +5,7 @@ from collections.abc import Hashable, Sized
 from typing import Generic, Protocol, TypeVar
 
 from orchestra.aio.mailbox import MailboxClosed
+from orchestra.aio.slices import give_way, sliced
 from orchestra.base.errors import ApiError, Conflict, InternalError, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -35,6 +36,14 @@ class Runnable(Protocol):
         """The keys that wait."""
         ...
 
+    def pause(self) -> None:
+        """Collects keys as a backlog until run()."""
+        ...
+
+    async def prepare(self) -> None:
+        """Queues the keys of the first start ahead of it."""
+        ...
+
     async def run(self) -> None:
         """Works until cancelled."""
         ...
@@ -53,13 +62,25 @@ class Controller(Generic[K]):
         self.errors = 0
         self._reconciler = reconciler
         self._workers = workers
+        self._is_prepared = False
+
+    def pause(self) -> None:
+        """Collects keys as a backlog until run(), while another master leads."""
+        self.queue.pause()
+
+    async def prepare(self) -> None:
+        """Queues all_keys() now, so that the next start need not. The handlers queue all that comes later."""
+        async for key in sliced(self._reconciler.all_keys()):
+            self.queue.add(key)
+        self._is_prepared = True
 
     async def run(self) -> None:
         """Waits until the caches are synced, then works until cancelled."""
         for informer in self._reconciler.informers:
             await informer.synced.wait()
-        for key in self._reconciler.all_keys():
-            self.queue.add(key)
+        if not self._is_prepared:
+            await self.prepare()
+        self._is_prepared = False
         author = author_of(self.name)
         try:
             if self._workers > 1:
@@ -74,6 +95,7 @@ class Controller(Generic[K]):
     async def _step(self) -> None:
         key, cooldown_ns = await self.queue.get(), 0
         try:
+            await give_way()
             cooldown_ns = await self._reconcile(key)
         finally:
             if cooldown_ns:

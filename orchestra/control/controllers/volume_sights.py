@@ -73,7 +73,10 @@ class VolumeSights:
 
     def _lost_ns(self, node: str) -> int | None:
         state = self._context.liveness.state(node)
-        return self._began_ns if state is None else state.suspect_since_ns()
+        if state is not None:
+            return state.suspect_since_ns()
+        opened_ns = self._context.liveness.opened_ns
+        return self._context.clock.monotonic_ns() if opened_ns is None else max(self._began_ns, opened_ns)
 
     def _is_leaving(self, node: str) -> bool:
         state = self._context.liveness.state(node)

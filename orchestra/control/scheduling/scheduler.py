@@ -1,10 +1,12 @@
 """The scheduler: binds pods to nodes, and reports why others cannot be scheduled."""
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace
 from functools import partial
 
+from orchestra.aio.slices import give_way
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, NotFound
@@ -61,7 +63,7 @@ ROUND_NS = NS_PER_SECOND // 10
 
 
 class Scheduler:
-    """One actor. It builds its view and its queue from the caches whenever it starts."""
+    """One actor. Its view follows the caches before it starts, and is made again after a crash."""
 
     def __init__(self, objects: ObjectStore, informers: Informers, recorder: Recorder, clock: Clock) -> None:
         self._objects = objects
@@ -70,7 +72,7 @@ class Scheduler:
         self._namespaces = informers.of(NAMESPACE)
         self._recorder = recorder
         self._clock = clock
-        self._dirty: dict[tuple[int, str, str], None] = {}
+        self._dirty: OrderedDict[tuple[int, str, str], None] = OrderedDict()
         self._wake = asyncio.Event()
         self._volumes = VolumeCaches(informers)
         self._preemptor = Preemptor(objects, informers, recorder)
@@ -80,6 +82,7 @@ class Scheduler:
         self._drivers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
         self._nearest = NearestNodes(self._pods, recorder, lambda: self._cycle)
         self._reset()
+        self._has_run = False
         for informer in (self._volumes.classes, self._volumes.volumes, self._volumes.claims, *self._drivers):
             informer.subscribe(self.space.changed)
         self._policies.subscribe(self._policy_changed)
@@ -139,19 +142,39 @@ class Scheduler:
             self._dirty[(kind.number, obj.metadata.namespace, obj.metadata.name)] = None
             self._wake.set()
 
-    async def run(self) -> None:
-        """Schedules pods until cancelled."""
+    async def follow(self) -> None:
+        """Keeps the view current while another master leads. Returns once run() has taken over."""
+        await self._wait_synced()
+        while not self._has_run:
+            self._wake.clear()
+            try:
+                await self._update()
+            except Exception:
+                self._start_over()
+                raise
+            self._view.expire_failures(self._clock.monotonic_ns())
+            await self._wake.wait()
+
+    async def _wait_synced(self) -> None:
         others = self._policies, self._preemptor.budgets, *self._volumes.informers, *self._drivers
         for informer in (self._nodes, self._namespaces, *others):
-            await informer.synced.wait()
+            if informer is not self._pods:
+                await informer.synced.wait()
+
+    def _start_over(self) -> None:
+        """Empties the view after a crash. The next update fills it."""
         self._reset()
-        self._dirty.clear()
-        for namespace in self._namespaces.list():
-            self._update_namespace(namespace.metadata.name)
-        for node in self._nodes.list():
-            self._update_node(node.metadata.name)
-        for pod in self._pods.list():
-            self._update_pod(pod.metadata.namespace, pod.metadata.name)
+        for informer in (self._namespaces, self._nodes, self._pods):
+            self._dirty.update(((informer.kind.number, *key), None) for key in informer.all_keys())
+
+    async def run(self) -> None:
+        """Schedules pods until cancelled."""
+        await self._wait_synced()
+        await self._pods.synced.wait()
+        if self._has_run:
+            self._start_over()
+        self._has_run = True
+        self._wake.set()
         await run_workers(self._round, 1, SCHEDULER)
 
     async def _round(self) -> None:
@@ -161,7 +184,7 @@ class Scheduler:
         await self._policies.catch_up(revision)
         await self._namespaces.catch_up(revision)
         self._wake.clear()
-        self._update()
+        await self._update()
         self._retry_helped()
         if await self._schedule():
             self._wake.set()
@@ -179,9 +202,13 @@ class Scheduler:
         except TimeoutError:
             return
 
-    def _update(self) -> None:
-        dirty, self._dirty = self._dirty, {}
-        for number, namespace, name in dirty:
+    async def _update(self) -> None:
+        """Returns when the view has every change that the caches have now."""
+        for _ in range(len(self._dirty)):
+            await give_way()
+            if not self._dirty:
+                return
+            number, namespace, name = self._dirty.popitem(last=False)[0]
             if number == NODE.number:
                 self._update_node(name)
             elif number == NAMESPACE.number:

@@ -1,9 +1,10 @@
 """Bugs planted in masters, to check that the simulation finds them."""
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 from orchestra.api.grpc.agent_service import AgentsService
@@ -17,24 +18,17 @@ from orchestra.control.controllers.plans.autoscaling import pacing, proposals
 from orchestra.control.controllers.plans.autoscaling.history import History
 from orchestra.control.controllers.plans.garbage import OwnerState
 from orchestra.control.controllers.plans.nodes import Disruption
+from orchestra.master.control_plane import ControlPlane
 from orchestra.store.kv.election import LEADER_KEY
 from orchestra.store.mvcc.machine import Machine
-from orchestra.store.mvcc.model import Compare, Txn
-from orchestra.store.objects import ObjectStore
+from orchestra.store.mvcc.model import Txn
 from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.replication.replicated_log import ReplicatedLog
 
 
-def _unguarded(self: ObjectStore, guards: Sequence[Compare]) -> ObjectStore:
+def _unguarded(real: Any) -> Any:
     """The controllers write without a guard."""
-    return ObjectStore(
-        self.store,
-        clock=self.clock,
-        rng=self.rng,
-        decoder=self.decoder,
-        kinds=self.kinds,
-        defined=self.defined,
-    )
+    return lambda self, term: real(self, SimpleNamespace(guards=()))
 
 
 def _guards_ignored(real: Any) -> Any:
@@ -89,7 +83,7 @@ def _unknown_is_absent(real: Any) -> Any:
 # Owner, attribute, and a function that makes the replacement from the original.
 _Patch = tuple[Any, str, Callable[[Any], Any]]
 _MUTANTS: dict[str, tuple[_Patch, ...]] = {
-    "controllers write without a guard": ((ObjectStore, "guarded", lambda real: _unguarded),),
+    "controllers write without a guard": ((ControlPlane, "catch_up", _unguarded),),
     "guards are not looked at": ((Machine, "_write_txn", _guards_ignored),),
     "a new leader gives no fresh grace": (
         (NodeHealth, "_awaited_until_ns", lambda real: _no_fresh_grace),

@@ -106,7 +106,7 @@ def test_a_cluster_survives_faults_of_its_masters(story: Story, masters: int) ->
     ("bug", "story", "said"),
     [
         ("controllers write without a guard", late_leaders, "without a leader's guard"),
-        ("a new leader gives no fresh grace", deaths, "assert"),
+        ("a new leader gives no fresh grace", deaths, "assert|was evicted"),
         ("reads do not wait", stale_reads, "was answered"),
     ],
 )

@@ -40,12 +40,14 @@ class PodBackoff:
         self._states: dict[str, BackoffState] = {}
         # The uids of active pods that the controller deletes. Their end is no failure.
         self._deleting: set[str] = set()
+        # Before the first reconcile, another master deletes the pods, and this one cannot tell why they end.
+        self._is_working = False
         dependents.owners.subscribe(self._owner_changed)
         dependents.cache.subscribe(self._pod_changed)
 
     def of(self, owner: ApiObject) -> BackoffState:
         """The present state of an owner. One that wants no pods starts afresh."""
-        uid, now_ns = owner.metadata.uid, self._clock.monotonic_ns()
+        uid, now_ns, self._is_working = owner.metadata.uid, self._clock.monotonic_ns(), True
         condition = next((c for c in owner.status.conditions if c.reason == backoff.REASON), None)
         state = self._states.get(uid)
         if state is None:
@@ -92,7 +94,7 @@ class PodBackoff:
                 self._deleting.discard(metadata.uid)
 
     def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        if old is None:
+        if old is None or not self._is_working:
             return
         if new is None:
             self._states.pop(old.metadata.uid, None)
@@ -100,7 +102,7 @@ class PodBackoff:
             self._states[new.metadata.uid] = NONE
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if old is None or not is_active(old) or (new is not None and is_active(new)):
+        if not self._is_working or old is None or not is_active(old) or (new is not None and is_active(new)):
             return
         if old.metadata.uid in self._deleting:
             self._deleting.discard(old.metadata.uid)
