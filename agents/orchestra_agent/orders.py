@@ -166,6 +166,8 @@ class OrderHandler:
         await self._network.policies.handle(orders)
         for order in orders.orders:
             if order.object.HasField("pod"):
+                if order.token and self._registry.get(uid := order.object.pod.metadata.uid) is None:
+                    self._context.tokens.offer(uid, order.token)
                 await self._pod(order.object.pod, order.removed)
         if initial is not None:
             self._initial = None

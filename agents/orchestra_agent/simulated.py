@@ -128,6 +128,7 @@ class SimulatedAgent:
             labels=labels,
             node_info=info,
             follows_loads=True,
+            takes_tokens=True,
             pods=self.pods.reports(),
             conditions=self._conditions(),
             addresses=node.addresses(self.name, self.address),
@@ -157,7 +158,7 @@ class SimulatedAgent:
             ordered = order.object
             match ordered.WhichOneof("object"):
                 case "pod":
-                    self._pod(ordered.pod, order.removed)
+                    self._pod(ordered.pod, order.removed, has_token=bool(order.token))
                 case "node_network" if ordered.node_network.name == self.name:
                     self._own_network(ordered.node_network)
         if orders.synced:
@@ -172,7 +173,7 @@ class SimulatedAgent:
             self.pods.cidr = network.pod_cidrs[0]
             self.session.outbox.report_node(wire.NodeReport(conditions=self._conditions()))
 
-    def _pod(self, pod: core.Pod, removed: bool) -> None:
+    def _pod(self, pod: core.Pod, removed: bool, *, has_token: bool) -> None:
         metadata = pod.metadata
         uid = metadata.uid
         if self._listed is not None and not removed:
@@ -187,7 +188,7 @@ class SimulatedAgent:
             self.session.outbox.report(report)
         elif uid not in self.pods.manifests:
             self.pods.manifests[uid] = pod.SerializeToString()
-            self._starting.put_nowait((pod, self._ask_for_token(pod)))
+            self._starting.put_nowait((pod, None if has_token else self._ask_for_token(pod)))
 
     def _ask_for_token(self, pod: core.Pod) -> Any:
         """Begins the call for a new pod's token, as a real agent does. None in an open cluster."""

@@ -20,6 +20,7 @@ from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
 from orchestra.api.grpc.security.rules import rules_for
 from orchestra.api.grpc.server import ApiServer
+from orchestra.api.requests.tokens import first_token_signer
 from orchestra.base.addresses import host_port
 from orchestra.base.clock import SystemClock
 from orchestra.base.descriptors import raise_open_files_limit
@@ -142,6 +143,7 @@ async def serve(
         server.outbound.front_proxy = gate.keys.front_proxy_client
         services = {**access.DESCRIPTOR.services_by_name, **identity.DESCRIPTOR.services_by_name}
         server.add(services["Identity"], IdentityService(gate, objects, lambda: server.hub))
+        server.token_signer = partial(first_token_signer, gate, objects)
         server.add(services["Reviews"], ReviewsService(gate))
         server.add(
             services["Access"],

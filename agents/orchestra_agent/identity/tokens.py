@@ -34,6 +34,8 @@ from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.removal import remove_tree
 
 _CALL_SECONDS: Final = 3.0
+# The most tokens that wait for their pods' workers. A pod whose token was dropped asks for one.
+_OFFERED_MAX: Final = 256
 _FILE_MODE: Final = 0o644
 _RETRY_MS: Final = (500, 30_000)
 
@@ -44,6 +46,20 @@ class NodeTokens:
     def __init__(self, identity: NodeIdentity | None = None) -> None:
         self.identity = identity
         self.pods: set[PodTokens] = set()
+        # By the pod's uid: the token that came with its order, and the node's state at that time.
+        self._offered: dict[str, tuple[bytes, object]] = {}
+
+    def offer(self, uid: str, token: str) -> None:
+        """Keeps the token that has come with the order of a new pod, which saves the pod a call."""
+        if self.identity is not None:
+            self._offered[uid] = token.encode(), self.identity.state
+            if len(self._offered) > _OFFERED_MAX:
+                del self._offered[next(iter(self._offered))]
+
+    def take_offered(self, uid: str, state: object) -> bytes:
+        """Returns a pod's offered token once, unless the node's authorities or masters have changed since."""
+        token, offered_in = self._offered.pop(uid, (b"", None))
+        return token if offered_in == state else b""
 
     async def renew(self) -> None:
         """Renews tokens that are missing, due, or from before the node's authorities or masters changed."""
@@ -156,7 +172,8 @@ class PodTokens:
         if self._is_automatic:
             is_unasked = not self._pod.spec.HasField("automountServiceAccountToken")
             try:
-                token = (await self._ask(identity, automatic=is_unasked)).token.encode()
+                token = self._node.take_offered(self._pod.metadata.uid, identity.state)
+                token = token or (await self._ask(identity, automatic=is_unasked)).token.encode()
             except CallError:
                 self._provide(identity, tls, self._read(pod_account.TOKEN) or b"")
                 raise

@@ -53,6 +53,7 @@ class NodeStatus:
             instance=instance,
             attended=True,
             follows_loads=True,
+            takes_tokens=True,
             home=str(SpawnerFiles(settings.data_dir).node_tag()),
             labels=facts.labels(settings.name, isolation, groups.version, settings.labels),
             node_info=facts.system_info(isolation),

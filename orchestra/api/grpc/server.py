@@ -1,6 +1,7 @@
 """ApiServer: all gRPC services of a master on one port."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls
@@ -21,11 +22,13 @@ from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import Usage
 from orchestra.control.agents.hub import AgentHub
+from orchestra.control.agents.session import FirstToken, no_token
 from orchestra.images.registry.service import RegistryService
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.pb import streams_v1_pb2 as streams
+from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import Leader
 from orchestra.store.objects import ObjectStore
@@ -68,6 +71,8 @@ class ApiServer:
         self._store = objects
         self._info = info
         self._forwarding = Forwarding(info.name, leader, tls)
+        # Returns the signer of the tokens that the calling node gets with its pods.
+        self.token_signer: Callable[[Informers], FirstToken] = lambda informers: no_token
         self._agents = AgentsService(info.name, leader, leader_changed, self._forwarding)
         self._server = RpcServer(
             translate={StoreUnavailable: api_error},
@@ -113,6 +118,7 @@ class ApiServer:
         The caller makes a new hub and a new Liveness each time, and runs the informers and the recorder that
         it made the hub with. The informers should be in sync.
         """
+        hub.token_signer = partial(self.token_signer, hub.informers)
         self._agents.open(hub)
 
     def stop_agents(self) -> None:

@@ -4,17 +4,23 @@ from collections.abc import Sequence
 from typing import Final
 
 from orchestra.base.errors import BadRequest
+from orchestra.control.agents.session import FirstToken, no_token
 from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT, ApiObject, kind_of
-from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN
-from orchestra.pb import authentication
+from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN, account_of
+from orchestra.objects.pods.static_pods import mirrored
+from orchestra.pb import authentication, core
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.gate import Gate
 from orchestra.security.pki.web_tokens import DEFAULT_AUDIENCES, Claims, sign
-from orchestra.store.objects import ObjectStore
+from orchestra.store.informer import Informers
+from orchestra.store.objects import ObjectStore, authors
 from orchestra.store.objects.admission.attributes import Part
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 
 TOKEN_SECONDS_MAX: Final = 1 << 32
+# As in Kubernetes, a mounted token is renewed often and lasts long: programs may read it only once, and a
+# master's clock may jump. It ends with its pod in any case.
+MOUNTED_SECONDS: Final = 365 * 86400
 # A token can end with an object of these kinds.
 BOUND_KINDS: Final = (POD, SECRET, NODE)
 _AUDIENCES_CHARS_MAX: Final = 4096
@@ -81,3 +87,33 @@ def signed_token(
         else:
             claims = claims._replace(node=name, node_uid=uid)
     return sign(claims, keys.keyring.token_keys[key]), claims
+
+
+def first_token_signer(gate: Gate, objects: ObjectStore, informers: Informers) -> FirstToken:
+    """Returns what signs the tokens that go to the calling node with its new pods, which saves a call each.
+
+    It signs what CreateToken would answer. Where that takes a read, a wait or a webhook, it signs nothing,
+    and the agent calls.
+    """
+    caller = CALLER.get()
+    node, author = caller.user.node, authors.node(caller.user.node)
+    # A session that another master relays does not show the node's credential.
+    holders = (caller.credential,) if caller.credential else gate.records.by_node.get(node, ())
+    if not node or len(holders) != 1:
+        return no_token
+    accounts, nodes = informers.of(SERVICE_ACCOUNT), informers.of(NODE)
+
+    def first_token(pod: core.Pod) -> bytes:
+        spec, namespace = pod.spec, pod.metadata.namespace
+        is_new = spec.automountServiceAccountToken and not pod.status.HasField("startTime")
+        if not is_new or spec.nodeName != node or mirrored(pod) or not gate.keys.has_keyring:
+            return b""
+        account, host = accounts.get(namespace, name := account_of(pod)), nodes.get("", node)
+        if account is None or host is None:
+            return b""
+        if objects.reviewing.wants_part(SERVICE_ACCOUNT, "token", namespace, name, author):
+            return b""
+        token, _ = signed_token(gate, account, (), MOUNTED_SECONDS, bound=pod, node=host, holder=holders[0])
+        return token.encode()
+
+    return first_token

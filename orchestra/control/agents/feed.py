@@ -226,7 +226,8 @@ class Feed:
         session = self._sessions.get(node)
         if session is not None:
             sent = pod if removed else session.clock.pod_for_node(for_agent(pod))
-            session.outbox.push(_key(pod), order(sent, removed=removed))
+            token = b"" if removed else session.first_token(sent)
+            session.outbox.push(_key(pod), order(sent, removed=removed, token=token))
 
     def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is not None:

@@ -29,7 +29,7 @@ from orchestra.control.agents.relays import Relays
 from orchestra.control.agents.resource_feed import ResourceFeed
 from orchestra.control.agents.restores import restore_orders
 from orchestra.control.agents.route_feed import RouteFeed
-from orchestra.control.agents.session import AgentSession
+from orchestra.control.agents.session import AgentSession, FirstToken, no_token
 from orchestra.control.agents.sessions import Sessions
 from orchestra.control.agents.tag_feed import TagFeed
 from orchestra.control.agents.usage import UsageQueries
@@ -109,6 +109,8 @@ class AgentHub:
         self._ranges = NodeRanges(objects, informers)
         self._vouching = Vouching(liveness, eviction_grace_ms / 1000)
         self._writes = asyncio.Semaphore(WRITES_AT_ONCE)
+        # Returns the signer of tokens for the node that calls. The server, which has the keys, sets it.
+        self.token_signer: Callable[[], FirstToken] = lambda: no_token
         self._unsubscribe: Callable[[], None] | None = None
         self._stopping = False
 
@@ -196,6 +198,8 @@ class AgentHub:
             return
         session = self._new_session(register, clock, has_certificate)
         session.relay = relay
+        if register.takes_tokens:
+            session.first_token = self.token_signer()
         self._sessions.add(session)
         self._vouching.returning(session.node, session.instance, self._objects.clock.monotonic_ns())
         try:

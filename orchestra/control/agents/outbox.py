@@ -25,11 +25,12 @@ UNACKNOWLEDGED_MAX: Final = 1024
 STALL_SECONDS: Final = 10.0
 
 _REMOVED: Final = b"\x08\x01"  # Order.removed: true
+_TOKEN: Final = b"\xe2\x03"  # Order.token
 _SYNCED: Final = b"\x18\x01"  # Orders.synced: true
 _SECOND: Final = b"\x12"  # Order.object, Orders.orders, MasterMessage.orders
 
 
-def order(obj: ApiObject, *, removed: bool = False) -> bytes:
+def order(obj: ApiObject, *, removed: bool = False, token: bytes = b"") -> bytes:
     """One encoded entry of agent.Orders.orders; a removed object is reduced to name, namespace and uid."""
     if removed:
         reference = kind_of(obj).new()
@@ -38,6 +39,8 @@ def order(obj: ApiObject, *, removed: bool = False) -> bytes:
         obj = reference
     envelope = envelope_of(obj)
     body = b"".join((_REMOVED if removed else b"", _SECOND, varint(len(envelope)), envelope))
+    if token:
+        body += _TOKEN + varint(len(token)) + token
     return b"".join((_SECOND, varint(len(body)), body))
 
 

@@ -12,8 +12,17 @@ from orchestra.control.agents.pod_reports import PodReportWriter
 from orchestra.control.agents.registration import home_of
 from orchestra.control.agents.volume_reports import VolumeReportWriter
 from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core
 
 log = get_logger("agents")
+
+# Returns the token that goes with the order of a pod. It is empty if the agent is to ask, or needs none.
+FirstToken = Callable[[core.Pod], bytes]
+
+
+def no_token(pod: core.Pod) -> bytes:
+    """The FirstToken of an agent that asks for all tokens."""
+    return b""
 
 
 class AgentSession:
@@ -36,6 +45,7 @@ class AgentSession:
         self.has_images = register.HasField("images")
         self.follows_loads = register.follows_loads
         self.follows_resources = register.HasField("disk_free_bytes")
+        self.first_token: FirstToken = no_token
         self.clock = clock
         self.outbox = outbox
         self.pod_reports = pod_reports

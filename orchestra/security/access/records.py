@@ -45,6 +45,8 @@ class Records:
         self.members = members
         self.by_id: dict[str, pb.Credential] = {}
         self.by_key: dict[bytes, pb.Credential] = {}
+        # The ids of each node's credentials. A node has one, unless two machines compete for its name.
+        self.by_node: dict[str, tuple[str, ...]] = {}
         # Called when a credential is gone.
         self.on_removal: Callable[[], None] = lambda: None
         self._store = GuardedStore(store)
@@ -63,6 +65,7 @@ class Records:
         found = await self._store.unguarded.range(Range(layout.PREFIX, _END, serializable=True))
         self.by_id.clear()
         self.by_key.clear()
+        self.by_node.clear()
         self._take(found.kvs, found.revision)
         self.on_removal()
 
@@ -101,12 +104,16 @@ class Records:
         id_ = kv.key.removeprefix(layout.CREDENTIALS).decode(errors="replace")
         if (old := self.by_id.pop(id_, None)) is not None:
             self.by_key.pop(old.public_key, None)
+            if others := tuple(each for each in self.by_node.pop(old.name, ()) if each != id_):
+                self.by_node[old.name] = others
         if not kv.value:
             self.on_removal()
             return
         new = self.by_id[id_] = pb.Credential.FromString(kv.value)
         if new.public_key:
             self.by_key[new.public_key] = new
+        if new.type == pb.Credential.NODE:
+            self.by_node[new.name] = (*self.by_node.get(new.name, ()), id_)
 
     async def catch_up(self) -> int:
         """Waits for every change so far; returns the revision of the last. Raises: ApiError."""

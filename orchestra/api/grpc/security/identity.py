@@ -2,10 +2,9 @@
 
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Iterator
-from typing import Final
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.api.requests.tokens import check_terms, reviewed_request, signed_token
+from orchestra.api.requests.tokens import MOUNTED_SECONDS, check_terms, reviewed_request, signed_token
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
@@ -30,10 +29,6 @@ from orchestra.security.auth.model import AUTHENTICATED, Attributes, node_user
 from orchestra.store.objects import ObjectStore
 
 log = get_logger("access")
-
-# As in Kubernetes, a mounted token is renewed often and lasts long: programs may read it only once, and a
-# master's clock may jump. It ends with its pod in any case.
-_MOUNTED_SECONDS: Final = 365 * 86400
 
 
 @contextlib.contextmanager
@@ -90,7 +85,7 @@ class IdentityService:
         node = caller.user.node
         if not node or not request.pod:
             await caller.require(Attributes("create", "", SERVICE_ACCOUNT.plural, namespace, name, "token"))
-        seconds = request.expiration_seconds or (_MOUNTED_SECONDS if node else TOKEN_SECONDS)
+        seconds = request.expiration_seconds or (MOUNTED_SECONDS if node else TOKEN_SECONDS)
         check_terms(request.audiences, seconds)
         await self._keys.ready()
         pod = await self._pod(request, node) if request.pod else None

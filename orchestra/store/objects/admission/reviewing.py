@@ -190,6 +190,14 @@ class Reviewing:
         _describe(attributes, request.how, request.dry_run, request.options)
         return Review(request, attributes, wanting, self.configurations)
 
+    def wants_part(self, kind: Kind, subresource: str, namespace: str, name: str, author: Author) -> bool:
+        """Whether a rule of the known configurations may match a CREATE that `review_part` would get."""
+        if self.configurations.current.is_empty:
+            return False
+        form = self._form(kind)
+        attributes = self._attributes(CREATE.value, form, subresource, namespace, name, author, _Fresh())
+        return any(each.wants(attributes) for each in self._reviewers)
+
     async def review_part(
         self,
         resource: Kind | Resource,
