@@ -36,7 +36,8 @@ from scripts.benchmarks import (
     volume_move,
     waking,
 )
-from scripts.benchmarks.figures import Figure
+from scripts.benchmarks.figures import Figure, Incomplete
+from scripts.benchmarks.scale import run as scale
 from scripts.own_network import own_network
 
 Benchmark = Callable[[], Awaitable[list[Figure]]]
@@ -59,6 +60,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "pods_per_s_one_node": node.pods_per_s_one_node,
     "pod_overhead_mb": node.pod_overhead_mb,
     "pods_per_s": pods.pods_per_s,
+    "scale": scale.scale,
     "schedule_per_s": placement.schedule_per_s,
     "scale_up_ms": autoscaling.scale_up_ms,
     "agent_measuring_cpu_pct": autoscaling.agent_measuring_cpu_pct,
@@ -113,8 +115,7 @@ def main(arguments: list[str]) -> int:
         except Exception as error:  # noqa: BLE001 - one that fails must not stop the others
             why = str(error) or "it took too long"
             print(f"error: {run.__name__} failed: {type(error).__name__}: {why}", file=sys.stderr)
-            failed = 1
-            continue
+            failed, figures = 1, error.figures if isinstance(error, Incomplete) else []
         for figure in figures:
             print(figure.as_json() if as_json else figure.as_text(), flush=True)
     return failed

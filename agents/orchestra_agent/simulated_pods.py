@@ -38,6 +38,8 @@ class SimulatedPods:
         # By uid: the manifests of all pods, and the reports of those that run.
         self.manifests: dict[str, bytes] = {}
         self.running: dict[str, bytes] = {}
+        # The number of pods that it has ever started.
+        self.started = 0
         self._addresses: dict[str, str] = {}
         self._last_host = _FIRST_HOST - 1
 
@@ -60,6 +62,7 @@ class SimulatedPods:
         status.conditions.extend(each for each in pod.status.conditions if each.type not in AGENT_CONDITIONS)
         for container in (*status.initContainerStatuses, *status.containerStatuses):
             _stamp_container(container, uid, address, seconds)
+        self.started += 1
         self.running[uid] = report.SerializeToString()
         return report, [self._event(each, report, seconds) for each in model.events]
 

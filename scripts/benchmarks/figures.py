@@ -42,6 +42,14 @@ class Figure:
         return f"{self.name:28} {self.value:10.{digits}f} {self.unit:10}{tail}{beside}{notes}"
 
 
+class Incomplete(RuntimeError):
+    """A part of a benchmark has failed. `figures` are those that it has measured all the same."""
+
+    def __init__(self, why: str, figures: list[Figure]) -> None:
+        super().__init__(why)
+        self.figures = figures
+
+
 def percentile(values: Sequence[float], share: float) -> float:
     """The smallest value that is not exceeded by at least `share` of all values."""
     ordered = sorted(values)

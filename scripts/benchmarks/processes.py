@@ -18,7 +18,7 @@ def disk_bytes(pid: int) -> int:
     return next(int(line.split()[1]) for line in lines if line.startswith("write_bytes"))
 
 
-def cpu_seconds(pid: int) -> float:
-    """Processor time used since the start, by all its threads."""
+def cpu_seconds(pid: int, *, children: bool = False) -> float:
+    """Processor time used since the start, by all its threads. children: also by those that have ended."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / _TICKS_PER_SECOND
+    return sum(map(int, fields[11 : 15 if children else 13])) / _TICKS_PER_SECOND

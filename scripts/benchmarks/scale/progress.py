@@ -1,0 +1,36 @@
+"""Says on standard error what a long benchmark is doing, and waits for as long as something advances."""
+
+import asyncio
+import sys
+import time
+from collections.abc import Awaitable, Callable
+
+# A count that has not risen for this long never will.
+STALL_SECONDS = 120.0
+_SAY_SECONDS = 10.0
+_LOOK_SECONDS = 0.1
+
+
+class Stalled(RuntimeError):
+    """What the benchmark has waited for does not come."""
+
+
+def say(text: str) -> None:
+    """Prints a line with the time of day, which the masters' logs have too."""
+    print(time.strftime("%H:%M:%S"), text, file=sys.stderr, flush=True)
+
+
+async def count_up(what: str, count: Callable[[], Awaitable[int]], wanted: int) -> None:
+    """Waits until a count has reached `wanted`. Raises: Stalled."""
+    best, advanced = -1, time.monotonic()
+    said = advanced
+    while (found := await count()) < wanted:
+        now = time.monotonic()
+        if found > best:
+            best, advanced = found, now
+        elif now - advanced > STALL_SECONDS:
+            raise Stalled(f"{found} of {wanted} {what}, and no more than {best} for {STALL_SECONDS:g} s")
+        if now - said > _SAY_SECONDS:
+            said = now
+            say(f"{found} of {wanted} {what}")
+        await asyncio.sleep(_LOOK_SECONDS)

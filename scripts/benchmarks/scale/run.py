@@ -1,0 +1,71 @@
+"""The benchmark `scale`: a secure cluster of simulated nodes at several sizes. docs/scale.md explains it."""
+
+import asyncio
+import contextlib
+import os
+import resource
+import shutil
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from scripts.benchmarks.figures import Figure, Incomplete
+from scripts.benchmarks.scale import clusters
+from scripts.benchmarks.scale.phases import Phases, Results
+from scripts.benchmarks.scale.progress import say
+from scripts.benchmarks.scale.settings import Settings, settings_of
+
+_NEED_A_MAJORITY = ("handover", "kill")
+
+
+async def scale() -> list[Figure]:
+    """Runs the sizes and phases that the variables name."""
+    return await measure(settings_of(os.environ, Settings()))
+
+
+async def measure(settings: Settings) -> list[Figure]:
+    """Runs all sizes, whatever fails. Raises: Incomplete."""
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    results = Results()
+    for nodes in settings.nodes:
+        with results.noting_failure(f"Orchestra with {nodes} nodes"):
+            await _orchestra(settings, nodes, results)
+    if results.failures:
+        raise Incomplete("; ".join(results.failures), results.figures)
+    return results.figures
+
+
+@contextlib.contextmanager
+def _home(settings: Settings, nodes: int) -> Iterator[Path]:
+    if settings.keep is None:
+        with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as name:
+            yield Path(name)
+    else:
+        yield settings.keep / f"{nodes}-nodes-{settings.masters}-masters"
+
+
+async def _orchestra(settings: Settings, nodes: int, results: Results) -> None:
+    with _home(settings, nodes) as home:
+        # A run works on a copy, because its faults change the cluster.
+        kept, folder = home / "filled", home / "last-run"
+        shutil.rmtree(folder, ignore_errors=True)
+        if is_kept := kept.exists():
+            say(f"starting from the cluster in {kept}; remove that folder to fill a new one")
+            await asyncio.to_thread(shutil.copytree, kept, folder)
+        async with clusters.orchestra(nodes, settings.masters, folder) as cluster:
+            phases = Phases(cluster, "orchestra", nodes, settings.seconds, results)
+            if is_kept:
+                await phases.restore()
+            else:
+                await phases.join()
+                await phases.fill()
+                if settings.keep is not None:
+                    with results.noting_failure(f"keeping {nodes} nodes"):
+                        await cluster.keep(kept)
+            for name in settings.phases:
+                if name in _NEED_A_MAJORITY and settings.masters < 3:
+                    say(f"the phase {name} is left out: it needs three masters")
+                    continue
+                with results.noting_failure(f"{name} with {nodes} nodes"):
+                    await getattr(phases, name)()
