@@ -2,11 +2,14 @@
 
 import asyncio
 import gc
+import sys
 from typing import Final
 from weakref import WeakKeyDictionary
 
 _WAIT_SECONDS: Final = 3.0
 _M_ARENA_MAX: Final = -8
+# Above so many blocks of Python's allocator, a pass over the heap would be too long a pause.
+_SMALL_HEAP_BLOCKS: Final = 1_200_000
 
 # The loops with a release to come, and whether that one collects garbage first.
 _waiting: WeakKeyDictionary[asyncio.AbstractEventLoop, bool] = WeakKeyDictionary()
@@ -30,17 +33,33 @@ def release_memory() -> None:
         libc.malloc_trim(0)
 
 
+def collect_all() -> int:
+    """Frees all reference cycles, frozen ones too, and returns the number of their objects."""
+    was_frozen = gc.get_freeze_count() > 0
+    gc.unfreeze()
+    found = gc.collect()
+    if was_frozen:
+        gc.freeze()
+    return found
+
+
 def release_memory_soon(*, collect: bool = False) -> None:
     """Releases memory in a few seconds, once for all calls until then.
 
     collect: frees old reference cycles first. That pauses the process, so a master rarely does it.
+    A process with a large heap only collects its young objects, and keeps the free pages for its next work.
     """
     loop = asyncio.get_running_loop()
 
     def release() -> None:
-        # An error's traceback is a young cycle, which holds the data of its request.
-        gc.collect(2 if _waiting.pop(loop) else 1)
-        release_memory()
+        is_small = sys.getallocatedblocks() < _SMALL_HEAP_BLOCKS
+        if _waiting.pop(loop) and is_small:
+            collect_all()
+        else:
+            # An error's traceback is a young cycle, which holds the data of its request.
+            gc.collect(1)
+        if is_small:
+            release_memory()
 
     if loop not in _waiting:
         loop.call_later(_WAIT_SECONDS, release)

@@ -2,12 +2,12 @@
 
 import asyncio
 import contextlib
-import gc
 import sys
 from collections.abc import AsyncIterator
 from functools import partial
 
 from orchestra.aio import notify
+from orchestra.aio.collector import Collector
 from orchestra.aio.memory import share_one_heap
 from orchestra.aio.slices import slice_by_time
 from orchestra.aio.supervisor import Supervisor
@@ -46,6 +46,7 @@ from orchestra.security.access.guard import PortGuard
 from orchestra.security.access.keys import MasterKeys
 from orchestra.security.access.signing import MasterAuthority
 from orchestra.store.events import Recorder
+from orchestra.store.kv.local import LocalStore
 from orchestra.store.objects import ObjectStore
 
 log = get_logger("master")
@@ -62,24 +63,22 @@ async def run_master(live: Live[MasterSettings], stop: asyncio.Event) -> None:
     raise_open_files_limit()
     share_one_heap()
     slice_by_time()
-    settings = live.value
-    backend = await _open_unless_stopped(settings, stop)
-    if backend is None:
-        return
-    # With Python's default thresholds a busy master pauses for 60 ms at a time and frees nothing: loaded
-    # modules stay, and most other objects are freed by reference counting.
-    gc.freeze()
-    gc.set_threshold(50_000, 20, 100)
-    # While a thread computes, the loop waits this long for the interpreter after each system call.
-    sys.setswitchinterval(0.0005)
-    try:
-        with (
-            TurnWatch() as turns,
-            live.following(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
-        ):
-            await serve(backend, live, stop, turns)
-    finally:
-        await backend.close()
+    with Collector() as collector:
+        backend = await _open_unless_stopped(live.value, stop)
+        if backend is None:
+            return
+        if isinstance(store := backend.store, LocalStore):
+            collector.records = lambda: len(store.machine) + len(store.machine.history)
+        # While a thread computes, the loop waits this long for the interpreter after each system call.
+        sys.setswitchinterval(0.0005)
+        try:
+            with (
+                TurnWatch() as turns,
+                live.following(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
+            ):
+                await serve(backend, live, stop, turns)
+        finally:
+            await backend.close()
 
 
 async def _open_unless_stopped(settings: MasterSettings, stop: asyncio.Event) -> StoreBackend | None:

@@ -1,0 +1,46 @@
+"""The collector of a master, in a process of its own: it changes the whole interpreter."""
+
+import subprocess
+import sys
+
+PROGRAM = """
+import asyncio, gc, sys
+from orchestra.aio.collector import Collector
+
+def cycle():
+    made = []
+    made.append(made)
+    return made
+
+async def main():
+    visited = []
+    gc.callbacks.append(lambda phase, info: phase == "start" and visited.append(len(gc.get_objects())))
+    with Collector() as collector:
+        kept = []
+        collector.records = lambda: len(kept)
+        for round_ in range(40):
+            kept += [[number] for number in range(10_000)]
+            collector.step()
+        # Objects that replace others do not count for Python's threshold.
+        for round_ in range(20):
+            for at in range(round_ * 10_000, (round_ + 1) * 10_000):
+                kept[at] = [at]
+            collector.step()
+        assert max(visited) < 40_000, max(visited)
+        assert collector.full_passes == 0
+
+        kept.clear()
+        highest = 0
+        for round_ in range(100):
+            old = [cycle() for _ in range(20_000)]
+            collector.step()
+            highest = max(highest, sys.getallocatedblocks())
+        # Without a full pass there would be four million.
+        assert collector.full_passes and highest < 2_500_000, highest
+
+asyncio.run(main())
+"""
+
+
+def test_pauses_do_not_grow_with_the_heap_and_old_cycles_are_freed() -> None:
+    subprocess.run([sys.executable, "-c", PROGRAM], check=True)
