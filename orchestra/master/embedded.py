@@ -224,6 +224,7 @@ async def open_embedded(settings: MasterSettings) -> EmbeddedBackend:
         raise
     responder.member = member
     if links is not None:
+        member.pulse = links.pulse
         # The stored addresses of a majority may be out of date: members find each other by the new list.
         listed = settings.initial_cluster
         hints = {info.id: (listed[info.name],) for info in member.membership() if info.name in listed}

@@ -228,6 +228,10 @@ class RaftCore:
         """The link from `node` broke. If it is the leader, an election starts soon."""
         election.suspect(self._state, node)
 
+    def excuse(self, node: int, term: int) -> None:
+        """Takes the news that `node` lives but is late, so that its silence does not end the term."""
+        election.excuse(self._state, node, term)
+
     def unreachable(self, node: int) -> None:
         """The link to `node` broke: a leader goes back to probing."""
         progress = self._state.followers.get(node)

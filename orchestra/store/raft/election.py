@@ -93,6 +93,17 @@ def suspect(state: State, node: int) -> None:
     state.suspect_ticks = 1 + min(_STAGGER_TICKS * rank + state.rng.randrange(_STAGGER_TICKS), latest)
 
 
+def excuse(state: State, node: int, term: int) -> None:
+    """Counts a busy leader or follower of this term as heard. That only delays elections, so it is safe."""
+    if term != state.term:
+        return
+    if state.is_leader:
+        if node in state.followers:
+            state.followers[node].active = True
+    elif node == state.leader:
+        state.elapsed = 0
+
+
 def campaign(state: State, *, pre: bool, transfer: bool = False) -> None:
     """Starts an election, or with `pre` first asks whether it could win."""
     state.fast_elections = max(state.fast_elections - 1, 0)

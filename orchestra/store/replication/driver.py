@@ -27,6 +27,7 @@ from orchestra.store.replication.log_writer import LogWriter
 from orchestra.store.replication.messages import (
     Answer,
     Ask,
+    Busy,
     Echo,
     PeerMessage,
     Probe,
@@ -122,6 +123,7 @@ class Driver:
             Propose: self._forwarding.take,
             ProposeRefused: lambda refused: self._proposals.busy(refused.sequences, self._loop.time()),
             Ask: events.asked,
+            Busy: lambda busy: core.excuse(busy.frm, busy.term),
             Answer: lambda message: requests.leader.answered(message.answer),
         }
         self._stopping = False

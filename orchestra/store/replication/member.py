@@ -9,6 +9,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
+from itertools import cycle
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -80,6 +81,9 @@ class Member(MemberView):
         self._closed = False
         self._time = asyncio.get_running_loop().time
         self.contact = Contact()
+        # It is called with the term and the leader whenever a heartbeat is due. See `PeerLinks.pulse`.
+        self.pulse: Callable[[int, int], None] = lambda term, leader: None
+        self._pulses = cycle(range(settings.heartbeat_ticks))
         self._tasks = MemberTasks(self._fail)
 
         tick_seconds = settings.tick_ms / 1000
@@ -274,6 +278,7 @@ class Member(MemberView):
             # It can still serve reads.
             self._serving.set()
         if self._role.update():
+            self.pulse(self.core.term, self.core.leader)
             self._reconfiguration.notify()
             self.election.update()
 
@@ -283,7 +288,7 @@ class Member(MemberView):
             self._serving.set()
             self.election.notify()
         if self.contact.problem:
-            self.ticked()
+            self._check_contact()
         self._reconfiguration.notify()
         self.election.update()
         if self._role.housekeeping is not None:
@@ -295,7 +300,12 @@ class Member(MemberView):
         self.snapshots.written()
 
     def ticked(self) -> None:
-        """Looks whether this member is in touch with its group."""
+        """Shows that this member is on time, and looks whether it is in touch with its group."""
+        if not next(self._pulses):
+            self.pulse(self.core.term, self.core.leader)
+        self._check_contact()
+
+    def _check_contact(self) -> None:
         has_leader = bool(self.core.leader) and self._applier.term == self.core.term
         self.contact.update(
             self._time(), has_leader=has_leader, behind_since=self._requests.reads.behind_since
@@ -317,6 +327,7 @@ class Member(MemberView):
         log.error("the member has failed", cause=None if expected else error, why=error)
         reason = f"the store has failed: {error}"
         self._driver.stop()
+        self.pulse(0, 0)
         self._leader_service.stop()
         self._requests.fail(reason)
         self.store.fail(reason)
@@ -351,6 +362,7 @@ class Member(MemberView):
     async def _stop(self) -> None:
         reason = "the store has stopped"
         self._driver.stop()
+        self.pulse(0, 0)
         self.snapshots.stop()
         self._role.stop()
         self._requests.leader.fail(reason)

@@ -86,4 +86,13 @@ class Echo:
     slow_write_ms: int = 0
 
 
-PeerMessage = Message | Propose | ProposeRefused | Ask | Answer | Probe | Echo
+@dataclass(frozen=True, slots=True)
+class Busy:
+    """The sender lives, but its loop is late. It is sent by a `StandIn`, never over a link."""
+
+    frm: int
+    to: int
+    term: int
+
+
+PeerMessage = Message | Propose | ProposeRefused | Ask | Answer | Probe | Echo | Busy

@@ -8,6 +8,7 @@ from orchestra.store.raft.encoding import message_from_wire, message_to_wire
 from orchestra.store.replication.messages import (
     Answer,
     Ask,
+    Busy,
     Echo,
     PeerMessage,
     Probe,
@@ -62,6 +63,8 @@ def _to_wire(message: PeerMessage) -> pb.PeerMessage:
                     slow_write_ms=message.slow_write_ms,
                 )
             )
+        case Busy():
+            raise AssertionError("Busy is a call of its own")
         case _:
             return message_to_wire(message)
 

@@ -18,6 +18,7 @@ from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.raft.model import AppendRequest, SnapshotChunk
 from orchestra.store.replication.messages import PeerMessage, Propose
 from orchestra.store.replication.peer_encoding import encode
+from orchestra.store.replication.stand_in import StandIn
 
 log = get_logger("peers")
 
@@ -109,6 +110,8 @@ class PeerLink:
         self._address = ""
         self._call: Call | None = None
         self._logged = ""
+        self._dialled: tuple[str, Tls | None] | None = None
+        self._stand_in: StandIn | None = None
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer/{peer:x}")
 
     @property
@@ -132,6 +135,13 @@ class PeerLink:
         self._queued_bytes += size
         self._filled.set()
 
+    def pulse(self, term: int) -> None:
+        """Notes that the loop is on time; see `StandIn.pulse`. The thread starts when it is first needed."""
+        if self._stand_in is None and term:
+            self._stand_in = StandIn(lambda: self._dialled if self._open else None, self._metadata)
+        if self._stand_in is not None:
+            self._stand_in.pulse(term)
+
     def move(self, addresses: Sequence[str]) -> None:
         """Sets the peer's addresses. Reconnects if the current one is not among them."""
         self.addresses = tuple(addresses)
@@ -151,6 +161,8 @@ class PeerLink:
     async def close(self) -> None:
         """Closes the stream without calling `lost`."""
         self._accepting = self._open = False
+        if self._stand_in is not None:
+            self._stand_in.close()
         self._task.cancel()
         await asyncio.wait((self._task,))
 
@@ -219,6 +231,7 @@ class PeerLink:
                 await call
                 raise EOFError("the server at this address is not a master")
         self.life = metadata.get(LIFE_KEY, "")
+        self._dialled = address, tls
         # Wakes the sender when the stream ends.
         call.add_done_callback(lambda _: self._filled.set())
         return call

@@ -101,6 +101,15 @@ class PeerLinks:
             if link is not None:
                 link.send(message)
 
+    def pulse(self, term: int, leader: int) -> None:
+        """Notes that the member is on time. If the next pulse is late, threads say that it is only busy.
+
+        A leader says that to all peers, and a follower to its leader. `leader` is 0 if there is none.
+        """
+        leads = self._identity is not None and leader == self._identity.member
+        for peer, link in self._links.items():
+            link.pulse(term if leads or peer == leader else 0)
+
     def tls_changed(self) -> None:
         """Has links without TLS look whether they can have it."""
         for link in self._links.values():

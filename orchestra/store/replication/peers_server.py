@@ -11,6 +11,7 @@ from orchestra.aio.rpc.server import RpcServer, end_call
 from orchestra.base.errors import BadRequest, PreconditionFailed, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
+from orchestra.store.replication.messages import Busy
 from orchestra.store.replication.peer_encoding import decode
 from orchestra.store.replication.peer_link import (
     ACCEPTED_KEY,
@@ -73,28 +74,38 @@ class PeersServer:
         await self._server.stop(0)
 
     async def Talk(self, requests: AsyncIterator[pb.PeerMessages], context: Context) -> pb.TalkEnd:
-        listener = self._listener
-        if self._identity is None or listener is None:
-            raise Unavailable("this master is starting or stopping: call again", retry_after_ms=100)
-        metadata = {str(key): str(value) for key, value in context.invocation_metadata()}
-        frm, to = self._identified(self._identity, metadata), self._identity.member
-        addresses = [each for each in metadata.get(ADDRESSES_KEY, "").split(",") if each]
-        self._refuse(frm, listener.doubted(frm, addresses, metadata.get(LIFE_KEY, "")))
+        own, listener, frm, addresses = self._admitted(context)
         task = cast("asyncio.Task[Any]", asyncio.current_task())
         before, self._streams[frm] = self._streams.get(frm), task
         if before is not None:
             end_call(before)
-        await context.send_initial_metadata(((ACCEPTED_KEY, "yes"), (LIFE_KEY, self._identity.life)))
+        await context.send_initial_metadata(((ACCEPTED_KEY, "yes"), (LIFE_KEY, own.life)))
         listener.arrived(frm, addresses)
         try:
             async for messages in requests:
-                listener.receive(decode(messages, frm, to))
+                listener.receive(decode(messages, frm, own.member))
         finally:
             if self._streams.get(frm) is task:
                 del self._streams[frm]
                 if self._listener is not None:
                     listener.lost(frm)
         return pb.TalkEnd()
+
+    async def Busy(self, request: pb.BusyRequest, context: Context) -> pb.BusyResponse:
+        own, listener, frm, _ = self._admitted(context)
+        listener.receive((Busy(frm, own.member, request.term),))
+        return pb.BusyResponse()
+
+    def _admitted(self, context: Context) -> tuple[Identity, Listener, int, list[str]]:
+        """Returns this member's identity and listener, and the calling peer's id and addresses."""
+        own, listener = self._identity, self._listener
+        if own is None or listener is None:
+            raise Unavailable("this master is starting or stopping: call again", retry_after_ms=100)
+        metadata = {str(key): str(value) for key, value in context.invocation_metadata()}
+        frm = self._identified(own, metadata)
+        addresses = [each for each in metadata.get(ADDRESSES_KEY, "").split(",") if each]
+        self._refuse(frm, listener.doubted(frm, addresses, metadata.get(LIFE_KEY, "")))
+        return own, listener, frm, addresses
 
     async def Hello(self, request: pb.HelloRequest, context: Context) -> pb.HelloResponse:
         answer = self._hello()

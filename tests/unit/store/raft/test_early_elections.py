@@ -155,3 +155,36 @@ def test_a_leader_sends_a_heartbeat_when_a_link_reopens() -> None:
     assert beat.to == 2
     member.reachable(9)
     assert sent(member) == []
+
+
+class TestExcuses:
+    """A member whose loop is late says so, which restarts timers and does nothing else."""
+
+    @pytest.mark.parametrize(("node", "term", "stays"), [(2, 1, True), (3, 1, False), (2, 0, False)])
+    def test_only_the_leader_of_the_term_delays_an_election(self, node: int, term: int, stays: bool) -> None:
+        member = core(term=1)
+        to(member, Heartbeat(2, 1, 1, 0))
+        for _ in range(30):
+            member.excuse(node, term)
+            member.tick()
+        assert (member.role is Role.FOLLOWER) == stays
+
+    def test_an_excuse_does_not_end_a_suspicion(self) -> None:
+        member = core(term=1)
+        to(member, Heartbeat(2, 1, 1, 0))
+        member.suspect(2)
+        for _ in range(9):
+            member.excuse(2, 1)
+            member.tick()
+        assert member.role is Role.PRE_CANDIDATE
+
+    def test_a_leader_keeps_its_term_with_a_busy_follower_but_confirms_no_read(self) -> None:
+        leader = three()[1]
+        leader.read(7)
+        for _ in range(40):
+            leader.excuse(2, leader.term)
+            leader.tick()
+            if (ready := leader.ready()) is not None:
+                assert not ready.reads
+                leader.advance(ready)
+        assert leader.role is Role.LEADER
