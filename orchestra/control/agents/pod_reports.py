@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.slices import give_way
 from orchestra.base.errors import (
     ApiError,
     Conflict,
@@ -19,7 +20,7 @@ from orchestra.base.errors import (
     Unavailable,
 )
 from orchestra.base.log import get_logger
-from orchestra.control.agents.pod_status import merge_status
+from orchestra.control.agents.pod_status import merged_status
 from orchestra.objects.kinds import POD, ApiObject
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.static_pods import PROXY, RELAY, is_proxy, mirror_of, mirrored, proxy_name
@@ -162,6 +163,7 @@ class PodReportWriter:
         await self._writes.acquire()
         self._turns.add(asyncio.current_task())
         try:
+            await give_way()
             await self._write(report)
         except ApiError as error:
             if error.is_from_review or isinstance(error, _RETRIED):
@@ -258,13 +260,11 @@ class PodReportWriter:
 
     async def _write_status(self, report: agent.PodReport) -> None:
         now = time_from_ns(self._objects.clock.wall_ns())
-        await self._objects.mutate(
-            POD,
+        await self._objects.report_status(
             report.namespace,
             report.name,
-            lambda pod: merge_status(pod, report.status, self._node, now),
-            subresource="status",
-            uid=report.uid,
+            report.uid,
+            lambda pod: merged_status(pod, report.status, self._node, now),
         )
 
     async def _remove(self, namespace: str, name: str, uid: str) -> None:

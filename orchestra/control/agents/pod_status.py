@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import AGENT_CONDITIONS
@@ -13,41 +14,38 @@ _KEPT_FIELDS: Final = ("qosClass", "nominatedNodeName")
 _PASSING_CONDITIONS: Final = ("PodResizePending", "PodResizeInProgress")
 
 
-def merge_status(pod: ApiObject, reported: core.PodStatus, node: str, now: meta.Time) -> bool:
-    """Updates the pod's status in place. Whether anything changed.
+def merged_status(
+    pod: ApiObject, reported: core.PodStatus, node: str, now: meta.Time
+) -> core.PodStatus | None:
+    """Returns the pod's status after a report, or None if the report changes nothing.
 
     Reports of pods on other nodes are ignored, and so is another phase for a pod that has Succeeded or
     Failed.
     """
     if pod.spec.nodeName != node:
-        return False
+        return None
     old = pod.status
     if old.phase in FINISHED and reported.phase != old.phase:
-        return False
+        return None
     new = core.PodStatus()
     new.CopyFrom(reported)
     for field in _KEPT_FIELDS:
         if not new.HasField(field) and old.HasField(field):
             setattr(new, field, getattr(old, field))
     _keep_times(old, new)
-    del new.conditions[:]
-    created = pod.metadata.creationTimestamp
-    # A report repeats the conditions of others as the agent last saw them, which may be long ago.
-    own = [condition for condition in reported.conditions if condition.type in AGENT_CONDITIONS]
-    new.conditions.extend(_conditions(list(old.conditions), own, created, now))
-    if new == old:
-        return False
-    old.CopyFrom(new)
-    return True
+    _merge_conditions(new, old.conditions[:], pod.metadata.creationTimestamp.seconds, now)
+    return None if new == old else new
 
 
 def _keep_times(old: core.PodStatus, new: core.PodStatus) -> None:
     """Keeps the start and end times already stored: they stay when the node's clock is set."""
     if old.HasField("startTime"):
         new.startTime.CopyFrom(old.startTime)
+    if not (before := _containers(old)):
+        return
     started: dict[str, meta.Time] = {}
     finished: dict[str, meta.Time] = {}
-    for status in _containers(old):
+    for status in before:
         if status.state.running.HasField("startedAt"):
             started[status.containerID] = status.state.running.startedAt
         for ended in (status.state.terminated, status.lastState.terminated):
@@ -67,37 +65,41 @@ def _keep_times(old: core.PodStatus, new: core.PodStatus) -> None:
 
 
 def _containers(status: core.PodStatus) -> list[core.ContainerStatus]:
-    return [*status.initContainerStatuses, *status.containerStatuses, *status.ephemeralContainerStatuses]
+    return (
+        status.initContainerStatuses[:] + status.containerStatuses[:] + status.ephemeralContainerStatuses[:]
+    )
 
 
-def _conditions(
-    old: list[core.PodCondition], reported: list[core.PodCondition], created: meta.Time, now: meta.Time
-) -> list[core.PodCondition]:
-    """The old conditions, replaced by the reported ones of the same type.
+def _merge_conditions(
+    new: core.PodStatus, old: list[core.PodCondition], created: int, now: meta.Time
+) -> None:
+    """Replaces the reported conditions in `new` by the old ones, updated by the reported ones of their type.
 
     lastTransitionTime changes only with the status. A reported time before the previous transition or before
-    the pod's creation comes from a wrong clock, and becomes now.
+    the second of the pod's creation comes from a wrong clock, and becomes now.
     """
-    reported_by_type = {condition.type: condition for condition in reported}
-    old_by_type = {condition.type: condition for condition in old}
-    merged = [
-        reported_by_type.get(type_, condition)
-        for type_, condition in old_by_type.items()
-        if type_ in reported_by_type or type_ not in _PASSING_CONDITIONS
-    ]
-    merged += [condition for type_, condition in reported_by_type.items() if type_ not in old_by_type]
+    listed = new.conditions[:]
+    # A report repeats the conditions of others as the agent last saw them, which may be long ago.
+    own = {type_: each for each in listed if (type_ := each.type) in AGENT_CONDITIONS}
+    known = {each.type: each for each in old}
+    merged = {
+        type_: each for type_, each in known.items() if type_ in own or type_ not in _PASSING_CONDITIONS
+    }
+    merged |= own
     # A kubelet puts this one last, and `kubectl describe` shows the order.
-    merged.sort(key=lambda condition: condition.type == "PodScheduled")
-    result = []
-    for condition in merged:
-        before = old_by_type.get(condition.type)
-        made = core.PodCondition()
-        made.CopyFrom(condition)
+    if "PodScheduled" in merged:
+        merged["PodScheduled"] = merged.pop("PodScheduled")
+    for type_, condition in merged.items():
+        before = known.get(type_)
         if before is not None and before.status == condition.status and before.HasField("lastTransitionTime"):
-            made.lastTransitionTime.CopyFrom(before.lastTransitionTime)
-        elif not made.HasField("lastTransitionTime") or made.lastTransitionTime.seconds < max(
-            created.seconds, before.lastTransitionTime.seconds if before is not None else 0
-        ):
-            made.lastTransitionTime.CopyFrom(now)
-        result.append(made)
-    return result
+            if condition is not before:
+                condition.lastTransitionTime.CopyFrom(before.lastTransitionTime)
+            continue
+        earliest = created if before is None else max(created, before.lastTransitionTime.seconds)
+        if not condition.HasField("lastTransitionTime") or condition.lastTransitionTime.seconds < earliest:
+            if condition is before:
+                condition = merged[type_] = copy_of(before)
+            condition.lastTransitionTime.CopyFrom(now)
+    if (result := list(merged.values())) != listed:
+        del new.conditions[:]
+        new.conditions.extend(result)

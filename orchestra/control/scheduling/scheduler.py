@@ -411,6 +411,7 @@ class Scheduler:
 
     async def _bind(self, pod: core.Pod, node: str) -> None:
         key = f"{pod.metadata.namespace}/{pod.metadata.name}"
+        await give_way()
         try:
             await self._objects.bind(pod.metadata.namespace, pod.metadata.name, pod.metadata.uid, node)
         except (NotFound, Conflict) as error:

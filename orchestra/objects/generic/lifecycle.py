@@ -7,8 +7,10 @@ Pure functions of the objects, used by the store of typed objects. A create runs
 """
 
 from collections.abc import Callable
+from functools import lru_cache
 
 from orchestra.base.errors import BadRequest, Conflict, NotFound, Violation, invalid
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec.zeros import keep_form, same
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.generic.defaults import with_defaults
@@ -234,14 +236,23 @@ def prepare_binding(pod: core.Pod, node_name: str, *, now_ns: int) -> core.Pod:
         raise _conflict(POD, name, f"pod {name} has non-empty .spec.schedulingGates")
     bound: core.Pod = copy_of(pod)
     bound.spec.nodeName = node_name
-    bound.status.ClearField("nominatedNodeName")
-    kept = [condition for condition in bound.status.conditions if condition.type != "PodScheduled"]
-    known = next((c for c in bound.status.conditions if c.type == "PodScheduled"), None)
-    since = time_from_ns(now_ns)
-    if known is not None and known.status == "True" and known.HasField("lastTransitionTime"):
-        since = known.lastTransitionTime
-    scheduled = core.PodCondition(type="PodScheduled", status="True", lastTransitionTime=since)
-    fresh = core.PodStatus(conditions=[*kept, scheduled])
-    bound.status.ClearField("conditions")
-    bound.status.MergeFrom(fresh)
+    status, scheduled = bound.status, _scheduled(now_ns // NS_PER_SECOND)
+    status.ClearField("nominatedNodeName")
+    if before := pod.status.conditions[:]:
+        known = next((each for each in before if each.type == "PodScheduled"), None)
+        if known is not None and known.status == "True" and known.HasField("lastTransitionTime"):
+            scheduled = copy_of(scheduled)
+            scheduled.conditions[0].lastTransitionTime.CopyFrom(known.lastTransitionTime)
+        status.ClearField("conditions")
+        status.conditions.extend(each for each in before if each.type != "PodScheduled")
+    status.MergeFrom(scheduled)
     return bound
+
+
+@lru_cache(1)
+def _scheduled(seconds: int) -> core.PodStatus:
+    """A status with only the condition of a pod that was bound in this second. It is shared."""
+    since = meta.Time(seconds=seconds)
+    return core.PodStatus(
+        conditions=[core.PodCondition(type="PodScheduled", status="True", lastTransitionTime=since)]
+    )

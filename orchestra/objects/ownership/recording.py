@@ -34,8 +34,7 @@ def pack_after(scope: Scope, new: Any, old: Any | None) -> bytes:
     if old is not None and not entries:
         return b""
     if not scope.manager:
-        if scope.subresource == "status" and not any(owner.subresource == "status" for owner in entries):
-            # Most writes of a cluster are these, and they take nothing from anybody.
+        if scope.subresource == "status" and pack_kept_by_own_status(old) is not None:
             return live
         by_agent = (
             scope.subresource == "status"
@@ -55,6 +54,24 @@ def pack_after(scope: Scope, new: Any, old: Any | None) -> bytes:
         return packing.packed(scales.from_scale(scope, entries, of_scale))
     except packing.TooLarge:
         return b""
+
+
+def pack_kept_by_own_status(old: Any) -> bytes | None:
+    """The pack of an object if Orchestra's write of its status leaves that as it is, and otherwise None.
+
+    Most writes of a cluster are these, and they take nothing from anybody.
+    """
+    live = packing.pack_of(old.metadata)
+    return live if _ignores_status[live] else None
+
+
+def _ignore_status(pack: bytes) -> tuple[bool, int]:
+    entries = packing.unpacked(pack)
+    # A damaged pack has no entries, and is dropped.
+    return bool(entries) and not any(owner.subresource == "status" for owner in entries), len(pack)
+
+
+_ignores_status: Final = Memo(_ignore_status, 128 << 10)
 
 
 def _given(metadata: meta.ObjectMeta, live: bytes) -> Entries | None:

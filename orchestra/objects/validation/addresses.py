@@ -1,9 +1,12 @@
 """The syntax of IP addresses and blocks. Every check returns an error sentence, or None."""
 
+import re
 from contextlib import suppress
 from ipaddress import ip_address, ip_interface, ip_network
 
 FAMILIES = ("IPv4", "IPv6")
+# Every pod and every endpoint has such an address, and the module ipaddress takes ten times as long for it.
+_IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
 
 
 def family_of(address: str) -> str:
@@ -44,6 +47,8 @@ def endpoint_problem(text: str) -> str | None:
 
 
 def _version(text: str) -> int:
+    if _IPV4.fullmatch(text):
+        return 4
     try:
         return ip_address(text).version if "%" not in text else 0
     except ValueError:

@@ -2,6 +2,7 @@
 
 from orchestra.objects import names
 from orchestra.objects.pods.phases import PHASES
+from orchestra.objects.pods.readiness import AGENT_CONDITIONS
 from orchestra.objects.validation.addresses import family_of, ip_problem
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.ports import validate_port_number
@@ -16,26 +17,27 @@ def validate_pod_status_update(found: Findings, new: core.Pod, old: core.Pod) ->
         found.check("status.nominatedNodeName", status.nominatedNodeName, names.dns_subdomain)
     if status.podIP:
         found.check("status.podIP", status.podIP, ip_problem)
-    _addresses(found.lenient, status)
-    found.lenient.at_least("status.observedGeneration", status.observedGeneration, 0)
-    known = {condition.type for condition in old.status.conditions}
-    for index, condition in enumerate(status.conditions):
-        if condition.type not in known:
+    lenient = found.lenient
+    _addresses(lenient, status)
+    lenient.at_least("status.observedGeneration", status.observedGeneration, 0)
+    known = {condition.type for condition in old.status.conditions[:]}
+    for index, condition in enumerate(status.conditions[:]):
+        if condition.type not in AGENT_CONDITIONS and condition.type not in known:
             found.check(f"status.conditions[{index}].type", condition.type, names.qualified_name)
     reported = set[str]()
-    for index, container in enumerate(status.containerStatuses):
+    for index, container in enumerate(status.containerStatuses[:]):
         path = f"status.containerStatuses[{index}]"
         if not container.name:
             found.required(f"{path}.name")
         found.unique(f"{path}.name", container.name, reported)
         found.at_least(f"{path}.restartCount", container.restartCount, 0)
-        for number, port in enumerate(container.ports):
+        for number, port in enumerate(container.ports[:]):
             if port.hostPort:
                 validate_port_number(found, f"{path}.ports[{number}].hostPort", port.hostPort)
-    once = _run_once(old.spec)
-    ended = {
-        s.name for s in old.status.containerStatuses if s.name in once and s.state.HasField("terminated")
-    }
+    ended = {each.name for each in old.status.containerStatuses[:] if each.state.HasField("terminated")}
+    if not ended:
+        return
+    ended &= _run_once(old.spec)
     for index, container in enumerate(status.containerStatuses):
         if container.name in ended and not container.state.HasField("terminated"):
             found.forbidden(

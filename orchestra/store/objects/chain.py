@@ -78,7 +78,9 @@ class Chain:
         A conflict asks for another attempt, with a new request. Raises: ApiError.
         """
         try:
-            written = await self._steps(request, kv)
+            written = await (
+                request.commit(self._committer, kv) if request.is_admitted else self._steps(request, kv)
+            )
         except Outdated:
             written = WriteConflict(kv)
         except (BadRequest, Forbidden, Invalid, NotFound):
@@ -118,6 +120,7 @@ class Chain:
             await plugin.mutate(request)
         if review is not None:
             await review.mutate(partial(_mutate_again, plugins.mutating, request))
+        request.is_mutated = review is not None or bool(plugins.mutating)
         now = self._clock.wall_ns()
         if not (await request.aside(partial(request.prepare, now)) if is_roomy else request.prepare(now)):
             if request.how.manager:
@@ -138,6 +141,7 @@ class Chain:
             await plugin.admit(request)
         if review is not None:
             await review.validate()
+            request.is_reviewed = True
         if is_large:
             await self.turns.wait()
         if (error := request.storage_error()) is not None:

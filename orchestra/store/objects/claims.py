@@ -36,6 +36,8 @@ class Claims:
     unchanged: Sequence[Compare] = ()
 
     def __add__(self, other: "Claims") -> "Claims":
+        if self is NO_CLAIMS:
+            return other
         return Claims(
             (*self.taken, *other.taken),
             (*self.released, *other.released),

@@ -86,18 +86,23 @@ class Committer:
         if request.dry_run:
             return await self._rehearse(request, key, claims)
         compare = [Compare(key, Target.VERSION, Result.EQUAL, 0)] if kv is None else unchanged(kv)
-        compare += (*request.assumed, *claims.compare)
-        look = [key, *claims.keys]
+        for premise in request.premises.values():
+            compare += premise
+        look, more = [key], claims.released
+        if claims.taken:
+            look += claims.keys
+            compare += claims.compare
+            more = claims.ops
+        else:
+            compare += claims.unchanged
         if request.removes:
-            commit = await self._store.commit(compare, [DeleteRange(key), *claims.ops], look)
+            commit = await self._store.commit(compare, [DeleteRange(key), *more], look)
         elif kv is None:
-            commit = await self.put_new(request.kind, {key: data}, compare, claims.ops, look)
+            commit = await self.put_new(request.kind, {key: data}, compare, more, look)
         else:
             begun, succeeded = self.pipeline.begin(kv, data), False
             try:
-                commit = await self._store.commit(
-                    compare, [Put(key, data, lease=kv.lease), *claims.ops], look
-                )
+                commit = await self._store.commit(compare, [Put(key, data, kv.lease), *more], look)
                 succeeded = commit.succeeded
             finally:
                 self.pipeline.end(begun, succeeded=succeeded)

@@ -50,9 +50,12 @@ class GuardedStore:
             error.not_done = True
             raise
 
-    async def get(self, key: bytes) -> KeyValue | None:
-        """Reads one key, None if it does not exist. Raises: Unavailable, DeadlineExceeded."""
-        found = (await self.range(Range(key))).kvs
+    async def get(self, key: bytes, *, serializable: bool = False) -> KeyValue | None:
+        """Reads one key, None if it does not exist. Raises: Unavailable, DeadlineExceeded.
+
+        serializable: the answer may be outdated, and waits for no other member.
+        """
+        found = (await self.range(Range(key, serializable=serializable))).kvs
         return found[0] if found else None
 
     async def commit(
@@ -63,10 +66,10 @@ class GuardedStore:
 
         Raises: Unavailable (also when a guard does not hold), DeadlineExceeded.
         """
-        failure: list[Op] = [Range(key) for key in look]
+        failure: list[Op] = [*map(Range, look)]
         if self.guards:
-            failure.append(Txn(compare=self.guards))
-        request = Txn(compare=(*compare, *self.guards), success=ops, failure=failure)
+            failure.append(Txn(self.guards))
+        request = Txn((*compare, *self.guards), ops, failure)
         with mapped(), self._deadlines.one():
             result = await self.unguarded.txn(request)
         if result.succeeded:

@@ -10,6 +10,8 @@ from orchestra.objects.ownership.scopes import Scope
 from orchestra.store.objects.operations import Create, Update, Write
 from orchestra.store.objects.options import WriteOptions
 
+_RECORDED = (Create, Update)
+
 
 class Managers:
     """Tells the rules of ownership in which form and at what time a write is made."""
@@ -23,10 +25,15 @@ class Managers:
 
         An apply brings its managers along. Deletes, bindings and allocations leave them as they are.
         """
-        if request.how.keeps_managers:
+        how = request.how
+        if how.keeps_managers:
             request.managers = packing.pack_of(request.old.metadata)
-        elif request.managers is None and isinstance(request, Create | Update):
-            scope = self.scope(request.kind, request.subresource, request.how)
+        elif request.managers is None and isinstance(request, _RECORDED):
+            if request.subresource == "status" and not how.manager:
+                request.managers = recording.pack_kept_by_own_status(request.old)
+                if request.managers is not None:
+                    return
+            scope = self.scope(request.kind, request.subresource, how)
             request.managers = recording.pack_after(scope, request.obj, request.old)
 
     def scope(self, kind: Kind, subresource: str, how: WriteOptions) -> Scope:

@@ -19,7 +19,8 @@ from orchestra.objects.generic.validation import (
     warnings_of,
 )
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind
-from orchestra.objects.ownership import recording
+from orchestra.objects.ownership import packing, recording
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.objects.validation.sleeping import sleeping_warnings
 from orchestra.store.mvcc.model import KeyValue
@@ -182,6 +183,24 @@ class Update(Write):
             return warnings_of(self.obj, self.old)
         told = set(sleeping_warnings(self.old))
         return [each for each in sleeping_warnings(self.obj) if each not in told]
+
+
+class NewPhase(Update):
+    """Orchestra's update of a pod's status to another phase: `obj` is a copy of `old` with that status.
+
+    That is a change in whatever form the status is, so the pod need not be compared or copied again.
+    """
+
+    __slots__ = ()
+
+    def prepare(self, now_ns: int) -> bool:
+        if self.is_mutated:
+            return super().prepare(now_ns)
+        strategy_of(self.kind).prepare_status_update(self.obj, self.old)
+        if self.managers != packing.pack_of(self.old.metadata):
+            recording.settle(self.obj, self.old, self.managers or b"")
+        self.removes = lifecycle.finalizers_done(self.obj)
+        return True
 
 
 class Bind(Write):

@@ -1,6 +1,6 @@
 """Binding and eviction as verbs of the store. Webhooks see each as the CREATE of an object of its own."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
@@ -13,8 +13,9 @@ from orchestra.store.objects.admission.attributes import Part
 from orchestra.store.objects.applying import ApplyingWriter
 from orchestra.store.objects.deleting import is_dry_run
 from orchestra.store.objects.evicting import BY_API, Cause
-from orchestra.store.objects.operations import Bind
+from orchestra.store.objects.operations import Bind, NewPhase, Update
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
+from orchestra.store.objects.series import PodSeries
 
 _BINDING: Final = Part("v1", "Binding")
 _EVICTION: Final = Part("policy/v1", "Eviction")
@@ -24,6 +25,30 @@ _BINDINGS: Final = Resource(Kind(0, "Binding", "bindings"))
 
 class PodWriter(ApplyingWriter):
     """The Writer with the verbs that only pods have."""
+
+    def series(self, template: core.Pod) -> PodSeries:
+        """Returns what creates pods from a template, which must not change meanwhile."""
+        return PodSeries(template, self._retrier, self.clock, self.new_uid, self._suffix)
+
+    async def report_status(
+        self, namespace: str, name: str, uid: str, status_after: Callable[[core.Pod], core.PodStatus | None]
+    ) -> None:
+        """Replaces a pod's status, as mutate() of that subresource would, and with less work.
+
+        `status_after` gets the stored pod, which is shared. It returns the new status, or None to write
+        nothing. Raises: Conflict when the pod has another uid; Invalid; NotFound.
+        """
+
+        async def request(old: ApiObject) -> Update | None:
+            lifecycle.check_same_object(POD, old.metadata, uid)
+            if (status := status_after(old)) is None:
+                return None
+            new = copy_of(old)
+            new.status.CopyFrom(status)
+            sort = NewPhase if status.phase != old.status.phase else Update
+            return sort(POD, new, old, "status")
+
+        await self._retrier.run_hopefully(POD, namespace, name, request)
 
     async def evict(
         self,
@@ -100,4 +125,6 @@ class PodWriter(ApplyingWriter):
                 strict.annotate(bound.metadata, added)
             return Bind(POD, bound, old, "binding", dry_run, how, is_reviewed=True)
 
-        await self._retrier.run(POD, namespace, name, request)
+        # A webhook of the Binding is not to be called for a pod that may be outdated.
+        is_plain = not dry_run and not how.manager and self.reviewing.configurations.current.is_empty
+        await (self._retrier.run_hopefully if is_plain else self._retrier.run)(POD, namespace, name, request)

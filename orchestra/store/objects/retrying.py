@@ -54,7 +54,7 @@ class Retrier:
         """Creates an object. Raises: AlreadyExists, Conflict, and what the chain raises."""
         for _ in range(CREATE_TRIES):
             request = await attempt()
-            is_generated = not request.obj.metadata.name
+            is_generated = request.is_admitted or not request.obj.metadata.name
             written = await self._chain.write(request)
             if isinstance(written, Written):
                 return written.obj
@@ -100,6 +100,28 @@ class Retrier:
                 await asyncio.sleep(backoff.next_ms() / 1000)
                 kv = await self._store.get(read.key)
         raise modified(kind, name)
+
+    async def run_hopefully(self, kind: Kind, namespace: str, name: str, attempt: Attempt) -> Written:
+        """run(), for an object that this master's copy of the store is likely to have as it is now.
+
+        The first attempt does not ask a majority whether that copy is current: its transaction finds that
+        out. A refusal, or the finding that nothing changes, holds only once a read has confirmed the object.
+        `attempt` must have no side effects.
+        """
+        key = kind.key(namespace, name).encode()
+        if (kv := await self._store.get(key, serializable=True)) is not None:
+            try:
+                written = await self._once(kind, kv, attempt)
+            except (BadRequest, Conflict, Forbidden, Invalid):
+                if await self._store.get(key) == kv:
+                    raise
+            else:
+                if isinstance(written, Written) and (
+                    written.obj.metadata.resourceVersion != str(kv.mod_revision)
+                    or await self._store.get(key) == kv
+                ):
+                    return written
+        return await self.run(kind, namespace, name, attempt)
 
     async def _once(self, kind: Kind, kv: KeyValue, attempt: Attempt) -> Written | WriteConflict:
         if len(kv.value) > _LARGE_BYTES:

@@ -6,6 +6,7 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 
+from orchestra.aio.slices import give_way
 from orchestra.base.errors import ApiError
 from orchestra.control.controllers.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.plans.pods import PodActions, condition
@@ -47,6 +48,7 @@ class PodControl:
         recorder: Recorder,
     ) -> None:
         self._clock = context.clock
+        self._objects = context.objects
         self._dependents = dependents
         self._writes = writes
         self._backoff = backoff
@@ -70,18 +72,21 @@ class PodControl:
 
     async def _create(self, owner: ApiObject, pods: Sequence[core.Pod], changes: PodChanges) -> None:
         """Creates in batches of 1, 2, 4, …: an error that all pods would meet costs one request."""
-        start, size = 0, 1
+        key, start, size = key_of(owner), 0, 1
+        series = {id(pod): self._objects.series(pod) for pod in {id(pod): pod for pod in pods}.values()}
+
+        async def create(pod: core.Pod) -> core.Pod:
+            await give_way()
+            return await series[id(pod)].create()
+
         while start < len(pods):
-            results = await asyncio.gather(
-                *(self._writes.create(key_of(owner), pod) for pod in pods[start : start + size]),
-                return_exceptions=True,
-            )
+            results = await asyncio.gather(*map(create, pods[start : start + size]), return_exceptions=True)
             failed: BaseException | None = None
             for result in results:
                 if isinstance(result, BaseException):
                     failed = failed or result
                     continue
-                changes.created.append(result)
+                changes.created.append(self._writes.expect(key, result))
                 self._recorder.record(owner, "Normal", "SuccessfulCreate", _done("create", owner, result))
             if failed is not None:
                 if not is_namespace_terminating(failed):

@@ -52,8 +52,12 @@ class Request:
     removes: bool = False
     # What has to hold for the other objects that plugins have looked up, by their keys. `Facts` fills it.
     premises: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
-    # Whether webhooks and policies are not to see it: they have seen its Binding or its Eviction instead.
+    # Whether webhooks and policies have had their turn: with this request, or with its Binding or Eviction.
     is_reviewed: bool = False
+    # Whether a plugin or a reviewer may have changed the object.
+    is_mutated: bool = False
+    # Whether the object is a copy of an admitted one, with its premises, so that only the commit is left.
+    is_admitted: bool = False
 
     @property
     def namespace(self) -> str:

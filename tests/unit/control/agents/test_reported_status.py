@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.agents.pod_status import merge_status
+from orchestra.control.agents.pod_status import merged_status
 from orchestra.control.agents.registration import node_of, refusal, update_conditions, update_node
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
@@ -21,6 +21,15 @@ def pod(**status: object) -> core.Pod:
     made = core.Pod(status=core.PodStatus(**status))  # type: ignore[arg-type]
     made.spec.nodeName = "n1"
     return made
+
+
+def merge_status(held: core.Pod, said: core.PodStatus, node: str, now: meta.Time) -> bool:
+    before = held.SerializeToString()
+    merged = merged_status(held, said, node, now)
+    assert held.SerializeToString() == before
+    if merged is not None:
+        held.status.CopyFrom(merged)
+    return merged is not None
 
 
 def test_fields_of_others_are_kept() -> None:
