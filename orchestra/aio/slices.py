@@ -1,7 +1,8 @@
 """Cuts bulk work into slices, so that no turn of the loop grows with the size of the cluster.
 
 All tasks of a loop share one allowance for each turn. A task calls `give_way` between two small steps, and
-waits there for a later turn once the allowance is spent.
+waits there for a later turn once the allowance is spent. Caches have a second allowance, because all other
+work depends on them.
 """
 
 import asyncio
@@ -56,22 +57,23 @@ class _Allowance:
             self.renew_soon()
 
 
-_allowances: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, _Allowance]] = WeakKeyDictionary()
+_allowances: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, tuple[_Allowance, ...]]] = WeakKeyDictionary()
 
 
-def _allowance() -> _Allowance:
+def _of_loop() -> tuple[_Allowance, ...]:
     loop = asyncio.get_running_loop()
-    return _allowances.get(loop) or _allowances.setdefault(loop, _Allowance())
+    return _allowances.get(loop) or _allowances.setdefault(loop, (_Allowance(), _Allowance()))
 
 
 def slice_by_time() -> None:
-    """Measures the allowance of this loop in SLICE_SECONDS from now on. A daemon calls it at its start."""
-    _allowance().is_timed = True
+    """Measures the allowances of this loop in SLICE_SECONDS from now on. A daemon calls it at its start."""
+    for allowance in _of_loop():
+        allowance.is_timed = True
 
 
-async def give_way() -> None:
+async def give_way(*, for_cache: bool = False) -> None:
     """Returns when the caller may take a small step, which is at once while this turn has room for it."""
-    allowance = _allowance()
+    allowance = _of_loop()[for_cache]
     line: deque[asyncio.Future[None]] | list[asyncio.Future[None]] = allowance.waiting
     while not allowance.take_step():
         waiter = asyncio.get_running_loop().create_future()

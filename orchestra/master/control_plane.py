@@ -183,6 +183,12 @@ class ControlPlane:
         """Ends what handlers have started. Call it after the supervisor has stopped."""
         self.hub.stop()
 
+    async def release(self) -> None:
+        """Frees the memory of a stopped plane in slices. Its parts refer to each other, so it would stay."""
+        for informer in self.informers:
+            await informer.empty()
+        self.scheduler.release()
+
     def _report_unreadable(self, error: UnreadableObject) -> None:
         log.warning("an object cannot be read", why=error)
         self.recorder.record(error.stand_in, "Warning", "Unreadable", error.message)
@@ -290,12 +296,12 @@ class LeaderRunner:
             async with Supervisor("control-plane", rng=self._objects.rng) as supervisor:
                 plane.warm(supervisor)
                 await first_of(asyncio.wait((winning,)), plane.is_worn.wait())
-                if not winning.done():
-                    return False
-                await self._run_term(plane, supervisor, winning.result())
-                return True
+                if has_won := winning.done():
+                    await self._run_term(plane, supervisor, winning.result())
         finally:
             plane.stop()
+        await plane.release()
+        return has_won
 
     async def _run_term(self, plane: ControlPlane, supervisor: Supervisor, term: LeaderTerm) -> None:
         log.info("leading", master=self._name)

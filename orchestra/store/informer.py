@@ -5,25 +5,25 @@ reaches the subscribers, in the store's order.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.slices import give_way
 from orchestra.aio.supervisor import ActorStatus, Supervisor
 from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.outlines import outline_of
-from orchestra.store.indexes import Index, IndexBy, Key
+from orchestra.store.cache import DECODED_MAX, Key, ObjectCache
 from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import UnreadableObject
+from orchestra.store.objects.encoding import UnreadableObject, name_only, with_revision
 from orchestra.store.objects.watch import ObjectBatch, ObjectEvent, ObjectWatch
 
 log = get_logger("store.informer")
 
 Handler = Callable[[ApiObject | None, ApiObject | None], None]
 Report = Callable[[UnreadableObject], None]
-Objects = list[ApiObject]
 
 RETRY_INITIAL_MS = 50
 RETRY_LIMIT_MS = 5_000
@@ -65,11 +65,11 @@ class InformerStatus:
     index_errors: int = 0
 
 
-class Informer:
+class Informer(ObjectCache):
     """The objects of one kind, in memory, as of `revision`.
 
-    It returns the cached objects themselves: copy one before changing it. `synced` is set after the first
-    full list. A key that holds no object goes to `unreadable`, and its last state stays in the cache.
+    `synced` is set after the first full list. A key that holds no object goes to `unreadable`, and its last
+    state stays in the cache.
     outline: returns the part of an object that the cache keeps, if that is not all of it.
     """
 
@@ -79,7 +79,14 @@ class Informer:
         kind: Kind,
         unreadable: Report = _log_unreadable,
         outline: Callable[[ApiObject], ApiObject] | None = None,
+        decoded_max: int = DECODED_MAX,
     ) -> None:
+        def decode(stored: bytes, revision: int) -> ApiObject:
+            return kind.message.FromString(with_revision(kind, b"", stored, revision, packed=True))
+
+        super().__init__(
+            is_namespaced=kind.namespaced, decode=None if outline else decode, decoded_max=decoded_max
+        )
         self.kind = kind
         self._outline = outline
         self._unreadable = unreadable
@@ -87,20 +94,20 @@ class Informer:
         # The first list waits for this.
         self.before_list: Callable[[], Awaitable[None]] | None = None
         self._objects = objects
-        self._cache: dict[Key, ApiObject] = {}
-        self._namespaces: dict[str, dict[Key, ApiObject]] = {}
-        self._indexes: dict[str, Index] = {}
-        self._has_sparse = False
-        self._handlers: list[Handler] = []
+        self._handlers: tuple[Handler, ...] = ()
+        # Whether the cache has only a part of the watch's last batch.
+        self._is_applying = False
         self._revision = 0
         self._resume = False
         self._lists = 0
         self._handler_errors = 0
         self._waiters: dict[asyncio.Future[None], int] = {}
         self._watch: ObjectWatch | None = None
-        self.add_index(BY_OWNER, owners)
-        self.add_index(BY_CONTROLLER, controller)
-        if "spec" in kind.message.DESCRIPTOR.fields_by_name and hasattr(kind.new().spec, "nodeName"):
+        self.add_index(BY_OWNER, owners, of_owners=True)
+        self.add_index(BY_CONTROLLER, controller, of_owners=True)
+        fields = kind.message.DESCRIPTOR.fields_by_name
+        self._parts = [name for name in ("metadata", "spec", "status") if name in fields]
+        if "spec" in fields and hasattr(kind.new().spec, "nodeName"):
             self.add_index(BY_NODE, node_name)
 
     @property
@@ -108,42 +115,9 @@ class Informer:
         """Every change of the kind up to this revision is in the cache."""
         return self._revision
 
-    def __len__(self) -> int:
-        return len(self._cache)
-
     def status(self) -> InformerStatus:
         """Counts for monitoring."""
-        failed = sum(index.errors for index in self._indexes.values())
-        return InformerStatus(len(self._cache), self._revision, self._lists, self._handler_errors, failed)
-
-    def get(self, namespace: str, name: str) -> ApiObject | None:
-        """One object, None if there is none. Cluster-scoped kinds ignore `namespace`."""
-        return self._cache.get((namespace if self.kind.namespaced else "", name))
-
-    def list(self, namespace: str | None = None) -> Objects:
-        """The objects of a namespace; None: of all namespaces."""
-        if namespace is None:
-            return list(self._cache.values())
-        return list(self._namespaces.get(namespace, {}).values())
-
-    def all_keys(self) -> Sequence[Key]:
-        """The namespace and the name of every object."""
-        return tuple(self._cache)
-
-    def by_index(self, index: str, value: str) -> Objects:
-        """The objects with a value in an index: BY_OWNER, BY_CONTROLLER, BY_NODE or one added."""
-        return list(self._indexes[index].objects.get(value, {}).values())
-
-    def add_index(self, name: str, by: IndexBy, *, sparse: bool = False) -> None:
-        """Adds an index by the values that `by`, a pure function, returns for each object.
-
-        sparse: most objects have no values, and get none while their spec stays the same.
-        """
-        index = Index(name, by, sparse)
-        self._has_sparse |= sparse
-        for key, obj in self._cache.items():
-            index.change(key, obj)
-        self._indexes[name] = index
+        return InformerStatus(len(self), self._revision, self._lists, self._handler_errors, self.index_errors)
 
     def subscribe(self, handler: Handler, *, replays: bool = True) -> Callable[[], None]:
         """Calls `handler(old, new)` for every later change and, if it `replays`, for each cached object.
@@ -151,20 +125,39 @@ class Informer:
         old is None for a new object; new is None for a deleted one, whose last state is old. The handler must
         not block; its exceptions are logged and counted. Returns a function that ends the subscription.
         """
-        self._handlers.append(handler)
-        for obj in list(self._cache.values()) if replays else ():
-            self._call(handler, None, obj)
+        self._handlers += (handler,)
+        for obj in self.list() if replays else ():
+            self._tell((handler,), None, obj)
 
         def unsubscribe() -> None:
-            if handler in self._handlers:
-                self._handlers.remove(handler)
+            self._handlers = tuple(each for each in self._handlers if each is not handler)
 
         return unsubscribe
+
+    async def subscribe_in_slices(self, handler: Handler) -> Callable[[], None]:
+        """Does what `subscribe` does, for a cache that may be large. It returns after the replay."""
+        told: set[Key] = set()
+
+        def meanwhile(old: ApiObject | None, new: ApiObject | None) -> None:
+            key = self._key(old if new is None else new)
+            is_known = key in told
+            told.add(key)
+            if is_known or new is not None:
+                handler(old if is_known else None, new)
+
+        unsubscribe = self.subscribe(meanwhile, replays=False)
+        try:
+            async for obj in self.each():
+                if self._key(obj) not in told:
+                    self._tell((meanwhile,), None, obj)
+        finally:
+            unsubscribe()
+        return self.subscribe(handler, replays=False)
 
     def has_seen(self, revision: int) -> bool:
         """Whether the cache is known to have every change of its kind up to a revision, without waiting."""
         return self._revision >= revision or (
-            self._watch is not None and self._watch.read_revision >= revision
+            self._watch is not None and not self._is_applying and self._watch.read_revision >= revision
         )
 
     async def wait_revision(self, revision: int, timeout_seconds: float = WAIT_REVISION_SECONDS) -> None:
@@ -226,46 +219,63 @@ class Informer:
 
     async def _follow(self, backoff: Backoff) -> None:
         """Watches from the cache's revision, or from a new list."""
-        fresh: dict[Key, ApiObject] | None = None if self._resume else {}
-        start = self._revision if self._resume else 0
-        with self._objects.watch(self.kind, revision=start, shared=False) as watch:
+        with self._objects.watch(
+            self.kind, revision=self._revision if self._resume else 0, shared=False
+        ) as watch:
             self._watch = watch
             try:
+                if not self._resume:
+                    await self._list(watch)
+                    backoff.reset()
                 async for batch in watch:
                     backoff.reset()
-                    if fresh is not None:
-                        for event in batch.events:
-                            if (obj := self._read(event)) is not None:
-                                fresh[self._key(obj)] = obj
-                        if batch.initial_end:
-                            self._replace(fresh, batch.revision)
-                            fresh = None
-                    else:
-                        self._apply(batch)
+                    await self._apply(batch)
             finally:
                 self._watch = None
-                if fresh is not None:
-                    self._resume = False
+                self._resume &= not self._is_applying
+                self._is_applying = False
         raise Unavailable(f"the watch of {self.kind.resource} has ended")
 
     def _key(self, obj: ApiObject) -> Key:
-        return obj.metadata.namespace, obj.metadata.name
+        metadata = obj.metadata
+        return metadata.namespace, metadata.name
 
-    def _replace(self, fresh: dict[Key, ApiObject], revision: int) -> None:
-        """Replaces the cache by a new list; subscribers see the differences only."""
-        self._lists += 1
-        for key in [key for key in self._cache if key not in fresh]:
-            self._change(key, None)
-        for key, obj in fresh.items():
-            self._change(key, obj)
-        self._resume = True
-        self._advance(revision)
-        self.synced.set()
+    async def _list(self, watch: ObjectWatch) -> None:
+        """Replaces the cache by a new list. Subscribers see the differences only, and the deletions first."""
+        self._is_applying = True
+        gone, changed = dict.fromkeys(self.all_keys()), list[ObjectEvent]()
+        is_first = not gone
+        async for batch in watch:
+            for event in batch.events:
+                await give_way(for_cache=True)
+                if (obj := self._read(event)) is None:
+                    gone.pop(self._key(name_only(self.kind, event.key)), None)
+                elif is_first:
+                    self._change(self._key(obj), obj, event)
+                else:
+                    gone.pop(key := self._key(obj), None)
+                    if self.revision_of(key) != event.revision:
+                        changed.append(event)
+            if batch.initial_end:
+                for key in gone:
+                    await give_way(for_cache=True)
+                    self._change(key, None, None)
+                self._lists += 1
+                await self._apply(ObjectBatch(batch.revision, changed))
+                self._resume = True
+                self.synced.set()
+                return
 
-    def _apply(self, batch: ObjectBatch) -> None:
+    async def _apply(self, batch: ObjectBatch) -> None:
+        """Gives way between revisions only, so that nobody sees a part of a transaction."""
+        self._is_applying, revision = True, 0
         for event in batch.events:
+            if event.revision != revision:
+                revision = event.revision
+                await give_way(for_cache=True)
             if (obj := self._read(event)) is not None:
-                self._change(self._key(obj), None if event.type == "DELETED" else obj)
+                self._change(self._key(obj), None if event.type == "DELETED" else obj, event)
+        self._is_applying = False
         self._advance(batch.revision)
 
     def _read(self, event: ObjectEvent) -> ApiObject | None:
@@ -275,44 +285,38 @@ class Informer:
             if event.type == "DELETED":
                 return error.stand_in
             self._unreadable(error)
-            return self._cache.get(self._key(error.stand_in))
+            return None
 
-    def _change(self, key: Key, new: ApiObject | None) -> None:
-        old = self._cache.get(key)
+    def _change(self, key: Key, new: ApiObject | None, event: ObjectEvent | None) -> None:
+        old = self.get(*key)
         if old is None and new is None:
             return
-        if old is not None and new is not None:
-            if old.metadata.resourceVersion == new.metadata.resourceVersion:
-                return
-            if old.metadata.uid != new.metadata.uid:
-                # Deleted and created again since the last list: two changes, not an update.
-                self._change(key, None)
-                old = None
-        if new is None:
-            self._cache.pop(key, None)
+        # While a part is held, protobuf returns the same Python object to each reader instead of a new one.
+        held = [getattr(obj, part) for obj in (old, new) if obj is not None for part in self._parts]
+        if old is not None and new is not None and old.metadata.uid != new.metadata.uid:
+            # Deleted and created again since the last list: two changes, not an update.
+            self._change(key, None, None)
+            old = None
+        if event is None:
+            self.put(key, new)
         else:
-            self._cache[key] = new
-        namespace = self._namespaces.setdefault(key[0], {})
-        if new is not None:
-            namespace[key] = new
-        else:
-            namespace.pop(key, None)
-            if not namespace:
-                del self._namespaces[key[0]]
-        has_same_spec = self._has_sparse and old is not None and new is not None and old.spec == new.spec
-        for index in self._indexes.values():
-            index.change(key, new, has_same_spec)
-        for handler in tuple(self._handlers):
-            self._call(handler, old, new)
+            self.put(key, new, event.value, event.revision)
+        self._tell(self._handlers, old, new)
+        del held
 
-    def _call(self, handler: Handler, old: ApiObject | None, new: ApiObject | None) -> None:
-        try:
-            handler(old, new)
-        except Exception as error:  # noqa: BLE001 - a subscriber's defect must not stop the others
-            self._handler_errors += 1
-            subject = new if new is not None else old
-            name = "/".join(self._key(subject)) if subject is not None else ""
-            log.error("an informer's handler has failed", error, kind=self.kind.resource, object=name)
+    def _tell(self, handlers: Iterable[Handler], old: ApiObject | None, new: ApiObject | None) -> None:
+        for handler in handlers:
+            try:
+                handler(old, new)
+            except Exception as error:  # noqa: BLE001 - a subscriber's defect must not stop the others
+                self._handler_errors += 1
+                name = "/".join(self._key(old if new is None else new))
+                log.error("an informer's handler has failed", error, kind=self.kind.resource, object=name)
+
+    async def empty(self) -> None:
+        """Drops all objects and handlers, without telling these. Call it after run() has ended."""
+        self._handlers = ()
+        await super().empty()
 
     def _advance(self, revision: int) -> None:
         self._revision = revision

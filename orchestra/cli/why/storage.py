@@ -15,7 +15,7 @@ from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, ApiObject, Kind, ki
 from orchestra.objects.pods.placement import unplaced_message
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, meta, storage
-from orchestra.store.indexes import Index, IndexBy, Key
+from orchestra.store.cache import Key, ObjectCache
 from orchestra.store.space import Space
 from orchestra.store.volume_caches import VolumeCaches
 
@@ -23,44 +23,17 @@ if TYPE_CHECKING:
     from orchestra.store.informer import Informers
 
 
-class _Listed:
-    """The objects of one kind, with those methods of an informer that only look something up."""
-
-    def __init__(self) -> None:
-        self._objects: dict[Key, ApiObject] = {}
-        self._indexes: dict[str, Index] = {}
-
-    def add_index(self, name: str, by: IndexBy, *, sparse: bool = False) -> None:
-        self._indexes[name] = Index(name, by, sparse)
-
-    def get(self, namespace: str, name: str) -> ApiObject | None:
-        return self._objects.get((namespace, name))
-
-    def by_index(self, index: str, value: str) -> Sequence[ApiObject]:
-        return [*self._indexes[index].objects.get(value, {}).values()]
-
-    def list(self) -> Sequence[ApiObject]:
-        return [*self._objects.values()]
-
-    def put(self, key: Key, obj: ApiObject | None) -> None:
-        self._objects.pop(key, None)
-        if obj is not None:
-            self._objects[key] = obj
-        for index in self._indexes.values():
-            index.change(key, obj)
-
-
 class ListedStorage(VolumeCaches):
     """The Storage of a Model. It also has the claims that are only drafted."""
 
     def __init__(self, objects: Sequence[ApiObject]) -> None:
         self.space = Space(objects)
-        self._listed: defaultdict[Kind, _Listed] = defaultdict(_Listed)
+        self._listed: defaultdict[Kind, ObjectCache] = defaultdict(ObjectCache)
         super().__init__(cast("Informers", self))
         for obj in objects:
             self.of(kind_of(obj)).put(_key(obj), obj)
 
-    def of(self, kind: Kind) -> _Listed:
+    def of(self, kind: Kind) -> ObjectCache:
         """Returns the objects of a kind."""
         return self._listed[kind]
 

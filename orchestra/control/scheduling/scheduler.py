@@ -111,6 +111,11 @@ class Scheduler:
         supervisor.start("scheduler", self.run, queue_length=lambda: len(self._queue))
         supervisor.start("nearest-nodes", self._nearest.run)
 
+    def release(self) -> None:
+        """Drops the view of a scheduler that has stopped."""
+        self._dirty.clear()
+        self._reset()
+
     def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
         """Says why pods could not move to a node that has the pods `present`; "" if they could."""
         return why_unplaced(pods, node, present, self.selections, self._cycle)

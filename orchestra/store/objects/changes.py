@@ -90,6 +90,11 @@ class ObjectEvent:
         return ObjectEvent(type_, self._kind, Decoder(), self._key, value, self.revision, None)
 
     @property
+    def key(self) -> bytes:
+        """The object's key in the store."""
+        return self._key
+
+    @property
     def value(self) -> bytes:
         """`obj` as it is stored."""
         return self._value
