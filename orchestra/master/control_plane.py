@@ -29,8 +29,7 @@ from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.store.events import EventRecorder, Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.kv.election import LEADER_KEY, LeaderElection, LeaderTerm
-from orchestra.store.mvcc.model import Compare, Result, Target
+from orchestra.store.kv.election import NO_TERM, LeaderElection, LeaderTerm
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import UnreadableObject
 
@@ -41,8 +40,6 @@ T = TypeVar("T")
 # A waiting plane is renewed when its queues hold this many keys more than its objects account for.
 SPARE_KEYS: Final = 20_000
 _CHECK_EVERY_DELETIONS: Final = 256
-# These guards never hold, so the store refuses whatever a waiting plane might write.
-_NO_TERM: Final = (Compare(LEADER_KEY, Target.VERSION, Result.LESS, 0),)
 
 
 class AgentsEndpoint(Protocol):
@@ -75,7 +72,7 @@ class ControlPlane:
         api_endpoints: ApiEndpoints | None = None,
         authority: Authority | None = None,
     ) -> None:
-        self.objects = objects.guarded(_NO_TERM)
+        self.objects = objects.guarded(NO_TERM)
         self._needs_ranges = settings.default_objects
         self.informers = Informers(self.objects, self._report_unreadable)
         # No agent has connected yet: every node gets the full grace period to do so.

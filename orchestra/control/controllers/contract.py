@@ -13,6 +13,7 @@ from orchestra.control.controllers.settings import ControllerSettings
 from orchestra.objects.kinds import ApiObject
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer, Informers
+from orchestra.store.kv.election import NO_TERM
 from orchestra.store.objects import ObjectStore
 
 K = TypeVar("K", bound=Hashable)
@@ -82,6 +83,11 @@ class ControllerContext:
     clock: Clock
     settings: ControllerSettings
     loads: PodLoads
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether this master still waits for its term. Then handlers run, and workers do not."""
+        return self.objects.guarded_store.guards == NO_TERM
 
 
 class Reconciler(Protocol[K]):

@@ -8,10 +8,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from orchestra.store.mvcc.model import Compare
+from orchestra.store.mvcc.model import Compare, Result, Target
 
 # Outside /registry/, so that no list of objects sees it.
 LEADER_KEY = b"/orchestra/leader"
+# The guards of a master that waits for its term. They never hold.
+NO_TERM = (Compare(LEADER_KEY, Target.VERSION, Result.LESS, 0),)
 
 
 @dataclass(frozen=True, slots=True)

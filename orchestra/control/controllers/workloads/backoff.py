@@ -33,6 +33,7 @@ class PodBackoff:
         recorder: Recorder,
     ) -> None:
         self._nodes = context.informers.of(NODE)
+        self._context = context
         self._clock = context.clock
         self._dependents = dependents
         self._wanted = wanted
@@ -40,14 +41,12 @@ class PodBackoff:
         self._states: dict[str, BackoffState] = {}
         # The uids of active pods that the controller deletes. Their end is no failure.
         self._deleting: set[str] = set()
-        # Before the first reconcile, another master deletes the pods, and this one cannot tell why they end.
-        self._is_working = False
         dependents.owners.subscribe(self._owner_changed)
         dependents.cache.subscribe(self._pod_changed)
 
     def of(self, owner: ApiObject) -> BackoffState:
         """The present state of an owner. One that wants no pods starts afresh."""
-        uid, now_ns, self._is_working = owner.metadata.uid, self._clock.monotonic_ns(), True
+        uid, now_ns = owner.metadata.uid, self._clock.monotonic_ns()
         condition = next((c for c in owner.status.conditions if c.reason == backoff.REASON), None)
         state = self._states.get(uid)
         if state is None:
@@ -94,7 +93,7 @@ class PodBackoff:
                 self._deleting.discard(metadata.uid)
 
     def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        if old is None or not self._is_working:
+        if old is None or self._context.is_waiting:
             return
         if new is None:
             self._states.pop(old.metadata.uid, None)
@@ -102,12 +101,13 @@ class PodBackoff:
             self._states[new.metadata.uid] = NONE
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if not self._is_working or old is None or not is_active(old) or (new is not None and is_active(new)):
+        if old is None or not is_active(old) or (new is not None and is_active(new)):
             return
         if old.metadata.uid in self._deleting:
             self._deleting.discard(old.metadata.uid)
             return
-        owner = self._dependents.owner_of(old)
+        # A master that follows cannot tell the leader's deletions from failures.
+        owner = None if self._context.is_waiting else self._dependents.owner_of(old)
         if owner is not None:
             self._ended(owner, new if new is not None else old)
 
