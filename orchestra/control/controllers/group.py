@@ -14,6 +14,7 @@ from orchestra.control.controllers.api_service import ApiEndpoints, ApiServiceRe
 from orchestra.control.controllers.attributes_classes import AttributesClassesReconciler
 from orchestra.control.controllers.autoscaling.starting import Autoscaling
 from orchestra.control.controllers.budgets import BudgetsReconciler
+from orchestra.control.controllers.bursts import PodBursts
 from orchestra.control.controllers.certificates import Authority, RootCaReconciler, SigningReconciler
 from orchestra.control.controllers.cluster_ips import ClusterIpsReconciler
 from orchestra.control.controllers.contract import ControllerContext
@@ -53,7 +54,7 @@ from orchestra.control.controllers.token_secrets import TokenSecretsReconciler
 from orchestra.control.controllers.unenforced_policies import UnenforcedPoliciesReconciler
 from orchestra.control.controllers.volume_sights import WhyUnplaced
 from orchestra.control.controllers.volumes import VolumesReconciler
-from orchestra.objects.kinds import REPLICA_SET, REPLICATION_CONTROLLER
+from orchestra.objects.kinds import POD, REPLICA_SET, REPLICATION_CONTROLLER
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
@@ -90,18 +91,21 @@ class ControllerGroup:
         self.autoscaling = Autoscaling(context, apis)
         self.sleepers = Sleepers(informers, WorkQueue(retry_limit_ms=1000, rng=objects.rng))
         self.service_use = ServiceUse(self.sleepers)
+        bursts = PodBursts(clock)
+        informers.of(POD).subscribe(bursts.pod_changed, replays=False)
+        paced = bursts.cooldown_ns
         self.controllers: tuple[Runnable, ...] = (
             # One worker: each reconcile of a node counts the lost nodes of the whole cluster.
             Controller("node-lifecycle", self.nodes, 1),
-            Controller("endpointslice", EndpointsReconciler(context, self.sleepers), workers),
-            Controller("endpoints", MirroringReconciler(context), workers),
+            Controller("endpointslice", EndpointsReconciler(context, self.sleepers), workers, paced),
+            Controller("endpoints", MirroringReconciler(context), workers, paced),
             Controller("cluster-ip", ClusterIpsReconciler(context), workers),
             Controller("load-balancer", LoadBalancersReconciler(context), 2),
             Controller("daemonset", DaemonSetReconciler(context), workers),
-            Controller("replicaset", ReplicasReconciler(context, REPLICA_SET), workers),
+            Controller("replicaset", ReplicasReconciler(context, REPLICA_SET), workers, paced),
             Controller("replicationcontroller", ReplicasReconciler(context, REPLICATION_CONTROLLER), workers),
             Controller("statefulset", StatefulSetReconciler(context), workers),
-            Controller("deployment", DeploymentReconciler(context), workers),
+            Controller("deployment", DeploymentReconciler(context), workers, paced),
             Controller("job", JobsReconciler(context), workers),
             Controller("job-stray-pods", StrayPodsReconciler(context), workers),
             Controller("ttl-after-finished", ExpiredJobsReconciler(context), 2),

@@ -1,7 +1,7 @@
 """Runs a controller: workers take keys from its queue, reconcile them, and retry what fails."""
 
 import asyncio
-from collections.abc import Hashable, Sized
+from collections.abc import Callable, Hashable, Sized
 from typing import Generic, Protocol, TypeVar
 
 from orchestra.aio.mailbox import MailboxClosed
@@ -54,14 +54,18 @@ class Controller(Generic[K]):
 
     A worker that waits for a webhook is relieved, unless it is the only one: its reconciles never overlap.
     The queue outlives a crash of the workers. Each start reconciles every key of all_keys().
+    cooldown_ns: returns the least cooldown of a key that has no work left.
     """
 
-    def __init__(self, name: str, reconciler: Reconciler[K], workers: int) -> None:
+    def __init__(
+        self, name: str, reconciler: Reconciler[K], workers: int, cooldown_ns: Callable[[], int] = int
+    ) -> None:
         self.name = name
         self.queue = reconciler.queue
         self.errors = 0
         self._reconciler = reconciler
         self._workers = workers
+        self._cooldown_ns = cooldown_ns
         self._is_prepared = False
 
     def pause(self) -> None:
@@ -124,7 +128,7 @@ class Controller(Generic[K]):
         self.queue.forget(key)
         if outcome.requeue_after_ns is not None:
             self.queue.add_after(key, outcome.requeue_after_ns / NS_PER_SECOND)
-        return outcome.cooldown_ns
+        return max(outcome.cooldown_ns, 0 if outcome.requeue_after_ns == 0 else self._cooldown_ns())
 
     def _retry(self, key: K, error: Exception) -> None:
         """Retries with back-off. Logs the first of consecutive failures, a defect with its traceback."""

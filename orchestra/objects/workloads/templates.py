@@ -14,7 +14,9 @@ def same_template(one: core.PodTemplateSpec, other: core.PodTemplateSpec) -> boo
 
     A request that equals its limit makes no difference: it is the default of a pod.
     """
-    return one == other or same(comparable_pod(one), comparable_pod(other))
+    if one.spec == other.spec and bare_template(one) == bare_template(other):
+        return True
+    return same(comparable_pod(one), comparable_pod(other))
 
 
 def comparable_pod(template: core.PodTemplateSpec) -> core.Pod:
