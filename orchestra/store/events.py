@@ -9,9 +9,11 @@ import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Literal, Protocol
+from itertools import islice
+from typing import Literal, NamedTuple, Protocol
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.slices import give_way
 from orchestra.base.errors import ApiError, DeadlineExceeded, Forbidden, NotFound, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -38,14 +40,29 @@ REFILL_SECONDS = 300
 OWN_REFILL_SECONDS = {DROPPED: 10}
 # For objects that share their limits: one for Normal events, and one for warnings.
 SHARED_REFILL_SECONDS = 30
+# Every pod has several of these Normal events, so they share one more limit. It takes the place of the limits
+# of Kubernetes' clients, by which its scheduler and its controllers write some dozens of events a second.
+ROUTINE = frozenset(
+    (
+        "SuccessfulCreate",
+        "Scheduled",
+        "Pulling",
+        "Pulled",
+        "Created",
+        "Started",
+        "Killing",
+        "SuccessfulDelete",
+    )
+)
+ROUTINE_BURST = 2000
+ROUTINE_PER_SECOND = 100
 _COUNT_MAX = 2**31 - 1
 RETRY_INITIAL_MS = 100
 RETRY_LIMIT_MS = 5_000
 WRITE_TRIES = 5
 
 
-@dataclass(frozen=True, slots=True)
-class _Identity:
+class _Identity(NamedTuple):
     """Events that agree in all of this are counted as one."""
 
     uid: str
@@ -57,8 +74,7 @@ class _Identity:
     message: str
 
 
-@dataclass(frozen=True, slots=True)
-class _Recorded:
+class _Recorded(NamedTuple):
     """An Event as last queued, to increment its count."""
 
     event: core.Event
@@ -67,15 +83,21 @@ class _Recorded:
 
 @dataclass(slots=True)
 class _Bucket:
-    """The rate limit of one object: how many events it may have now."""
+    """A rate limit: how many events may be recorded now."""
 
     tokens: float
     at_ns: int
 
+    def has_token(self, burst: int, refill_s: float, now_ns: int) -> bool:
+        """Adds the tokens of the time that has passed, and returns whether there is a whole one."""
+        self.tokens = min(burst, self.tokens + (now_ns - self.at_ns) / NS_PER_SECOND / refill_s)
+        self.at_ns = now_ns
+        return self.tokens >= 1
+
 
 @dataclass(frozen=True, slots=True)
 class RecorderStatus:
-    """Counts since the start. dropped: the queue was full; limited: by the object's rate limit; failed: the
+    """Counts since the start. dropped: the queue was full; limited: by a rate limit; failed: the
     store refused them.
     """
 
@@ -110,6 +132,7 @@ class EventRecorder:
         self._named_ns = 0
         self._known: OrderedDict[_Identity, _Recorded] = OrderedDict()
         self._buckets: OrderedDict[str, _Bucket] = OrderedDict()
+        self._routine = _Bucket(ROUTINE_BURST, objects.clock.monotonic_ns())
         # By namespace and name: an event that repeats while it waits is written once.
         self._queue: OrderedDict[tuple[str, str], core.Event] = OrderedDict()
         self._wake = asyncio.Event()
@@ -153,8 +176,11 @@ class EventRecorder:
         self, obj: ApiObject, type_: str, reason: str, message: str, component: str, host: str, times: int
     ) -> None:
         clock = self._objects.clock
-        now_ns, wall_ns = clock.monotonic_ns(), clock.wall_ns()
-        metadata = obj.metadata
+        now_ns, is_routine = clock.monotonic_ns(), reason in ROUTINE and type_ == "Normal"
+        if is_routine and not self._routine.has_token(ROUTINE_BURST, 1 / ROUTINE_PER_SECOND, now_ns):
+            self._counts["limited"] += 1
+            return
+        metadata, wall_ns = obj.metadata, clock.wall_ns()
         place = f"{kind_of(obj).resource}/{metadata.namespace}/{metadata.name}"
         subject, refill_s = metadata.uid or place, REFILL_SECONDS
         if reason in OWN_REFILL_SECONDS:
@@ -164,6 +190,7 @@ class EventRecorder:
         if not self._allowed(subject, refill_s, now_ns):
             self._counts["limited"] += 1
             return
+        self._routine.tokens -= is_routine
         identity = _Identity(metadata.uid, place, component, host, type_, reason, message)
         known = self._known.get(identity)
         if known is not None and now_ns - known.last_ns < WINDOW_SECONDS * NS_PER_SECOND:
@@ -221,10 +248,7 @@ class EventRecorder:
                 self._buckets.popitem(last=False)
         else:
             self._buckets.move_to_end(subject)
-            since = (now_ns - bucket.at_ns) / NS_PER_SECOND / refill_s
-            bucket.tokens = min(BURST, bucket.tokens + since)
-            bucket.at_ns = now_ns
-        if bucket.tokens < 1:
+        if not bucket.has_token(BURST, refill_s, now_ns):
             return False
         bucket.tokens -= 1
         return True
@@ -248,12 +272,13 @@ class EventRecorder:
             await self._wake.wait()
             self._wake.clear()
             while self._queue:
+                await give_way()
                 await self._write_some()
             self._idle.set()
 
     async def _write_some(self) -> None:
         namespace = next(iter(self._queue))[0]
-        keys = [key for key in self._queue if key[0] == namespace][:BATCH]
+        keys = list(islice((key for key in self._queue if key[0] == namespace), BATCH))
         batch = [self._queue.pop(key) for key in keys]
         backoff = Backoff(RETRY_INITIAL_MS, RETRY_LIMIT_MS, rng=self._rng)
         for _ in range(WRITE_TRIES):

@@ -1,7 +1,7 @@
 """Notices bursts of pods, during which controllers let the changes of one owner's pods add up.
 
-A Deployment whose pods start one by one would otherwise cost a pass over all of them and four writes for
-every few pods: the statuses of the ReplicaSet and the Deployment, a slice, and the Endpoints.
+A Deployment whose pods start one by one would otherwise cost a pass over all of them and three writes for
+every few pods: the statuses of the ReplicaSet and the Deployment, and the Endpoints.
 """
 
 from typing import Final

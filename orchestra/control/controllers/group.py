@@ -97,7 +97,7 @@ class ControllerGroup:
         self.controllers: tuple[Runnable, ...] = (
             # One worker: each reconcile of a node counts the lost nodes of the whole cluster.
             Controller("node-lifecycle", self.nodes, 1),
-            Controller("endpointslice", EndpointsReconciler(context, self.sleepers), workers, paced),
+            Controller("endpointslice", EndpointsReconciler(context, self.sleepers), workers),
             Controller("endpoints", MirroringReconciler(context), workers, paced),
             Controller("cluster-ip", ClusterIpsReconciler(context), workers),
             Controller("load-balancer", LoadBalancersReconciler(context), 2),

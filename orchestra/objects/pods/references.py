@@ -25,12 +25,13 @@ def config_references(pod: core.Pod) -> frozenset[Reference]:
 
 def content_references(pod: core.Pod) -> frozenset[Reference]:
     """The references of the pod's volumes and of its containers' environment variables."""
-    found = set(_of_volumes(pod.spec))
-    for container in (*pod.spec.containers, *pod.spec.initContainers):
+    spec = pod.spec
+    found = set(_of_volumes(spec))
+    for container in spec.containers[:] + spec.initContainers[:]:
         found.update(_of_environment(container))
-    for ephemeral in pod.spec.ephemeralContainers:
+    for ephemeral in spec.ephemeralContainers[:]:
         found.update(_of_environment(ephemeral.ephemeralContainerCommon))
-    return frozenset(reference for reference in found if reference[1])
+    return frozenset([reference for reference in found if reference[1]])
 
 
 def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
@@ -51,19 +52,19 @@ def volume_references(source: core.VolumeSource) -> Iterator[Reference]:
 
 def _of_volumes(spec: core.PodSpec) -> Iterator[Reference]:
     provided = left_to_agent(spec)
-    for volume in spec.volumes:
+    for volume in spec.volumes[:]:
         if volume.name != provided:
             yield from volume_references(volume.volumeSource)
 
 
 def _of_environment(container: core.Container | core.EphemeralContainerCommon) -> Iterator[Reference]:
-    for entry in container.env:
+    for entry in container.env[:]:
         if entry.HasField("valueFrom"):
             if entry.valueFrom.HasField("configMapKeyRef"):
                 yield CONFIG_MAP, entry.valueFrom.configMapKeyRef.localObjectReference.name
             elif entry.valueFrom.HasField("secretKeyRef"):
                 yield SECRET, entry.valueFrom.secretKeyRef.localObjectReference.name
-    for source in container.envFrom:
+    for source in container.envFrom[:]:
         if source.HasField("configMapRef"):
             yield CONFIG_MAP, source.configMapRef.localObjectReference.name
         elif source.HasField("secretRef"):

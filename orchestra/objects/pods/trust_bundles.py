@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from orchestra.objects.pods import token_volume
 from orchestra.pb import core
 
 BUNDLE_BYTES_MAX: Final = 1 << 20
@@ -19,8 +20,10 @@ _BLOCK: Final = r"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]*)-----END CERTIFI
 
 def projected_bundles(pod: core.Pod) -> Iterator[core.ClusterTrustBundleProjection]:
     """Yields the clusterTrustBundle projections in a pod's volumes."""
-    for volume in pod.spec.volumes:
-        for part in volume.volumeSource.projected.sources:
+    for volume in pod.spec.volumes[:]:
+        source = volume.volumeSource
+        # Nearly every pod has the token's volume, and comparing it is quicker than reading its parts.
+        for part in source.projected.sources[:] if source != token_volume.SOURCE else ():
             if part.HasField("clusterTrustBundle"):
                 yield part.clusterTrustBundle
 

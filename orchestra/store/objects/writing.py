@@ -381,11 +381,12 @@ class Writer:
     async def put_events(self, namespace: str, events: Sequence[core.Event]) -> int:
         """Creates or overwrites the EventRecorder's Events of one namespace in one transaction.
 
-        Only their namespace is checked: the chain would cost more than the write. Returns the revision.
+        Only their namespace is checked: the chain would cost more than the write. They must have no
+        resourceVersion. Returns the revision.
         Raises: NotFound and Forbidden (the namespace), Unavailable, Conflict.
         """
         name = events[0].metadata.name
-        values = {EVENT.key(namespace, each.metadata.name).encode(): stored(copy_of(each)) for each in events}
+        values = {EVENT.key(namespace, each.metadata.name).encode(): stored(each) for each in events}
         for _ in range(CREATE_TRIES):
             first = Create(EVENT, core.Event(metadata=meta.ObjectMeta(namespace=namespace, name=name)))
             try:

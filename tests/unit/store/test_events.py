@@ -218,3 +218,24 @@ async def test_an_idle_recorder_writes_nothing(
         clock.advance(60)
         await asyncio.sleep(0)
     assert store.machine.applied_index == before
+
+
+async def test_a_burst_of_pods_loses_only_routine_events(
+    objects: ObjectStore, recorder: EventRecorder, clock: ManualClock
+) -> None:
+    async def schedule(numbers: range) -> None:
+        for number in numbers:
+            recorder.record(pod(f"p{number}"), "Normal", "Scheduled", "Assigned")
+            if number % 500 == 0:
+                await _flushed(recorder)
+        await _flushed(recorder)
+
+    await schedule(range(events.ROUTINE_BURST + 50))
+    assert (recorder.status().written, recorder.status().limited) == (events.ROUTINE_BURST, 50)
+    recorder.record(pod("late"), "Warning", "Killing", "Failed")
+    recorder.record(pod("late"), "Normal", "Preempted", "Preempted")
+    await _flushed(recorder)
+    assert recorder.status().written == events.ROUTINE_BURST + 2
+    clock.advance(1)
+    await schedule(range(5000, 5200))
+    assert recorder.status().written == events.ROUTINE_BURST + 2 + events.ROUTINE_PER_SECOND
