@@ -53,6 +53,7 @@ from orchestra_agent.services.host_ports import PortReservations
 from orchestra_agent.services.port_events import port_event
 from orchestra_agent.services.proxy import NodePortProxy
 from orchestra_agent.settings import AgentSettings
+from orchestra_agent.shared_orders import SharedOrders
 from orchestra_agent.shutdown import RESTART_SECONDS, AgentShutdown
 from orchestra_agent.sleep_switch import SleepSwitch
 from orchestra_agent.streams.server import StreamServer
@@ -105,6 +106,7 @@ class Agent:
         )
         self._memory = memory.MemoryTrimmer()
         self._rebooter = Rebooter(settings.reboot_command, boot_id(), self._node_changed)
+        self._shared = SharedOrders()
         self._stopping = False
         self.ready = asyncio.Event()
 
@@ -375,7 +377,9 @@ class Agent:
         self._orders.start_session()
         self._edge.start_session()
         self._sleep.start_session()
-        return self._status.register(self._instance, self._registry.reports())
+        register = self._status.register(self._instance, self._registry.reports())
+        register.bookmark = self._shared.start_session()
+        return register
 
     def heartbeat(self) -> wire.Heartbeat:
         """Measures the node's resource usage."""
@@ -384,6 +388,7 @@ class Agent:
     async def orders(self, orders: wire.Orders) -> asyncio.Task[None] | None:
         """Carries out orders. Returns what NodeNetwork.sync returns."""
         self._memory.schedule()
+        sent, orders = orders, self._shared.unpack(orders)
         self._images.follow_tags(orders, self._registry)
         for order in orders.orders:
             if order.object.HasField("node_resources"):
@@ -392,7 +397,9 @@ class Agent:
         settling = await self._orders.handle(orders)
         if orders.synced:
             self._store.delete_other_pods(self._registry.uids())
-        return self._edge.handle(orders, settling)
+        settling = self._edge.handle(orders, settling)
+        self._shared.end(sent)
+        return settling
 
     def drained(self, uid: str) -> None:
         """Lets a pod stop that no agent routes to."""

@@ -6,7 +6,7 @@ endpoints that it has until a Service has a ready one again, and the pods behind
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 from orchestra.objects.pods.fencing import is_fenced
@@ -43,7 +43,7 @@ class Bridge:
         self._has_begun = asyncio.Event()
         # The Services that keep their old slices, each with the new ones.
         self._withheld: dict[Key, dict[Key, discovery.EndpointSlice]] = {}
-        # The uids of the pods behind the old slices.
+        # The uids of the pods behind the old slices, or their addresses where the master has left uids out.
         self._serving: set[str] = set()
         # Lingering pods run on although the master does not list them. Deferred pods are listed, and wait.
         self.lingering: dict[str, core.Pod] = {}
@@ -58,7 +58,8 @@ class Bridge:
         self._has_begun.set()
         for key in self._services.service_keys():
             if ready := [each for found in self._services.slices(key) for each in _ready(found)]:
-                self._serving.update(each.targetRef.uid for each in ready)
+                for each in ready:
+                    self._serving.update([each.targetRef.uid] if each.targetRef.uid else each.addresses)
                 self._withheld[key] = {}
 
     def kept_slices(self) -> set[Key]:
@@ -89,14 +90,15 @@ class Bridge:
         for key in old - new.keys():
             self._services.remove_slice(*key)
 
-    def lingers(self, pod: core.Pod) -> bool:
-        """Decides whether a pod that the master does not list runs on."""
+    def lingers(self, pod: core.Pod, addresses: Iterable[str] = ()) -> bool:
+        """Decides whether a pod that the master does not list, and that has these addresses, runs on."""
         uid, spec = pod.metadata.uid, pod.spec
         has_ports = spec.hostNetwork or any(port.hostPort for each in spec.containers for port in each.ports)
         # A pod that must not run twice is safe only with data on this node: its twin can start nowhere else.
         is_tied = bool(self._volumes.used_by(uid) & self._volumes.held.keys())
         may_stay = not has_ports and (is_tied or not (is_fenced(pod) or claim_names(pod)))
-        if may_stay and uid in self._serving and self._age() < _PODS_S:
+        is_serving = not self._serving.isdisjoint((uid, *addresses))
+        if may_stay and is_serving and self._age() < _PODS_S:
             self.lingering[uid] = pod
             return True
         return False

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 
 from orchestra.base.log import get_logger
-from orchestra.base.units import NS_PER_SECOND
+from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.static_pods import is_static, mirrored
 from orchestra.pb import agent_v1_pb2 as wire
@@ -142,6 +142,7 @@ class OrderHandler:
     async def handle(self, orders: wire.Orders) -> asyncio.Task[None] | None:
         """Carries out orders. Returns what NodeNetwork.sync returns."""
         routes = False
+        self._context.drain_delay_ns = orders.drain_delay_ms * NS_PER_MS
         # First, because pods refer to them.
         self._context.volumes.handle(orders)
         for order in orders.orders:
@@ -161,7 +162,8 @@ class OrderHandler:
         initial = self._initial if orders.synced else None
         if initial is not None:
             routes = True
-            self._network.catalog.keep_only(initial.services, initial.slices | self._bridge.kept_slices())
+            if not orders.resumed:
+                self._network.catalog.keep_only(initial.services, initial.slices | self._bridge.kept_slices())
         routes |= await self._network.handle(orders)
         await self._network.policies.handle(orders)
         for order in orders.orders:
@@ -206,7 +208,7 @@ class OrderHandler:
         for worker in self._registry:
             if worker.uid not in initial.pods and not is_static(worker.pod):
                 self._context.volumes.unlist(worker.uid)
-                if not self._bridge.lingers(worker.pod):
+                if not self._bridge.lingers(worker.pod, worker.network.addresses):
                     await self._stop_unlisted(worker.uid)
         for uid, pod in initial.new.items():
             if (running := self._registry.get(uid)) is not None:

@@ -28,6 +28,7 @@ from orchestra_agent.link.session import MasterSession
 from orchestra_agent.loads.reporter import LoadReporter
 from orchestra_agent.loads.simulated import Load, SimulatedSampler, idle
 from orchestra_agent.node import facts as node
+from orchestra_agent.shared_orders import Bookmark
 from orchestra_agent.simulated_pods import SimulatedPods
 
 if TYPE_CHECKING:
@@ -91,6 +92,7 @@ class SimulatedAgent:
         self._listed: set[str] | None = None
         # When the current session began, by the loop's clock.
         self._began = 0.0
+        self._bookmark = Bookmark()
 
     async def run(self) -> None:
         """Keeps the session, starts pods, and reports the loads of followed pods, until it is cancelled."""
@@ -129,6 +131,7 @@ class SimulatedAgent:
             node_info=info,
             follows_loads=True,
             takes_tokens=True,
+            bookmark=self._bookmark.start_session(),
             pods=self.pods.reports(),
             conditions=self._conditions(),
             addresses=node.addresses(self.name, self.address),
@@ -154,6 +157,7 @@ class SimulatedAgent:
 
     async def orders(self, orders: wire.Orders) -> None:
         """Runs or ends pods, and takes the node's own range of addresses. Ignores all else."""
+        self._bookmark.begin(orders)
         for order in orders.orders:
             ordered = order.object
             match ordered.WhichOneof("object"):
@@ -161,6 +165,7 @@ class SimulatedAgent:
                     self._pod(ordered.pod, order.removed, has_token=bool(order.token))
                 case "node_network" if ordered.node_network.name == self.name:
                     self._own_network(ordered.node_network)
+        self._bookmark.end(orders)
         if orders.synced:
             self.synced_ns = self._clock.monotonic_ns()
             if self._listed is not None:

@@ -164,6 +164,7 @@ class ControlPlane:
         self.scheduler.start(supervisor)
         supervisor.start("edge", self.edge_waker.run)
         await self._wait_for_ranges()
+        self.hub.rounds.table.cluster = cluster
         if cluster:
             guards = self.objects.guarded_store.guards
             self.hub.restored_ns = await self._retrying(

@@ -100,6 +100,8 @@ class Informer(ObjectCache):
         self._revision = 0
         self._resume = False
         self._lists = 0
+        # The revision of the last list. Objects may have come and gone unseen before it.
+        self.listed_revision = 0
         self._handler_errors = 0
         self._waiters: dict[asyncio.Future[None], int] = {}
         self._watch: ObjectWatch | None = None
@@ -261,6 +263,7 @@ class Informer(ObjectCache):
                     await give_way(for_cache=True)
                     self._change(key, None, None)
                 self._lists += 1
+                self.listed_revision = batch.revision
                 await self._apply(ObjectBatch(batch.revision, changed))
                 self._resume = True
                 self.synced.set()

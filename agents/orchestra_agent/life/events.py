@@ -157,11 +157,13 @@ class Delete:
     """The pod is deleted. undrained: stop it at once, no master can take it out of service first.
 
     listed: the master takes it for ready, so nodes route to it whatever its containers have done since.
+    delay_ns: how much longer than in a small cluster the master may take to drain it.
     """
 
     grace_ns: int
     undrained: bool = False
     listed: bool = False
+    delay_ns: int = 0
 
 
 @dataclass(frozen=True, slots=True)

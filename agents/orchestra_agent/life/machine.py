@@ -239,7 +239,7 @@ class PodMachine:
             pod.stage = Stage.DRAINING
             if was_ready and event.grace_ns and not event.undrained:
                 self._out.append(AwaitDrain())
-                self._out.append(SetTimer(Timer.DRAIN, "", 0, DRAIN_WAIT_NS))
+                self._out.append(SetTimer(Timer.DRAIN, "", 0, DRAIN_WAIT_NS + event.delay_ns))
                 self._out.append(Report())
             else:
                 self._drained(event, now)

@@ -37,19 +37,21 @@ class Topology:
             if not orders.synced:
                 return False
             found, self._listed = self._listed, None
-            if found:
+            if found and not orders.resumed:
                 self.nodes.clear()
                 self.awake.clear()
         has_changed = False
         for order in found:
+            if order.object.HasField("cluster_network"):
+                has_changed |= not orders.resumed or self.cluster != order.object.cluster_network
+                self.cluster = order.object.cluster_network
+                continue
             node = order.object.node_network
             (self.awake.add if node.is_awake else self.awake.discard)(node.name)
             if node.is_awake:
                 node.is_awake = False
             has_changed |= order.removed or self.nodes.get(node.name) != node
-            if order.object.HasField("cluster_network"):
-                self.cluster = order.object.cluster_network
-            elif order.removed:
+            if order.removed:
                 self.nodes.pop(node.name, None)
             else:
                 self.nodes[node.name] = node

@@ -97,6 +97,8 @@ class WorkerContext:
     images: Images | None = None
     mount_namespace: str = ""
     volumes: VolumeCatalog = field(default_factory=VolumeCatalog)
+    # How much longer than in a small cluster the master may take to drain a pod.
+    drain_delay_ns: int = 0
 
     @property
     def why_no_images(self) -> str:

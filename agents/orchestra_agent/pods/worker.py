@@ -255,7 +255,7 @@ class PodWorker(Actor[Message]):
         if pod.metadata.HasField("deletionTimestamp"):
             grace_s = pod.metadata.deletionGracePeriodSeconds
             undrained = not self._context.reporter.connected
-            event = events.Delete(grace_s * NS, undrained, is_ready(pod))
+            event = events.Delete(grace_s * NS, undrained, is_ready(pod), self._context.drain_delay_ns)
             self._carry_out(self._machine.step(event, self._now()))
             return
         if (pod.metadata.labels, pod.metadata.annotations, pod.spec) != (

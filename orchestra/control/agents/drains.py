@@ -2,10 +2,11 @@
 
 Pure bookkeeping. `version` counts changes of EndpointSlices; each agent reports the version that it has
 applied. A pod is drained when no slice lists it as ready and every connected agent has applied the version in
-which it was unlisted, or after WAIT_NS_MAX.
+which it was unlisted, or after WAIT_NS_MAX and the delay of a large cluster.
 """
 
-from collections import Counter
+import heapq
+from collections import Counter, OrderedDict
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
@@ -27,7 +28,6 @@ class _Drain:
     deadline_ns: int
     until_deadline: bool = False
     slice_due: bool = False
-    done: bool = False
 
 
 def ready_uids(endpoints: discovery.EndpointSlice | None) -> set[str]:
@@ -59,10 +59,12 @@ class Drains:
 
     def __init__(self) -> None:
         self.version = 0
+        # The last version in which a pod was unlisted. Agents need not report later ones.
+        self.last_withdrawal = 0
         # In how many slices each pod is listed as ready.
         self._listed: Counter[str] = Counter()
         # The version in which a pod was unlisted, oldest first.
-        self._unlisted_at: dict[str, int] = {}
+        self._unlisted_at: OrderedDict[str, int] = OrderedDict()
         # The version that each agent has applied, and how many agents have applied each version.
         self._applied: dict[str, int] = {}
         self._agents_at: Counter[int] = Counter()
@@ -70,7 +72,12 @@ class Drains:
         self._applied_by_all = 0
         self._drains: dict[str, _Drain] = {}
         # Pods that are not drained yet, in the order of their deadlines.
-        self._waiting: dict[str, None] = {}
+        self._waiting: OrderedDict[str, None] = OrderedDict()
+        self._last_deadline_ns = 0
+        # A heap of the pods that wait only for agents, each with the version that all have to apply.
+        self._behind: list[tuple[int, str]] = []
+        # The drained pods, by node.
+        self._done: dict[str, dict[str, None]] = {}
         self._slice_due: set[str] = set()
 
     def slice_changed(
@@ -87,7 +94,7 @@ class Drains:
             self._listed[uid] -= 1
             if self._listed[uid] <= 0:
                 del self._listed[uid]
-                self._unlisted_at[uid] = self.version
+                self._unlisted_at[uid] = self.last_withdrawal = self.version
         self._forget_unlisted()
         updated: list[str] = []
         if self._slice_due:
@@ -142,7 +149,14 @@ class Drains:
             self._agents_at[version] += 1
 
     def pod_stopping(
-        self, node: str, uid: str, now_ns: int, *, until_deadline: bool = False, slice_due: bool = False
+        self,
+        node: str,
+        uid: str,
+        now_ns: int,
+        *,
+        until_deadline: bool = False,
+        slice_due: bool = False,
+        delay_ns: int = 0,
     ) -> list[tuple[str, str]]:
         """A pod got its deletionTimestamp. Further calls for the same pod change nothing.
 
@@ -150,19 +164,25 @@ class Drains:
         agents that have not connected yet may route to it.
         slice_due: also wait for a slice that lists the pod as terminating, because one may still list it as
         ready.
+        delay_ns: how much longer than WAIT_NS_MAX it may take in this cluster.
         """
-        if uid not in self._drains:
-            self._drains[uid] = _Drain(uid, node, now_ns + WAIT_NS_MAX, until_deadline, slice_due)
-            self._waiting[uid] = None
-            if slice_due:
-                self._slice_due.add(uid)
+        if uid in self._drains:
+            return []
+        self._last_deadline_ns = max(self._last_deadline_ns, now_ns + WAIT_NS_MAX + delay_ns)
+        self._drains[uid] = _Drain(uid, node, self._last_deadline_ns, until_deadline, slice_due)
+        self._waiting[uid] = None
+        if slice_due:
+            self._slice_due.add(uid)
         return self._release((uid,))
 
     def pod_gone(self, uid: str) -> None:
         """The pod was removed from the API."""
-        self._drains.pop(uid, None)
-        self._waiting.pop(uid, None)
-        self._slice_due.discard(uid)
+        drain = self._drains.pop(uid, None)
+        if drain is not None and uid in (done := self._done.get(drain.node, {})):
+            del done[uid]
+            if not done:
+                del self._done[drain.node]
+        self._stop_waiting(uid)
         self._unlisted_at.pop(uid, None)
 
     def expired(self, now_ns: int) -> list[tuple[str, str]]:
@@ -176,7 +196,7 @@ class Drains:
 
     def drained_on(self, node: str) -> list[str]:
         """Uids of a node's drained pods, for an agent that reconnects."""
-        return [drain.uid for drain in self._drains.values() if drain.done and drain.node == node]
+        return list(self._done.get(node, ()))
 
     def next_deadline_ns(self) -> int | None:
         """When expired() will next return a pod; None while none waits."""
@@ -185,26 +205,35 @@ class Drains:
 
     def _release_if_all_advanced(self) -> list[tuple[str, str]]:
         lowest = min(self._agents_at, default=self.version)
-        if lowest == self._applied_by_all:
-            return []
-        self._applied_by_all = lowest
-        return self._release()
+        self._applied_by_all, due = lowest, []
+        while self._behind and self._behind[0][0] <= lowest:
+            due.append(heapq.heappop(self._behind)[1])
+        return self._release(due)
 
-    def _release(self, uids: Iterable[str] | None = None) -> list[tuple[str, str]]:
-        """Those of the pods that are drained now; None: of all that wait."""
-        candidates = tuple(self._waiting if uids is None else uids)
-        return [self._finish(uid) for uid in candidates if uid in self._waiting and self._is_drained(uid)]
-
-    def _is_drained(self, uid: str) -> bool:
-        drain = self._drains[uid]
-        if uid in self._listed or drain.until_deadline or drain.slice_due:
-            return False
-        unlisted_at = self._unlisted_at.get(uid)
-        return unlisted_at is None or not self._applied or self._applied_by_all >= unlisted_at
+    def _release(self, uids: Iterable[str]) -> list[tuple[str, str]]:
+        """Returns those of the pods that are drained now, and files those that wait only for agents."""
+        drained = []
+        for uid in uids:
+            if uid not in self._waiting or uid in self._listed:
+                continue
+            drain, unlisted_at = self._drains[uid], self._unlisted_at.get(uid)
+            if drain.until_deadline or drain.slice_due:
+                continue
+            if unlisted_at is None or not self._applied or self._applied_by_all >= unlisted_at:
+                drained.append(self._finish(uid))
+            else:
+                heapq.heappush(self._behind, (unlisted_at, uid))
+        return drained
 
     def _finish(self, uid: str) -> tuple[str, str]:
-        drain = self._drains[uid]
-        drain.done = True
+        node = self._drains[uid].node
+        self._done.setdefault(node, {})[uid] = None
+        self._stop_waiting(uid)
+        return node, uid
+
+    def _stop_waiting(self, uid: str) -> None:
         self._waiting.pop(uid, None)
         self._slice_due.discard(uid)
-        return drain.node, uid
+        # An agent that never acknowledges must not make the heap grow.
+        while self._behind and self._behind[0][1] not in self._waiting:
+            heapq.heappop(self._behind)

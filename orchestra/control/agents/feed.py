@@ -1,7 +1,7 @@
 """Sends agents what they need to know of the cluster, as orders.
 
 A pod goes to its node's agent, after its policies and the ConfigMaps and Secrets that it refers to; no other
-node gets these. Services, EndpointSlices and the pod network go to every agent.
+node gets these. Services, EndpointSlices and the pod network go to every agent, by `Rounds`.
 """
 
 from collections.abc import Callable, Hashable, Iterable
@@ -13,7 +13,9 @@ from orchestra.control.agents.drains import stopping_uids
 from orchestra.control.agents.network_feed import NetworkFeed
 from orchestra.control.agents.outbox import order
 from orchestra.control.agents.policy_feed import PolicyFeed
+from orchestra.control.agents.rounds import Rounds
 from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.shared_table import ALL_PODS
 from orchestra.control.agents.trust_bundles import TrustBundles
 from orchestra.control.agents.volume_feed import VolumeFeed
 from orchestra.control.controllers.plans import pods as podq
@@ -49,10 +51,10 @@ class Feed:
     """Turns the informers' changes into orders, and tells the DrainNotifier of pods and slices."""
 
     def __init__(
-        self, informers: Informers, sessions: Sessions, draining: DrainNotifier, clock: Clock
+        self, informers: Informers, sessions: Sessions, rounds: Rounds, draining: DrainNotifier, clock: Clock
     ) -> None:
         self.pods = informers.of(POD)
-        self.network = NetworkFeed(informers, sessions)
+        self.network = NetworkFeed(informers, sessions, rounds)
         self._volumes = VolumeFeed(informers, sessions)
         self.policies = PolicyFeed(
             informers, sessions, clock, lambda pod: self._send_pod(pod.spec.nodeName, pod)
@@ -67,8 +69,7 @@ class Feed:
         self._bundles = TrustBundles(informers)
         self._sessions = sessions
         self._draining = draining
-        # Orders that every agent gets, encoded once.
-        self._shared: dict[Hashable, bytes] = {}
+        self._rounds = rounds
         self._unsubscribe: list[Callable[[], None]] = []
         # By uid: the pods that are being deleted, until this master leads. It is None from then on.
         self._found_stopping: dict[str, ApiObject] | None = {}
@@ -86,9 +87,11 @@ class Feed:
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
         ]
+        self._rounds.subscribed()
 
     def lead(self) -> None:
         """Begins to drain the pods whose deletion began before this master led."""
+        self._draining.lead()
         found, self._found_stopping = self._found_stopping or {}, None
         for pod in found.values():
             self._pod_stopping(pod, is_first_sight=True)
@@ -115,13 +118,15 @@ class Feed:
         await self.policies.settled()
 
     def snapshot(self, node: str) -> dict[Hashable, bytes]:
-        """All orders that a newly connected agent needs."""
-        snapshot = self.network.orders | self._shared | self._volumes.snapshot(node)
+        """Returns the orders that a newly connected agent needs, and other agents do not."""
+        snapshot = self.network.snapshot(node) | self._volumes.snapshot(node)
         pods = self.pods.by_index(BY_NODE, node)
         # Before the pods, which could not start without them.
         for config in self._referenced(pods).values():
             snapshot[_key(config)] = order(config)
         session = self._sessions.get(node)
+        if session is not None and self._rounds.table.unsealed:
+            session.outbox.expect_pods(pod.metadata.namespace for pod in pods)
         for pod in map(for_agent, filter(None, map(self.policies.released, pods))):
             snapshot[_key(pod)] = order(session.clock.pod_for_node(pod) if session is not None else pod)
         return snapshot
@@ -227,30 +232,32 @@ class Feed:
         if session is not None:
             sent = pod if removed else session.clock.pod_for_node(for_agent(pod))
             token = b"" if removed else session.first_token(sent)
-            session.outbox.push(_key(pod), order(sent, removed=removed, token=token))
+            session.outbox.push_pod(
+                _key(pod), order(sent, removed=removed, token=token), pod.metadata.namespace
+            )
 
     def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        if new is not None:
-            self._send_to_all(new)
-        elif old is not None:
-            self._send_to_all(old, removed=True)
+        # A pod has variables for the Services of its namespace, and for that of the masters.
+        service = new or old
+        assert service is not None
+        namespace, name = service.metadata.namespace, service.metadata.name
+        self._share(old, new, ALL_PODS if (namespace, name) == ("default", "kubernetes") else namespace)
 
     def _slice_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         # First: orders carry the version that contains them.
         drained = self._draining.drains.slice_changed(old, new)
-        if new is not None:
-            self._send_to_all(new)
-        elif old is not None:
-            self._send_to_all(old, removed=True)
+        self._share(old, new)
         self._draining.notify(drained)
 
-    def _send_to_all(self, obj: ApiObject, *, removed: bool = False) -> None:
-        key, entry = _key(obj), order(obj, removed=removed)
-        if removed:
-            self._shared.pop(key, None)
+    def _share(self, old: ApiObject | None, new: ApiObject | None, precedes: str | None = None) -> None:
+        """Passes a change on to every agent. It goes by name, because agents keep these objects by name."""
+        obj = new or old
+        assert obj is not None
+        key = kind_of(obj).number, obj.metadata.namespace, obj.metadata.name
+        if new is None:
+            self._rounds.remove(key, order(obj, removed=True), precedes)
         else:
-            self._shared[key] = entry
-        self._sessions.push_to_all(key, entry)
+            self._rounds.put(key, order(obj, deterministic=True), int(obj.metadata.resourceVersion), precedes)
 
 
 def _key(obj: ApiObject) -> Hashable:

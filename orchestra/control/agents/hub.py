@@ -28,6 +28,7 @@ from orchestra.control.agents.registration import refusal, refused_message, writ
 from orchestra.control.agents.relays import Relays
 from orchestra.control.agents.resource_feed import ResourceFeed
 from orchestra.control.agents.restores import restore_orders
+from orchestra.control.agents.rounds import Rounds
 from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.control.agents.session import AgentSession, FirstToken, no_token
 from orchestra.control.agents.sessions import Sessions
@@ -100,9 +101,11 @@ class AgentHub:
         self.service_use = service_use or ServiceUse()
         self.service_use.lines = lambda: {each.node: each.outbox for each in self._sessions if each.synced}
         self.reach = Reach(self._sessions, objects.rng)
-        self._draining = DrainNotifier(self._sessions, objects.clock)
-        self._feed = Feed(informers, self._sessions, self._draining, objects.clock)
-        self.tags = TagFeed(objects.store, self._sessions)
+        self.rounds = Rounds(objects.store, informers, lambda: self._draining.drains.last_withdrawal)
+        self.service_use.delay_ms = self.rounds.delay_ms
+        self._draining: DrainNotifier = DrainNotifier(self._sessions, objects.clock, self.rounds.delay_ms)
+        self._feed = Feed(informers, self._sessions, self.rounds, self._draining, objects.clock)
+        self.tags = TagFeed(objects.store, self.rounds)
         self.routes = RouteFeed(self._sessions)
         self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
         self.resources = ResourceFeed(informers, self._sessions, space or Space())
@@ -229,7 +232,7 @@ class AgentHub:
         return AgentSession(
             register,
             clock,
-            Outbox(node, lambda: self._draining.drains.version),
+            Outbox(node, self.rounds, register.bookmark if register.HasField("bookmark") else None),
             PodReportWriter(
                 self._objects, self._feed.pods, node, self._writes, is_restricted=has_certificate
             ),
@@ -256,9 +259,9 @@ class AgentHub:
         self.resources.begin(session, register)
         routes = self.routes.snapshot(session.node)
         self._feed.policies.send_all(session.node)
-        session.outbox.begin(
-            {**restored, **self.tags.snapshot, **self._feed.snapshot(session.node), **routes}
-        )
+        for key, entry in restored.items():
+            session.outbox.push_ahead(key, entry)
+        session.outbox.begin({**self._feed.snapshot(session.node), **routes}, may_resume=not restored)
         self._draining.notify([(session.node, uid) for uid in self._draining.drains.drained_on(session.node)])
         self._loads.session_opened(session.node)
         log.info("agent connected", node=session.node, pods=len(register.pods))

@@ -7,7 +7,9 @@ from collections.abc import Callable, Hashable
 from typing import Final
 
 from orchestra.base.versions import release_in
+from orchestra.control.agents.rounds import Rounds
 from orchestra.control.agents.sessions import Sessions
+from orchestra.control.agents.shared_table import ALL_PODS, ALWAYS
 from orchestra.objects.kinds import NODE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
 from orchestra.objects.pods.isolation import IDS_LABEL
@@ -51,19 +53,26 @@ def _network_of(node: core.Node, why_no_cidrs: str = "") -> agent.OrderedObject:
 
 
 class NetworkFeed:
-    """Turns changes of Nodes and ServiceCIDRs into orders, and sends one only if its content changed."""
+    """Turns changes of Nodes and ServiceCIDRs into orders, and sends one only if its content changed.
 
-    def __init__(self, informers: Informers, sessions: Sessions) -> None:
+    A node's own network also goes to its agent at once, because its pods cannot wait for a round.
+    """
+
+    def __init__(self, informers: Informers, sessions: Sessions, rounds: Rounds) -> None:
         self._cidrs = informers.of(SERVICE_CIDR)
         self._nodes = informers.of(NODE)
         self._sessions = sessions
         self.informers = (self._cidrs, self._nodes)
-        # The current orders, which a newly connected agent receives.
-        self.orders: dict[Hashable, bytes] = {}
+        self._rounds = rounds
 
     def subscribe(self) -> list[Callable[[], None]]:
         """Subscribes to the informers, and returns the functions that unsubscribe."""
         return [self._cidrs.subscribe(self._cidr_changed), self._nodes.subscribe(self._node_changed)]
+
+    def snapshot(self, node: str) -> dict[Hashable, bytes]:
+        """Returns the node's own network for a newly connected agent, if it has one."""
+        entry = self._rounds.table.order(_key(node))
+        return {_key(node): entry} if entry else {}
 
     def explain_wait(self, name: str, why: str) -> None:
         """Tells a node's agent why the node has no ranges."""
@@ -85,16 +94,17 @@ class NetworkFeed:
                 service_cidrs=map(str, service_networks(self._cidrs.list())),
                 domain=ranges.domain,
             )
-            self._set(_CLUSTER, _entry(agent.OrderedObject(cluster_network=network)))
+            self._rounds.put(_CLUSTER, _entry(agent.OrderedObject(cluster_network=network)), ALWAYS, ALL_PODS)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        node = new or old
+        assert node is not None
+        name = node.metadata.name
         if new is not None and new.spec.podCIDRs:
-            self._set(_key(new.metadata.name), _entry(_network_of(new)))
-        elif old is not None and self.orders.pop(key := _key(old.metadata.name), None) is not None:
-            gone = agent.OrderedObject(node_network=agent.NodeNetwork(name=old.metadata.name))
-            self._sessions.push_to_all(key, _entry(gone, removed=True))
-
-    def _set(self, key: Hashable, entry: bytes) -> None:
-        if self.orders.get(key) != entry:
-            self.orders[key] = entry
-            self._sessions.push_to_all(key, entry)
+            entry = _entry(_network_of(new))
+            has_changed = self._rounds.put(_key(name), entry, int(new.metadata.resourceVersion))
+        else:
+            entry = _entry(agent.OrderedObject(node_network=agent.NodeNetwork(name=name)), removed=True)
+            has_changed = self._rounds.remove(_key(name), entry)
+        if has_changed and (session := self._sessions.get(name)) is not None:
+            session.outbox.push(_key(name), entry)

@@ -2,14 +2,19 @@
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Hashable, Mapping
+from collections.abc import AsyncGenerator, Callable, Hashable, Iterable, Mapping
+from itertools import count, repeat
 from typing import Final
 
 from orchestra.aio.rpc.server import end_call
+from orchestra.aio.slices import give_way
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.varint import varint
-from orchestra.objects.envelopes import envelope_of
+from orchestra.control.agents.rounds import Rounds
+from orchestra.control.agents.shared_chunks import Chunk, Mark
+from orchestra.control.agents.shared_table import ALL_PODS
+from orchestra.objects.envelopes import envelope
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.pb import agent_v1_pb2 as agent
 
@@ -17,6 +22,8 @@ log = get_logger("agents")
 
 # An Orders message ends with the order that reaches this size.
 ORDERS_BYTES: Final = 1024 * 1024
+# The same for a message with Packs, which grow severalfold at the agent.
+PACKED_ORDERS_BYTES: Final = 64 * 1024
 # Messages other than orders that wait for a slow agent.
 MESSAGES_MAX: Final = 4096
 # Batches of orders that an agent has not acknowledged, remembered one by one.
@@ -27,18 +34,24 @@ STALL_SECONDS: Final = 10.0
 _REMOVED: Final = b"\x08\x01"  # Order.removed: true
 _TOKEN: Final = b"\xe2\x03"  # Order.token
 _SYNCED: Final = b"\x18\x01"  # Orders.synced: true
+_BOOKMARK: Final = b"\xc2\x02"  # Orders.bookmark
+_RESUMED: Final = b"\xc8\x02\x01"  # Orders.resumed: true
+_DRAIN_DELAY: Final = b"\xd0\x02"  # Orders.drain_delay_ms
 _SECOND: Final = b"\x12"  # Order.object, Orders.orders, MasterMessage.orders
 
 
-def order(obj: ApiObject, *, removed: bool = False, token: bytes = b"") -> bytes:
-    """One encoded entry of agent.Orders.orders; a removed object is reduced to name, namespace and uid."""
+def order(obj: ApiObject, *, removed: bool = False, token: bytes = b"", deterministic: bool = False) -> bytes:
+    """One encoded entry of agent.Orders.orders; a removed object is reduced to name, namespace and uid.
+
+    With `deterministic`, all masters make the same bytes.
+    """
     if removed:
         reference = kind_of(obj).new()
         for field in ("name", "namespace", "uid"):
             setattr(reference.metadata, field, getattr(obj.metadata, field))
         obj = reference
-    envelope = envelope_of(obj)
-    body = b"".join((_REMOVED if removed else b"", _SECOND, varint(len(envelope)), envelope))
+    wrapped = envelope(kind_of(obj), obj.SerializeToString(deterministic=deterministic))
+    body = b"".join((_REMOVED if removed else b"", _SECOND, varint(len(wrapped)), wrapped))
     if token:
         body += _TOKEN + varint(len(token)) + token
     return b"".join((_SECOND, varint(len(body)), body))
@@ -47,26 +60,35 @@ def order(obj: ApiObject, *, removed: bool = False, token: bytes = b"") -> bytes
 class Outbox:
     """Queues what an agent is sent. A newer order for an object replaces one that is not sent yet.
 
+    Of the objects that all agents get it holds only the agent's position, and `rounds` has the rest.
+    `bookmark` is Register.bookmark, which is None for an agent that knows no Packs.
     Made in the task of the agent's call, which it ends when the agent stops reading.
-    version: the version of the EndpointSlices that orders are made from (Drains.version).
-    Bound: one order for each object that the agent has to know; MESSAGES_MAX messages; STALL_SECONDS for each
-    write.
+    Bound: one order for each object that only this agent has to know; MESSAGES_MAX messages; STALL_SECONDS
+    for each write.
     """
 
-    def __init__(self, node: str, version: Callable[[], int]) -> None:
+    def __init__(self, node: str, rounds: Rounds, bookmark: bytes | None = None) -> None:
         self._node = node
-        self._version = version
+        self._rounds = rounds
+        self._bookmark = bookmark
         self._orders: dict[Hashable, bytes] = {}
         self._ahead: dict[Hashable, bytes] = {}
         self._messages: deque[agent.MasterMessage] = deque()
+        # The shared objects that the agent has been sent. It is None before the initial snapshot.
+        self._mark: Mark | None = None
+        # The namespaces of the queued pods, and how many previews of each scope were sent since the mark.
+        self._namespaces: dict[str, None] = {}
+        self._previewed: dict[str, int] = {}
         self._wake = asyncio.Event()
         self._sequence = 0
-        # (sequence, version) of each batch that the agent has not acknowledged.
-        self._unacknowledged: deque[tuple[int, int]] = deque()
-        # The calls of applied(), each with the sequence number that it waits for.
-        self._waiters: list[tuple[int, asyncio.Event]] = []
-        # Whether the initial snapshot is queued, and whether it is sent.
-        self.has_begun = self._snapshot_sent = False
+        # The sequence, version and waiters of each batch that the agent has yet to acknowledge.
+        self._unacknowledged: deque[tuple[int, int, list[asyncio.Future[None]]]] = deque()
+        # The calls of applied() that have no batch yet, each with the number of the mark that it needs.
+        self._waiters: list[tuple[int, asyncio.Future[None]]] = []
+        # Whether the agent was asked to acknowledge the last batch.
+        self._has_asked = False
+        # Whether the initial snapshot is queued.
+        self.has_begun = False
         self._closed = False
         self._reason: ApiError | None = None
         self._task = asyncio.current_task()
@@ -77,16 +99,32 @@ class Outbox:
         """Whether close() was called; the call may still be ending."""
         return self._closed
 
-    def begin(self, snapshot: Mapping[Hashable, bytes]) -> None:
-        """Queues the initial snapshot. Orders pushed before are newer and win."""
+    def begin(self, snapshot: Mapping[Hashable, bytes], *, may_resume: bool = True) -> None:
+        """Queues the node's own part of the initial snapshot. Orders pushed before are newer and win.
+
+        Unless it `may_resume`, the agent gets all shared objects, whichever it has.
+        """
         self._orders = {**snapshot, **self._orders}
+        if self._bookmark and not may_resume:
+            self._bookmark = b""
         self.has_begun = True
+        if not self._closed:
+            self._rounds.join(self._wake)
         self._wake.set()
 
     def push(self, key: Hashable, entry: bytes) -> None:
         """Queues an order made by order()."""
         self._orders[key] = entry
         self._wake.set()
+
+    def push_pod(self, key: Hashable, entry: bytes, namespace: str) -> None:
+        """Queues the order of a pod, behind the Services and image tags that it may depend on."""
+        self._namespaces[namespace] = None
+        self.push(key, entry)
+
+    def expect_pods(self, namespaces: Iterable[str]) -> None:
+        """Does the same for the pods of the initial snapshot."""
+        self._namespaces.update(dict.fromkeys(namespaces))
 
     def push_all(self, entries: Mapping[Hashable, bytes]) -> None:
         """Queues orders behind all that are queued, also where they replace one."""
@@ -95,15 +133,24 @@ class Outbox:
         self._orders.update(entries)
         self._wake.set()
 
-    async def applied(self) -> None:
-        """Returns once the agent has applied all orders that are queued so far, or its session is over."""
-        if (self._orders or self._unacknowledged) and not self._closed:
-            done = asyncio.Event()
-            self._waiters.append((self._sequence + bool(self._orders), done))
-            await done.wait()
+    def applied(self) -> asyncio.Future[None]:
+        """Returns a future that ends once the agent has applied all orders so far, or its session is over.
+
+        In a large cluster that may take until the end of the next round.
+        """
+        done: asyncio.Future[None] = self._loop.create_future()
+        table = self._rounds.table
+        is_current = self._mark is table.mark and not (table.unsealed or self._orders or self._ahead)
+        if self._closed or (is_current and self._has_asked and not self._unacknowledged):
+            done.set_result(None)
+        else:
+            self._waiters = [each for each in self._waiters if not each[1].done()]
+            self._waiters.append((table.mark.number + bool(table.unsealed), done))
+            self._wake.set()
+        return done
 
     def push_ahead(self, key: Hashable, entry: bytes) -> None:
-        """Queues an order before all that push() has queued, and behind all others of this method."""
+        """Queues an order before all shared ones and all that push() has queued, and behind all others."""
         self._ahead.pop(key, None)
         self._ahead[key] = entry
         self._wake.set()
@@ -120,65 +167,108 @@ class Outbox:
         """Ends the call, with an error if a reason is given. Only the first call counts."""
         if not self._closed:
             self._closed, self._reason = True, reason
-            self._release(self._sequence + 1)
+            self._rounds.leave(self._wake)
+            _release(waiter for _, waiter in self._waiters)
+            _release(waiter for _, _, waiters in self._unacknowledged for waiter in waiters)
             self._wake.set()
 
     def acknowledge(self, sequence: int) -> int | None:
         """The version that an agent has applied when it acknowledges a sequence number; None: nothing new."""
         version = None
         while self._unacknowledged and self._unacknowledged[0][0] <= sequence:
-            batch, version = self._unacknowledged.popleft()
-            self._release(batch)
+            _, version, waiters = self._unacknowledged.popleft()
+            _release(waiters)
         return version
-
-    def _release(self, sequence: int) -> None:
-        while self._waiters and self._waiters[0][0] <= sequence:
-            self._waiters.pop(0)[1].set()
 
     async def outgoing(self) -> AsyncGenerator[bytes | agent.MasterMessage, None]:
         """What to write to the stream, until close(). Raises: the reason given to close()."""
         while True:
             await self._wake.wait()
+            if self._rounds.is_large:
+                await give_way()
             self._wake.clear()
             if self._closed:
                 if self._reason is not None:
                     raise self._reason
                 return
-            if self._orders or self._ahead or not self._snapshot_sent:
-                for message in self._take_orders():
-                    with self._stall_timer():
-                        yield message
-            while self._messages:
+            # Later messages have to stay behind later orders.
+            messages = len(self._messages)
+            for message in await self._take_orders():
+                with self._stall_timer():
+                    yield message
+                if len(message) >= PACKED_ORDERS_BYTES:
+                    await give_way()
+            for _ in range(messages):
                 with self._stall_timer():
                     yield self._messages.popleft()
 
-    def _take_orders(self) -> list[bytes]:
-        """The queued orders as encoded MasterMessages."""
-        orders = [*self._ahead.values(), *self._orders.values()]
-        self._ahead, self._orders = {}, {}
-        version, is_snapshot, messages = self._version(), not self._snapshot_sent, []
-        self._snapshot_sent = True
-        entries: list[bytes] = []
-        size, left = 0, len(orders)
-        for entry in orders:
-            entries.append(entry)
-            size += len(entry)
-            left -= 1
-            if size >= ORDERS_BYTES and left:
-                messages.append(self._orders_message(entries, synced=False))
-                entries, size = [], 0
-        messages.append(self._orders_message(entries, synced=is_snapshot))
+    async def _take_orders(self) -> Iterable[bytes]:
+        """Returns all that the agent lacks, as encoded MasterMessages."""
+        before = self._mark
+        chunks, is_resumed = self._take_chunks()
+        mark, knows_packs = self._rounds.table.mark, self._bookmark is not None
+        previews = self._take_previews()
+        waiters = [waiter for number, waiter in self._waiters if number <= mark.number]
+        if self._closed or not (chunks or previews or waiters or self._orders or self._ahead):
+            return ()
+        entries, own = [*self._ahead.values()], [*previews, *self._orders.values()]
+        self._ahead, self._orders, self._has_asked = {}, {}, False
+        each, last, others = b"", _SYNCED if before is None else b"", b""
+        if knows_packs:
+            delay_ms = self._rounds.delay_ms()
+            each = (_RESUMED if is_resumed else b"") + (_DRAIN_DELAY + varint(delay_ms) if delay_ms else b"")
+            if chunks or previews:
+                bookmark = self._rounds.table.bookmark(has_previews=bool(self._previewed))
+                last, others = last + _BOOKMARK + varint(len(bookmark)) + bookmark, _BOOKMARK + varint(0)
+        # The batch is settled, so that nothing that changes while this waits can get into it.
+        for chunk in chunks:
+            entries += await chunk.packed() if knows_packs else chunk.plain
+        groups = _grouped(entries + own, PACKED_ORDERS_BYTES if knows_packs and chunks else ORDERS_BYTES)
+        sequences: Iterable[int] = repeat(self._sequence)
+        # An acknowledgement costs as much as the orders, so an agent is asked only if something waits for it.
+        if not knows_packs or before is None or before.version != mark.version or waiters:
+            sequences = count(self._sequence + 1)
+            self._sequence += len(groups)
+            self._ask(mark.version, waiters)
+        return (
+            _message(sequence, group, each + (last if group is groups[-1] else others))
+            for sequence, group in zip(sequences, groups, strict=False)
+        )
+
+    def _take_chunks(self) -> tuple[list[Chunk], bool]:
+        """Moves the agent's position to the table's mark. Returns the way there, and whether it resumes."""
+        self._rounds.refresh()
+        table, before = self._rounds.table, self._mark
+        if before is table.mark:
+            return [], False
+        self._mark = table.mark
+        self._previewed.clear()
+        if before is None:
+            return table.start(self._bookmark or b"")
+        if (chunks := table.after(before)) is None:
+            self.close(Unavailable("the agent has missed too many changes: session ended, dial again"))
+        return chunks or [], False
+
+    def _take_previews(self) -> list[bytes]:
+        """Returns the changes that precede the queued pods and are not sealed yet. A chunk repeats them."""
+        found: list[bytes] = []
+        for scope in (ALL_PODS, *self._namespaces) if self._namespaces else ():
+            orders, sent = self._rounds.table.previews(scope, self._previewed.get(scope, 0))
+            if orders:
+                found += orders
+                self._previewed[scope] = sent
+        self._namespaces.clear()
+        return found
+
+    def _ask(self, version: int, waiters: list[asyncio.Future[None]]) -> None:
+        """Remembers what the acknowledgement of the newest sequence number will mean."""
+        self._has_asked = True
+        if waiters:
+            self._waiters = [each for each in self._waiters if each[1] not in waiters]
         if len(self._unacknowledged) >= UNACKNOWLEDGED_MAX:
             # An agent this far behind matters only once it has caught up with the newest batch.
-            self._unacknowledged.pop()
-        self._unacknowledged.append((self._sequence, version))
-        return messages
-
-    def _orders_message(self, entries: list[bytes], synced: bool) -> bytes:
-        self._sequence += 1
-        sequence = b"\x08" + varint(self._sequence)
-        body = b"".join((sequence, *entries, _SYNCED if synced else b""))
-        return b"".join((_SECOND, varint(len(body)), body))
+            waiters += (waiter for waiter in self._unacknowledged.pop()[2] if not waiter.done())
+        self._unacknowledged.append((self._sequence, version, waiters))
 
     def _stall_timer(self) -> "_StallTimer":
         return _StallTimer(self._loop, self._stalled)
@@ -202,3 +292,29 @@ class _StallTimer:
 
     def __exit__(self, *_: object) -> None:
         self._handle.cancel()
+
+
+def _release(waiters: Iterable[asyncio.Future[None]]) -> None:
+    for waiter in waiters:
+        if not waiter.done():
+            waiter.set_result(None)
+
+
+def _grouped(entries: list[bytes], limit: int) -> list[list[bytes]]:
+    """Splits orders into one or more messages, each of which ends with the order that reaches the limit."""
+    groups: list[list[bytes]] = [[]]
+    size = 0
+    for entry in entries:
+        if size >= limit:
+            groups.append([])
+            size = 0
+        groups[-1].append(entry)
+        size += len(entry)
+    return groups
+
+
+def _message(sequence: int, entries: list[bytes], fields: bytes) -> bytes:
+    """Returns an encoded MasterMessage with Orders."""
+    head = b"\x08" + varint(sequence)
+    size = len(head) + sum(map(len, entries)) + len(fields)
+    return b"".join((_SECOND, varint(size), head, *entries, fields))

@@ -1,6 +1,6 @@
 """All open sessions, by node name; decides whether an agent may take over a name."""
 
-from collections.abc import Hashable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from orchestra.base.clock import Clock
@@ -33,11 +33,6 @@ class Sessions:
     def get(self, node: str) -> AgentSession | None:
         """The node's session, also while it is closing."""
         return self._sessions.get(node)
-
-    def push_to_all(self, key: Hashable, entry: bytes) -> None:
-        """Queues an order for every agent."""
-        for session in self._sessions.values():
-            session.outbox.push(key, entry)
 
     def add(self, session: AgentSession) -> None:
         """Registers a session whose name claim() found free, in the same turn of the event loop."""

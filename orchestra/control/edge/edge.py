@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Collection, Hashable, Iterable
 from typing import Final, Generic, ParamSpec
 
+from orchestra.aio.slices import sliced
 from orchestra.control.agents.route_feed import RouteFeed
 from orchestra.control.controllers.contract import ControllerContext
 from orchestra.control.edge.proxies import Proxies
@@ -78,9 +79,9 @@ class Edge:
         """
         await self.completed()
         await self.flushed()
-        for outbox in [self._feed.outbox(node) for node in self.proxies.chosen]:
-            if outbox is not None:
-                await outbox.applied()
+        outboxes = [outbox for node in self.proxies.chosen if (outbox := self._feed.outbox(node))]
+        for applied in [outbox.applied() async for outbox in sliced(outboxes)]:
+            await applied
 
     async def run(self) -> None:
         """Sends each change at once. Those that come meanwhile share the next step."""

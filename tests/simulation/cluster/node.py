@@ -18,6 +18,7 @@ from orchestra_agent.life.states import Termination
 from orchestra_agent.link.session import MasterSession
 from orchestra_agent.loads.reporter import LoadReporter
 from orchestra_agent.loads.simulated import Load, Running, SimulatedSampler, idle
+from orchestra_agent.shared_orders import SharedOrders
 from tests.simulation.cluster.leases import Lease
 from tests.simulation.cluster.masters import RATE_ERROR, MachineClock
 from tests.simulation.cluster.pods import ModelPod
@@ -85,6 +86,7 @@ class Node:
         self._instance = ""
         self._picture: set[str] | None = None
         self._ports = 20_000
+        self._shared = SharedOrders()
 
     # -- life ----------------------------------------------------------------------------------------
 
@@ -132,6 +134,7 @@ class Node:
             rate = self.rng.uniform(1 - error, 1 + error)
             process = self.process = self._wire.timeline.process(f"{self.name}.{self.lives}", rate)
         self._instance = f"{self.rng.getrandbits(64):016x}"
+        self._shared = SharedOrders()
         known = list(self._wire.masters)
         self.rng.shuffle(known)
         # The first master that answers tells it the others.
@@ -243,6 +246,7 @@ class Node:
             name=self.name,
             instance=self._instance,
             follows_loads=True,
+            bookmark=self._shared.start_session(),
             labels={"zone": f"z{len(self.name) % 2}", NETWORK_LABEL: PODS},
             pods=[pod.report() for pod in self.pods.values()],
         )
@@ -261,6 +265,7 @@ class Node:
         return wire.Heartbeat(cpu_millis=100, pods=len(self.pods))
 
     async def orders(self, orders: wire.Orders) -> None:
+        sent, orders = orders, self._shared.unpack(orders)
         routes = orders.synced
         for order in orders.orders:
             if order.object.WhichOneof("object") == "pod":
@@ -275,6 +280,7 @@ class Node:
         if routes:
             await asyncio.sleep(self.work_seconds(2.0))
         self.routed(orders)
+        self._shared.end(sent)
 
     def _pod_order(self, pod: core.Pod, removed: bool) -> None:
         uid = pod.metadata.uid

@@ -35,9 +35,9 @@ class Kernel:
         for order in orders.orders:
             found = getattr(order.object, order.object.WhichOneof("object"))
             if isinstance(found, discovery.EndpointSlice) and found.metadata.name.startswith("web-"):
-                self._slices[found.metadata.uid] = found
+                self._slices[found.metadata.name] = found
                 if order.removed:
-                    del self._slices[found.metadata.uid]
+                    del self._slices[found.metadata.name]
 
     def _ask_idle(self, query: wire.IdleQuery) -> None:
         idle_ms = 0 if self._open else int((self._world.now() - self._used_at) * 1000)
@@ -46,7 +46,10 @@ class Kernel:
 
     def _ready(self) -> list[str]:
         return [
-            it.targetRef.uid for each in self._slices.values() for it in each.endpoints if it.conditions.ready
+            f"{it.addresses[0]}:{each.ports[0].port}"
+            for each in self._slices.values()
+            for it in each.endpoints
+            if it.conditions.ready
         ]
 
     async def call(self, seconds: float) -> None:
@@ -60,10 +63,10 @@ class Kernel:
                 self._node.session.outbox.wake(WEB)
                 woken_at = world.now()
             await asyncio.sleep(0.005)
-        uid = self._node.rng.choice(ready)
-        self._connections[uid] += 1
+        endpoint = self._node.rng.choice(ready)
+        self._connections[endpoint] += 1
         await asyncio.sleep(seconds)
-        self._connections[uid] -= 1
+        self._connections[endpoint] -= 1
         self._open, self._used_at = self._open - 1, world.now()
 
 
@@ -75,7 +78,8 @@ def watch_stops(world: World, connections: Counter[str]) -> set[str]:
         def told_to_stop(pod: ModelPod, others=node.told_to_stop) -> None:
             others(pod)
             stopped.add(pod.pod.metadata.uid)
-            if connections[pod.pod.metadata.uid]:
+            status = pod.report().status
+            if connections[f"{status.podIP}:{status.containerStatuses[0].ports[0].hostPort}"]:
                 world.fail(AssertionError("a pod was told to stop while it had a connection"))
 
         node.told_to_stop = told_to_stop

@@ -55,6 +55,17 @@ async def test_pods_that_serve_run_on_unless_they_could_run_twice():
     assert bridge.displaced_by(pod("old-db", "data")) == ["db"]
 
 
+async def test_a_pod_is_known_by_its_address_where_slices_have_no_uids():
+    services = ServiceCatalog()
+    services.set_service(core.Service(metadata={"name": "web"}))
+    slim = slice_of("web")
+    slim.endpoints.add(addresses=["10.1.0.2"])
+    services.set_slice(slim)
+    bridge = Bridge(services, VolumeCatalog())
+    bridge.begin(1)
+    assert [bridge.lingers(pod("web"), [address]) for address in ("10.1.0.2", "10.1.0.3")] == [True, False]
+
+
 async def test_everything_ends_in_its_order():
     bridge, slices = bridged()
     done = asyncio.Queue()

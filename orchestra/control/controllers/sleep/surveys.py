@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
+from orchestra.aio.slices import sliced
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.controllers.plans.sleep import Answer
 from orchestra.control.controllers.sleep.use import Line, ServiceUse
@@ -89,10 +90,11 @@ class Surveys:
         message = agent.MasterMessage(idle_query=agent.IdleQuery(id=survey.id, services=services))
         unsent = dict(lines)
         with suppress(TimeoutError):
-            async with asyncio.timeout(ANSWER_SECONDS):
-                for node, line in lines.items():
-                    # An answer must cover the last connection that a withdrawn endpoint has got.
-                    await line.applied()
+            async with asyncio.timeout(ANSWER_SECONDS + self._use.delay_ms() / 1000):
+                # An answer must cover the last connection that a withdrawn endpoint has got.
+                waits = {node: line.applied() async for node, line in sliced(lines.items())}
+                async for node, applied in sliced(waits.items()):
+                    await applied
                     unsent.pop(node).send(message)
                 if survey.waiting:
                     await survey.done.wait()

@@ -19,7 +19,7 @@ class Line(Protocol):
         ...
 
     def applied(self) -> Awaitable[None]:
-        """Returns once the agent has applied all orders so far, or its session is over."""
+        """Ends once the agent has applied all orders up to this call, or its session is over."""
         ...
 
 
@@ -32,6 +32,8 @@ class ServiceUse:
         self.closed = asyncio.Event()
         # The hub sets this. It returns the agents that have applied their first orders, by node.
         self.lines: Callable[[], Mapping[str, Line]] = dict
+        # The hub sets this. It returns how much later than in a small cluster agents may get a change.
+        self.delay_ms: Callable[[], int] = lambda: 0
         # The controller sets this. It is called with a node and its answer, or None when its session ends.
         self.on_report: Callable[[str, agent.IdleReport | None], None] = lambda node, report: None
         self._open: Counter[str] = Counter()

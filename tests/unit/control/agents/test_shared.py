@@ -1,0 +1,388 @@
+"""What all agents are sent: by rounds, as Packs, and resumed at any leader. The hubs run on a store in memory."""
+
+import asyncio
+import contextlib
+import random
+from contextlib import asynccontextmanager
+
+import pytest
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.clock import SystemClock
+from orchestra.base.errors import NotFound, Unavailable
+from orchestra.control.agents import rounds, shared_chunks, shared_table
+from orchestra.control.agents.hub import AgentHub
+from orchestra.control.controllers.liveness import Liveness
+from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core, discovery
+from orchestra.store.events import EventRecorder
+from orchestra.store.informer import Informers
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.objects import ObjectStore
+from orchestra_agent.network.topology import Topology
+from orchestra_agent.shared_orders import SharedOrders
+
+
+class Agent:
+    """Keeps the shared objects as an agent does. An old one knows no Packs."""
+
+    def __init__(self, name, *, is_old=False):
+        self.name, self.is_old = name, is_old
+        self.shared, self.topology, self.objects = SharedOrders(), Topology(), {}
+        # The messages of the current session as they came, and the kind and name of each order in them.
+        self.messages, self.orders, self.drained = [], [], []
+        self.reading = asyncio.Event()
+        self.task = None
+
+    async def connect(self, hub):
+        await self.disconnect()
+        self.messages, self.orders, self._listed = [], [], set()
+        self._up = asyncio.Queue()
+        self.topology.start_list()
+        bookmark = self.shared.start_session()
+        register = wire.Register(name=self.name, instance="1", bookmark=None if self.is_old else bookmark)
+        self._up.put_nowait(wire.AgentMessage(register=register))
+        self.reading.set()
+        self.task = asyncio.create_task(self._run(hub))
+
+    async def disconnect(self):
+        if self.task is not None:
+            self.task.cancel()
+            with contextlib.suppress(asyncio.CancelledError, Unavailable):
+                await self.task
+
+    async def _requests(self):
+        while True:
+            yield await self._up.get()
+
+    async def _run(self, hub):
+        acknowledged = 0
+        async with contextlib.aclosing(hub.Session(self._requests(), None)) as session:
+            async for sent in session:
+                await self.reading.wait()
+                if not isinstance(sent, bytes):
+                    self.drained += [sent.drained.uid] * sent.HasField("drained")
+                    continue
+                orders = wire.MasterMessage.FromString(sent).orders
+                self.messages.append(orders)
+                self._apply(self.shared.unpack(orders))
+                # The session may end here.
+                await asyncio.sleep(0)
+                self.shared.end(orders)
+                if orders.sequence > acknowledged:
+                    acknowledged = orders.sequence
+                    self._up.put_nowait(wire.AgentMessage(applied=wire.Applied(sequence=acknowledged)))
+
+    def _apply(self, orders):
+        self.topology.handle(orders)
+        for order in orders.orders:
+            kind = order.object.WhichOneof("object")
+            if kind in ("service", "endpoint_slice", "pod"):
+                obj = getattr(order.object, kind)
+                self.orders.append(key := (kind, obj.metadata.name))
+                self._listed.add(key)
+                self.objects[key] = obj
+                if order.removed:
+                    del self.objects[key]
+        if orders.synced and not orders.resumed:
+            self.objects = {key: obj for key, obj in self.objects.items() if key in self._listed}
+
+    def view(self):
+        shared = (obj for (kind, _), obj in self.objects.items() if kind != "pod")
+        return view_of(shared, {name: node.zone for name, node in self.topology.nodes.items()})
+
+
+def view_of(objects, zones):
+    return zones, {
+        obj.metadata.name: (
+            [port.port for port in obj.spec.ports]
+            if isinstance(obj, core.Service)
+            else [(each.addresses[:], each.conditions.ready, each.nodeName) for each in obj.endpoints]
+        )
+        for obj in objects
+    }
+
+
+class Cluster:
+    def __init__(self, tasks):
+        self.objects, self.tasks = ObjectStore(MemoryStore(), clock=SystemClock()), tasks
+        self.agents, self.hubs = [], []
+
+    async def follower(self, cluster="c1"):
+        informers = Informers(self.objects)
+        hub = AgentHub(self.objects, informers, Liveness(), EventRecorder(self.objects, "agent"))
+        hub.rounds.table.cluster = cluster
+        hub.follow()
+        self.hubs.append(hub)
+        self.tasks.start(f"informers-{len(self.hubs)}", informers.run)
+        await informers.wait_synced()
+        return hub
+
+    async def leader(self, cluster="c1"):
+        hub = await self.follower(cluster)
+        hub.start()
+        return hub
+
+    async def connect(self, hub, count, *, is_old=False):
+        made = [Agent(f"n{len(self.agents) + number}", is_old=is_old) for number in range(count)]
+        self.agents += made
+        for agent in made:
+            await agent.connect(hub)
+        await quiet()
+        return made
+
+    async def put(self, kind, obj, change=None):
+        try:
+            return await self.objects.mutate(kind, obj.metadata.namespace, obj.metadata.name, change)
+        except NotFound:
+            change(obj)
+            return await self.objects.create(obj)
+
+    async def service(self, name, port=80, namespace="default"):
+        def change(found):
+            del found.spec.ports[:]
+            found.spec.ports.add(port=port)
+
+        made = core.Service(metadata={"namespace": namespace, "name": name}, spec={"clusterIP": "None"})
+        await self.put(SERVICE, made, change)
+
+    async def slice(self, name, numbers, uid=""):
+        def change(found):
+            del found.endpoints[:]
+            for number in numbers:
+                endpoint = found.endpoints.add(addresses=[f"10.1.0.{number}"], nodeName=f"n{number % 7}")
+                endpoint.conditions.ready = bool(uid) or (number + len(numbers)) % 5 > 0
+                endpoint.targetRef.uid = uid or f"pod-{number}"
+
+        made = discovery.EndpointSlice(metadata={"namespace": "default", "name": name}, addressType="IPv4")
+        await self.put(ENDPOINT_SLICE, made, change)
+
+    async def node(self, number, zone):
+        cidr = f"10.2.{number}.0/24"
+        made = core.Node(metadata={"name": f"far{number}"}, spec={"podCIDR": cidr, "podCIDRs": [cidr]})
+        await self.put(NODE, made, lambda found: found.metadata.labels.update({ZONE: zone}))
+
+    async def pod(self, name, node):
+        spec = {"nodeName": node, "containers": [{"name": "main", "command": ["true"]}]}
+        return await self.objects.create(core.Pod(metadata={"namespace": "default", "name": name}, spec=spec))
+
+    async def remove(self, kind, name):
+        with contextlib.suppress(NotFound):
+            await self.objects.delete(kind, "default" if kind.namespaced else "", name)
+
+    def view(self, hub):
+        zones = {
+            node.metadata.name: node.metadata.labels[ZONE]
+            for node in hub.informers.of(NODE).list()
+            if node.spec.podCIDRs
+        }
+        return view_of([*hub.informers.of(SERVICE).list(), *hub.informers.of(ENDPOINT_SLICE).list()], zones)
+
+
+ZONE = "topology.kubernetes.io/zone"
+
+
+async def quiet():
+    await asyncio.sleep(30)
+
+
+@asynccontextmanager
+async def running():
+    async with Supervisor("test") as tasks:
+        cluster = Cluster(tasks)
+        await cluster.objects.ensure_namespaces()
+        try:
+            yield cluster
+        finally:
+            for agent in cluster.agents:
+                await agent.disconnect()
+            for hub in cluster.hubs:
+                hub.stop()
+
+
+@pytest.fixture
+def large(monkeypatch):
+    """A round wakes one agent in each second."""
+    monkeypatch.setattr(rounds, "AT_ONCE", 1)
+    monkeypatch.setattr(rounds, "AGENT_SECONDS", 1.0)
+
+
+async def change_something(cluster, rng, step):
+    number, what = rng.randrange(4), rng.randrange(8)
+    if what == 0:
+        await cluster.service(f"service-{number}", rng.choice((80, 81)))
+    elif what == 1:
+        await cluster.node(number, rng.choice("ab"))
+    elif what == 2:
+        kind, prefix = rng.choice(((SERVICE, "service-"), (ENDPOINT_SLICE, "slice-"), (NODE, "far")))
+        await cluster.remove(kind, f"{prefix}{number}")
+    elif what == 3:
+        await cluster.service(f"service-{number}", rng.choice((80, 81)))
+        await cluster.pod(f"pod-{step}", rng.choice(cluster.agents).name)
+    else:
+        numbers = rng.sample(range(1, 12), rng.randrange(9))
+        await cluster.slice(f"slice-{number}", sorted(numbers) if what % 2 else numbers)
+
+
+@pytest.mark.parametrize("seed", range(12))
+async def test_an_agent_that_resumes_at_any_point_and_any_leader_has_what_the_store_has(seed, monkeypatch):
+    rng = random.Random(seed)
+    monkeypatch.setattr(rounds, "AT_ONCE", rng.choice((1, 32)))
+    monkeypatch.setattr(rounds, "AGENT_SECONDS", 0.05)
+    monkeypatch.setattr(rounds, "_UNSEALED_MAX", 5)
+    monkeypatch.setattr(shared_table, "REMOVALS_MAX", rng.choice((1, 100)))
+    monkeypatch.setattr(shared_chunks, "PACK_BYTES", rng.choice((1, 10_000)))
+    monkeypatch.setattr("orchestra.control.agents.outbox.PACKED_ORDERS_BYTES", rng.choice((1, 10_000)))
+    async with running() as cluster:
+        await cluster.node(9, "a")
+        hub, following = await cluster.leader(), await cluster.follower()
+        agents = [*await cluster.connect(hub, 3), *await cluster.connect(hub, 1, is_old=True)]
+        for step in range(120):
+            agent, what = rng.choice(agents), rng.randrange(20)
+            if what == 0:
+                hub.stop()
+                hub, following = following, await cluster.follower()
+                hub.start()
+            elif what == 1:
+                following.stop()
+                following = await cluster.follower()
+            elif what == 2:
+                await agent.disconnect()
+            elif what == 3:
+                (agent.reading.clear if agent.reading.is_set() else agent.reading.set)()
+            elif what < 7:
+                await agent.connect(hub)
+            else:
+                await change_something(cluster, rng, step)
+            for _ in range(rng.randrange(12)):
+                await asyncio.sleep(rng.choice((0,) * 15 + (0.05,)))
+            if step % 20 == 19:
+                # The second pass is for sessions that end because their agents have missed too much.
+                for _ in range(2):
+                    for each in agents:
+                        each.reading.set()
+                        if each.task.done():
+                            await each.connect(hub)
+                    await quiet()
+                assert [each.view() for each in agents] == [cluster.view(hub)] * len(agents)
+
+
+async def test_a_new_leader_sends_only_what_has_changed():
+    async with running() as cluster:
+        for name in "abc":
+            await cluster.service(name)
+        hub, following = await cluster.leader(), await cluster.follower()
+        (agent,) = await cluster.connect(hub, 1)
+        hub.stop()
+        await cluster.service("b", 81)
+        await cluster.remove(SERVICE, "c")
+        following.start()
+        await agent.connect(following)
+        await quiet()
+        assert sorted(agent.orders) == [("service", "b"), ("service", "c")]
+        assert agent.view() == ({}, {"a": [80], "b": [81]})
+
+
+async def test_a_master_that_has_just_started_sends_nothing_to_an_agent_that_has_everything():
+    async with running() as cluster:
+        await cluster.slice("a", [1, 2])
+        await cluster.node(1, "a")
+        (agent,) = await cluster.connect(await cluster.leader(), 1)
+        await cluster.pod("other", "elsewhere")
+        await agent.connect(hub := await cluster.leader())
+        await quiet()
+        assert (agent.orders, agent.messages[0].resumed, agent.view()) == ([], True, cluster.view(hub))
+
+
+@pytest.mark.parametrize("why", ["another cluster", "no id", "restored", "nonsense"])
+async def test_an_agent_gets_everything_if_its_bookmark_cannot_be_trusted(why):
+    async with running() as cluster:
+        await cluster.service("a")
+        hub = await cluster.leader("" if why == "no id" else "c1")
+        following = await cluster.follower({"another cluster": "c2", "no id": ""}.get(why, "c1"))
+        (agent,) = await cluster.connect(hub, 1)
+        hub.stop()
+        await cluster.service("b")
+        if why == "restored":
+            following.restored_ns = cluster.objects.clock.wall_ns()
+        elif why == "nonsense":
+            agent.shared.end(wire.Orders(bookmark=b"\xff" * 17))
+        following.start()
+        await agent.connect(following)
+        await quiet()
+        assert (agent.orders, agent.messages[0].resumed) == ([("service", "a"), ("service", "b")], False)
+
+
+async def test_a_changed_slice_costs_only_its_difference_and_no_acknowledgement():
+    async with running() as cluster:
+        await cluster.slice("a", range(1, 96))
+        (agent,) = await cluster.connect(hub := await cluster.leader(), 1)
+        await cluster.slice("a", range(1, 101))
+        await quiet()
+        whole, patch = agent.messages
+        assert patch.ByteSize() < whole.ByteSize() / 2
+        assert patch.sequence == whole.sequence
+        assert agent.view() == cluster.view(hub)
+
+
+async def test_a_patch_that_does_not_fit_ends_the_session_and_the_next_one_gets_everything():
+    async with running() as cluster:
+        await cluster.slice("a", [1, 2, 3, 4, 5])
+        (agent,) = await cluster.connect(hub := await cluster.leader(), 1)
+        agent.shared._slices["default/a"] = agent.shared._slices["default/a"].replace(b"10.1", b"10.9")
+        await cluster.slice("a", range(1, 11))
+        with pytest.raises(ConnectionResetError, match="does not fit"):
+            await agent.task
+        agent.task = None
+        await agent.connect(hub)
+        await quiet()
+        assert (agent.messages[0].resumed, agent.view()) == (False, cluster.view(hub))
+
+
+@pytest.mark.usefixtures("large")
+async def test_changes_within_a_round_share_the_next_one_but_a_pod_gets_its_services_at_once():
+    async with running() as cluster:
+        agents = await cluster.connect(await cluster.leader(), 4)
+        await cluster.slice("first", [1])
+        await asyncio.sleep(0.1)
+        for port in range(80, 90):
+            await cluster.service("near", port)
+            await cluster.service("far", port, "kube-system")
+        await cluster.pod("web", "n3")
+        await asyncio.sleep(0.1)
+        first, near = ("endpoint_slice", "first"), ("service", "near")
+        assert [each.orders for each in agents] == [[first], [], [], [first, near, ("pod", "web")]]
+        assert agents[3].objects[near].spec.ports[0].port == 89
+        await quiet()
+        assert agents[1].orders == [first, near, ("service", "far")]
+
+
+@pytest.mark.usefixtures("large")
+async def test_a_pod_is_drained_only_after_the_round_that_withdraws_it_however_long_that_takes():
+    async with running() as cluster:
+        agents = await cluster.connect(await cluster.leader(), 5)
+        uid = (await cluster.pod("web", "n0")).metadata.uid
+        await cluster.slice("web", [1], uid)
+        await quiet()
+        await cluster.service("begins-a-round")
+        await asyncio.sleep(0.1)
+        await cluster.objects.delete(POD, "default", "web")
+        await cluster.slice("web", [])
+        await asyncio.sleep(8.5)
+        assert (agents[0].drained, len(agents[4].objects["endpoint_slice", "web"].endpoints)) == ([], 1)
+        assert agents[0].messages[-1].drain_delay_ms > 9000
+        await asyncio.sleep(0.5)
+        assert (agents[0].drained, len(agents[4].objects["endpoint_slice", "web"].endpoints)) == ([uid], 0)
+
+
+@pytest.mark.usefixtures("large")
+async def test_waiting_for_an_agent_covers_changes_that_wait_for_a_round():
+    async with running() as cluster:
+        agents = await cluster.connect(hub := await cluster.leader(), 3)
+        for name in "ab":
+            await cluster.service(name)
+            await asyncio.sleep(0.1)
+        await hub.session("n2").outbox.applied()
+        assert agents[2].view() == cluster.view(hub)
+        assert hub.session("n2").outbox.applied().done()
