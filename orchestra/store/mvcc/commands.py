@@ -191,13 +191,7 @@ def _fill_txn(message: pb.Txn, txn: Txn) -> None:
     # Or an empty transaction would encode as no command at all.
     message.SetInParent()
     for compare in txn.compare:
-        added = message.compare.add(
-            result=compare.result, target=compare.target, key=compare.key, range_end=compare.range_end
-        )
-        if isinstance(compare.value, int):
-            added.number = compare.value
-        else:
-            added.value = compare.value
+        _add_compare(message, compare)
     if len(txn.success) > 1 and all(map(_is_plain_put, txn.success)):
         _fill_puts(message.puts, cast(Sequence[Put], txn.success))
     else:
@@ -205,6 +199,20 @@ def _fill_txn(message: pb.Txn, txn: Txn) -> None:
             _fill_op(message.success.add(), op)
     for op in txn.failure:
         _fill_op(message.failure.add(), op)
+
+
+def _add_compare(message: pb.Txn, compare: Compare) -> None:
+    added = message.compare.add()
+    added.key = compare.key
+    added.target = compare.target
+    if compare.result:
+        added.result = compare.result
+    if compare.range_end:
+        added.range_end = compare.range_end
+    if isinstance(compare.value, int):
+        added.number = compare.value
+    else:
+        added.value = compare.value
 
 
 def _is_plain_put(op: Op) -> bool:
@@ -262,9 +270,9 @@ def _fill_op(message: pb.Op, op: Op) -> None:
 
 def _txn(message: pb.Txn) -> Txn:
     return Txn(
-        tuple([_compare(compare) for compare in message.compare]) if message.compare else (),
-        _puts(message.puts) if message.HasField("puts") else tuple([_op(op) for op in message.success]),
-        tuple([_op(op) for op in message.failure]) if message.failure else (),
+        tuple(map(_compare, message.compare[:])),
+        _puts(message.puts) if message.HasField("puts") else tuple(map(_op, message.success[:])),
+        tuple(map(_op, message.failure[:])),
     )
 
 
@@ -281,8 +289,12 @@ def _compare(message: pb.Compare) -> Compare:
 
 
 def _range(message: pb.Range) -> Range:
+    key = message.key
+    # Nearly always it has only a short key, which takes two bytes more than its length.
+    if key and message.ByteSize() == len(key) + 2:
+        return Range(key)
     return Range(
-        message.key,
+        key,
         message.range_end,
         message.limit,
         message.revision,
