@@ -4,6 +4,7 @@ from hashlib import sha256
 from typing import Final, Protocol
 
 from orchestra.aio.rpc.contract import Context
+from orchestra.aio.turns import aside_if
 from orchestra.api.etcd.backend import Backend
 from orchestra.api.etcd.errors import (
     INVALID_DOWNGRADE_TARGET,
@@ -16,7 +17,7 @@ from orchestra.api.etcd.errors import (
 from orchestra.api.etcd.header import Headers
 from orchestra.pb import etcd_cluster_pb2 as pb
 from orchestra.store.mvcc.commands import AlarmActivate, AlarmDeactivate
-from orchestra.store.mvcc.hashing import hash_kv
+from orchestra.store.mvcc.hashing import KeyspaceHash, hash_later
 from orchestra.store.mvcc.model import AlarmMember, AlarmType
 
 # The etcd version that this API is compatible with.
@@ -26,6 +27,8 @@ _ALARM_ACTIONS: Final = frozenset(pb.AlarmRequest.AlarmAction.values())
 
 # etcd's clients check a snapshot's length: a multiple of the page size, and a SHA-256.
 _PAGE_BYTES: Final = 512
+# A store with more records is hashed in a thread.
+_HASH_AT_ONCE = 2000
 _BLOB_BYTES: Final = 64 * 1024
 
 
@@ -82,17 +85,22 @@ class MaintenanceService:
         return pb.DefragmentResponse()
 
     async def hash(self, request: pb.HashRequest) -> pb.HashResponse:
-        hashed = hash_kv(self._store.machine)
+        hashed = await self._hashed(0)
         return pb.HashResponse(header=self._headers.at(hashed.hash_revision), hash=hashed.hash)
 
     async def hash_kv(self, request: pb.HashKVRequest) -> pb.HashKVResponse:
-        hashed = hash_kv(self._store.machine, request.revision)
+        hashed = await self._hashed(request.revision)
         return pb.HashKVResponse(
             header=self._headers.now(),
             hash=hashed.hash,
             compact_revision=hashed.compact_revision,
             hash_revision=hashed.hash_revision,
         )
+
+    async def _hashed(self, revision: int) -> KeyspaceHash:
+        machine = self._store.machine
+        is_long = len(machine) + len(machine.history) > _HASH_AT_ONCE
+        return await aside_if(is_long, hash_later(machine, revision), "hash")
 
     async def snapshot(self, request: pb.SnapshotRequest, context: Context) -> None:
         """Streams a backup, padded to whole pages, and then its SHA-256. Responses have no header, as in

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from types import TracebackType
 from typing import Protocol, Self
 
+from orchestra.aio.slices import give_way
 from orchestra.store.kv.contract import Compacted, StoreUnavailable, WatchBatch
 from orchestra.store.mvcc.history import History
 from orchestra.store.mvcc.keyindex import in_range, prefix_end
@@ -18,6 +19,7 @@ BATCH_EVENTS = 1024
 BOOKMARK_REVISIONS = 1024
 SHARED_BATCHES = 64
 SHARED_EVENTS = 256
+_NOTIFY_REVISIONS_MAX = 8192
 
 
 class WatchSource(Protocol):
@@ -94,6 +96,7 @@ class HistoryWatch:
         if self._behind:
             # Catching up on a long history must not starve other tasks.
             await asyncio.sleep(0)
+            await give_way()
         while True:
             batch = self.take()
             if batch is not None:
@@ -301,8 +304,8 @@ class WatchHub:
         if machine.revision == self.revision:
             return
         since, self.revision = self.revision, machine.revision
-        if machine.compact_revision > since + 1:
-            # Some of these events are compacted already. Each watch reads the history, or raises Compacted.
+        if machine.compact_revision > since + 1 or self.revision - since > _NOTIFY_REVISIONS_MAX:
+            # The events are many, or some are compacted. Each watch reads the history, or raises Compacted.
             for watch in self._all():
                 start = max(since + 1, watch.next_revision)
                 if start <= self.revision:

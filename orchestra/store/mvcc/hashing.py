@@ -4,15 +4,19 @@ The hash depends only on the requested revision, the compact revision and the ch
 restarts, nor on when and in how many steps the history was compacted. Source: etcd's HashKV.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from hashlib import blake2b
+from heapq import merge
+from operator import attrgetter
 from struct import Struct
 
 from orchestra.store.mvcc.errors import Compacted, FutureRevision
 from orchestra.store.mvcc.machine import FIRST_REVISION, Machine
-from orchestra.store.mvcc.model import KeyValue, Range
+from orchestra.store.mvcc.model import KeyValue
 
 _HEAD = Struct("<QQQQqQ")
+_key = attrgetter("key")
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +29,12 @@ class KeyspaceHash:
 
 
 def hash_kv(machine: Machine, revision: int = 0) -> KeyspaceHash:
-    """Hashes the keys at the compact revision and every later change up to `revision` (0: the newest).
+    """Hashes the keys at the compact revision and every later change up to `revision` (0: the newest)."""
+    return hash_later(machine, revision)()
+
+
+def hash_later(machine: Machine, revision: int = 0) -> Callable[[], KeyspaceHash]:
+    """Captures the state for `hash_kv`, and returns the work, which any thread may do once.
 
     Cost: about 1 µs for each key. Raises: FutureRevision; Compacted, also for the compact revision itself, as
     in etcd.
@@ -34,16 +43,23 @@ def hash_kv(machine: Machine, revision: int = 0) -> KeyspaceHash:
         raise Compacted(machine.compact_revision)
     if revision > machine.revision:
         raise FutureRevision(revision, machine.revision)
-    revision = revision or machine.revision
-    digest = blake2b(digest_size=4)
-    since = max(machine.compact_revision, FIRST_REVISION)
-    for kv in machine.range(Range(b"\0", b"\0", revision=since)).kvs:
-        digest.update(_encoded(kv))
-    for event in machine.history.after(since):
-        if event.kv.mod_revision > revision:
-            break
-        digest.update(_encoded(event.kv))
-    return KeyspaceHash(int.from_bytes(digest.digest(), "little"), revision, machine.compact_revision)
+    until, compacted = revision or machine.revision, machine.compact_revision
+    since = max(compacted, FIRST_REVISION)
+    keys, events = machine.keys(), machine.history.after(since)
+
+    def work() -> KeyspaceHash:
+        digest = blake2b(digest_size=4)
+        unchanged = (kv for leaf in keys.drain() for kv in leaf if kv.mod_revision <= since)
+        changed = [old for event in events if (old := event.prev_kv) and old.mod_revision <= since]
+        for kv in merge(unchanged, sorted(changed, key=_key), key=_key):
+            digest.update(_encoded(kv))
+        for event in events:
+            if event.kv.mod_revision > until:
+                break
+            digest.update(_encoded(event.kv))
+        return KeyspaceHash(int.from_bytes(digest.digest(), "little"), until, compacted)
+
+    return work
 
 
 def _encoded(kv: KeyValue) -> bytes:

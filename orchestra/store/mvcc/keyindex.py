@@ -1,92 +1,120 @@
-"""A sorted set of keys, and etcd's convention for ranges: [key, range_end).
+"""A map with sorted keys, and etcd's convention for ranges: [key, range_end).
 
-It is a list of short sorted lists: adding a key moves a few kilobytes at most, whatever the number of keys.
-Counting a range searches for its two ends only.
+It is a list of short sorted leaves. No operation moves more than one leaf, whatever the number of keys, as
+the growth of one large dict would. A copy shares the leaves until they change, so a snapshot begins at once.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
+from itertools import chain
+from typing import Generic, TypeVar
 
-_LOAD = 1024
+V = TypeVar("V")
+
+# A leaf is split in halves when it has more than twice as many keys.
+_LOAD = 256
 
 
-class KeyIndex:
-    """A sorted set of keys. `count` and `scan` need a range_end; single keys are looked up elsewhere."""
+class KeyIndex(Generic[V]):
+    """Values by sorted keys. `count` and `scan` need a range_end."""
 
-    __slots__ = ("_firsts", "_lists", "_size")
+    __slots__ = ("_bounds", "_is_shared", "_keys", "_size", "_values")
 
-    def __init__(self, ascending: Iterable[bytes] = ()) -> None:
-        keys = list(ascending)
-        self._lists = [keys[at : at + _LOAD] for at in range(0, len(keys), _LOAD)]
-        self._firsts = [part[0] for part in self._lists]
-        self._size = len(keys)
+    def __init__(self) -> None:
+        # For each leaf: a lower bound of its keys, the keys, their values, and whether a copy shares them.
+        # Only the first leaf may be empty.
+        self._bounds = [b""]
+        self._keys: list[list[bytes]] = [[]]
+        self._values: list[list[V]] = [[]]
+        self._is_shared = [False]
+        self._size = 0
 
     def __len__(self) -> int:
         return self._size
 
-    def __iter__(self) -> Iterator[bytes]:
-        for part in self._lists:
-            yield from part
+    def get(self, key: bytes) -> V | None:
+        """Returns the value of a key, or None."""
+        leaf = bisect_right(self._bounds, key) - 1
+        keys = self._keys[leaf]
+        at = bisect_right(keys, key) - 1
+        return self._values[leaf][at] if at >= 0 and keys[at] == key else None
 
-    def add(self, key: bytes) -> None:
-        """Adds a key that is not in the set."""
-        self._size += 1
-        if not self._lists:
-            self._lists.append([key])
-            self._firsts.append(key)
+    def put(self, key: bytes, value: V) -> None:
+        """Adds a key, or replaces its value."""
+        leaf = bisect_right(self._bounds, key) - 1
+        if self._is_shared[leaf]:
+            self._unshare(leaf)
+        keys, values = self._keys[leaf], self._values[leaf]
+        at = bisect_right(keys, key)
+        if at and keys[at - 1] == key:
+            values[at - 1] = value
             return
-        at = bisect_right(self._firsts, key) - 1
-        if at < 0:
-            at = 0
-            self._firsts[0] = key
-        part = self._lists[at]
-        if part[-1] < key:
-            part.append(key)
-        else:
-            part.insert(bisect_left(part, key), key)
-        if len(part) > 2 * _LOAD:
-            half = part[_LOAD:]
-            del part[_LOAD:]
-            self._lists.insert(at + 1, half)
-            self._firsts.insert(at + 1, half[0])
+        keys.insert(at, key)
+        values.insert(at, value)
+        self._size += 1
+        if len(keys) > 2 * _LOAD:
+            self._bounds.insert(leaf + 1, keys[_LOAD])
+            self._keys[leaf : leaf + 1] = keys[:_LOAD], keys[_LOAD:]
+            self._values[leaf : leaf + 1] = values[:_LOAD], values[_LOAD:]
+            self._is_shared.insert(leaf, False)
 
-    def remove(self, key: bytes) -> None:
-        """Removes a key that is in the set."""
-        at = bisect_right(self._firsts, key) - 1
-        part = self._lists[at]
-        del part[bisect_left(part, key)]
+    def pop(self, key: bytes) -> V | None:
+        """Removes a key and returns its value, or None if there is no such key."""
+        leaf, at = self._place(key)
+        if at == len(self._keys[leaf]) or self._keys[leaf][at] != key:
+            return None
+        if self._is_shared[leaf]:
+            self._unshare(leaf)
+        del self._keys[leaf][at]
+        value = self._values[leaf].pop(at)
         self._size -= 1
-        if part:
-            self._firsts[at] = part[0]
-        else:
-            del self._lists[at]
-            del self._firsts[at]
+        if leaf and not self._keys[leaf]:
+            del self._bounds[leaf], self._keys[leaf], self._values[leaf], self._is_shared[leaf]
+        return value
+
+    def _unshare(self, leaf: int) -> None:
+        self._keys[leaf], self._values[leaf] = self._keys[leaf][:], self._values[leaf][:]
+        self._is_shared[leaf] = False
 
     def _place(self, key: bytes) -> tuple[int, int]:
-        """The position of the first key >= `key`: the list, and the offset in it."""
-        at = max(bisect_right(self._firsts, key) - 1, 0)
-        if at >= len(self._lists):
-            return at, 0
-        return at, bisect_left(self._lists[at], key)
+        """Returns the position of the first key >= `key`: a leaf, and an offset that may be its length."""
+        leaf = bisect_right(self._bounds, key) - 1
+        return leaf, bisect_left(self._keys[leaf], key)
+
+    def _span(self, key: bytes, range_end: bytes) -> tuple[tuple[int, int], tuple[int, int]]:
+        start = self._place(key)
+        if range_end == b"\0":
+            return start, (len(self._keys) - 1, len(self._keys[-1]))
+        return start, max(start, self._place(range_end))
 
     def count(self, key: bytes, range_end: bytes) -> int:
-        """The number of keys in a range."""
-        if range_end != b"\0" and range_end <= key:
-            return 0
-        low_list, low = self._place(key)
-        high_list, high = (len(self._lists), 0) if range_end == b"\0" else self._place(range_end)
-        whole = sum(map(len, self._lists[low_list:high_list]))
-        return whole - low + high
+        """Returns the number of keys in a range."""
+        (first, low), (last, high) = self._span(key, range_end)
+        return sum(map(len, self._keys[first:last])) - low + high
 
-    def scan(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
-        """The keys of a range, ascending. The set must not change meanwhile."""
-        at, low = self._place(key)
-        last, high = (len(self._lists), 0) if range_end == b"\0" else self._place(range_end)
-        while at < last:
-            yield from self._lists[at][low:] if low else self._lists[at]
-            at, low = at + 1, 0
-        if at == last and high > low:
-            yield from self._lists[at][low:high]
+    def scan(self, key: bytes, range_end: bytes) -> Iterator[V]:
+        """Returns the values of a range, ascending by key. The map must not change while they are read."""
+        (first, low), (last, high) = self._span(key, range_end)
+        values = self._values
+        if first == last:
+            return iter(values[first][low:high])
+        return chain.from_iterable((values[first][low:], *values[first + 1 : last], values[last][:high]))
+
+    def copy(self) -> "KeyIndex[V]":
+        """Returns a map that later changes of this one do not affect. Any thread may read it."""
+        self._is_shared = [True] * len(self._keys)
+        copy: KeyIndex[V] = KeyIndex()
+        copy._bounds, copy._keys, copy._values = self._bounds[:], self._keys[:], self._values[:]
+        copy._is_shared, copy._size = self._is_shared[:], self._size
+        return copy
+
+    def drain(self) -> Iterator[list[V]]:
+        """Yields the values leaf by leaf, ascending, and frees each leaf. The map is of no use after that."""
+        self._keys.reverse()
+        self._values.reverse()
+        while self._values:
+            del self._keys[-1]
+            yield self._values.pop()
 
 
 def in_range(candidate: bytes, key: bytes, range_end: bytes) -> bool:

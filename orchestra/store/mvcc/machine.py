@@ -25,7 +25,6 @@ from orchestra.store.mvcc.history import History
 from orchestra.store.mvcc.keyindex import KeyIndex
 from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.model import (
-    AlarmMember,
     Compare,
     DeleteRange,
     DeleteResult,
@@ -42,6 +41,7 @@ from orchestra.store.mvcc.model import (
     Txn,
     TxnResult,
 )
+from orchestra.store.mvcc.past import Past
 from orchestra.store.mvcc.selection import answer
 
 FIRST_REVISION = 1
@@ -69,8 +69,8 @@ class Machine:
         self.alarms = Alarms()
         # Events of the current command that are not in the history yet.
         self._events: list[Event] = []
-        self._current: dict[bytes, KeyValue] = {}
-        self._keys = KeyIndex()
+        self._current: KeyIndex[KeyValue] = KeyIndex()
+        self._past = Past()
 
     def __len__(self) -> int:
         """The number of keys."""
@@ -160,31 +160,24 @@ class Machine:
     def _range(self, request: Range, now: int) -> RangeResult:
         key, range_end, revision = request.key, request.range_end, request.revision
         kvs: Iterable[KeyValue]
+        is_past = 0 < revision < now
+        if is_past:
+            self._record()
         if not range_end:
-            found = self._at(key, revision) if 0 < revision < now else self._current.get(key)
+            found = self._current.get(key)
+            if is_past:
+                found = self._past.at(key, revision, found)
             kvs, count = ((found,), 1) if found else ((), 0)
-        elif 0 < revision < now:
-            kvs, count = self._past(revision, key, range_end)
         else:
-            count = self._keys.count(key, range_end)
-            kvs = map(self._current.__getitem__, self._keys.scan(key, range_end))
+            kvs, count = self._current.scan(key, range_end), self._current.count(key, range_end)
+            if is_past:
+                kvs = self._past.undone(revision, key, range_end, kvs)
+                count -= self._past.growth(revision, key, range_end)
         return answer(request, kvs, count, now)
 
-    def _at(self, key: bytes, revision: int) -> KeyValue | None:
-        """A key at an older revision."""
-        found = self._current.get(key)
-        if found and found.mod_revision <= revision:
-            return found
-        self._record()
-        changed = self.history.first_after(revision, key)
-        return changed.prev_kv if changed else found
-
-    def _past(self, revision: int, key: bytes, range_end: bytes) -> tuple[Iterable[KeyValue], int]:
-        """A range at an older revision, and its number of keys: undoes the changes since then."""
-        self._record()
-        since = self.history.changed_since(revision, key, range_end)
-        count = self._keys.count(key, range_end) - since.live + since.before
-        return since.undone(self._keys.scan(key, range_end), self._current), count
+    def keys(self) -> KeyIndex[KeyValue]:
+        """A copy of all keys that later commands do not affect. It costs a reference for each leaf."""
+        return self._current.copy()
 
     # Writing.
 
@@ -212,6 +205,8 @@ class Machine:
     def _record(self) -> None:
         """Moves the current command's events to the history."""
         events = self._events
+        for event in events:
+            self._past.add(event)
         if len(events) == 1:
             self.history.append(self.revision + 1, events.pop())
         elif events:
@@ -244,19 +239,18 @@ class Machine:
                 self._choose(op, path, revisions)
 
     def _check_put(self, put: Put) -> None:
-        if (put.ignore_value or put.ignore_lease) and put.key not in self._current:
+        if (put.ignore_value or put.ignore_lease) and self._current.get(put.key) is None:
             raise KeyNotFound(put.key)
         if put.lease and put.lease not in self.leases:
             raise LeaseNotFound(put.lease)
 
     def _holds(self, compare: Compare) -> bool:
         target, holds = _TARGETS[compare.target], _RESULTS[compare.result]
-        if compare.range_end:
-            kvs = [self._current[key] for key in self._keys.scan(compare.key, compare.range_end)]
-        else:
-            found = self._current.get(compare.key)
-            kvs = [found] if found else []
-        if kvs:
+        if not compare.range_end:
+            if (found := self._current.get(compare.key)) is not None:
+                return bool(holds(target(found), compare.value))
+        elif self._current.count(compare.key, compare.range_end):
+            kvs = self._current.scan(compare.key, compare.range_end)
             return all(holds(target(kv), compare.value) for kv in kvs)
         # A missing key has no value to compare, not even with NOT_EQUAL; its revisions and version are 0.
         return compare.target != Target.VALUE and bool(holds(0, compare.value))
@@ -291,7 +285,6 @@ class Machine:
         key, value, lease = put.key, put.value, put.lease
         previous = self._current.get(key)
         if previous is None:
-            self._keys.add(key)
             kv = KeyValue(key, value, main, main, 1, lease)
         else:
             # Share one bytes object among all revisions of a key.
@@ -305,17 +298,18 @@ class Machine:
                 self.leases[previous.lease].keys.discard(key)
         if lease:
             self.leases[lease].keys.add(key)
-        self._current[key] = kv
+        self._current.put(key, kv)
         self._events.append(Event(_PUT, kv, previous))
         return previous
 
     def _delete_range(self, key: bytes, range_end: bytes, main: int) -> list[KeyValue]:
-        keys = self._keys.scan(key, range_end) if range_end else (key,) if key in self._current else ()
-        return [self._delete(each, main) for each in tuple(keys)]
+        if not range_end:
+            return [self._delete(key, main)] if self._current.get(key) else []
+        return [self._delete(kv.key, main) for kv in tuple(self._current.scan(key, range_end))]
 
     def _delete(self, key: bytes, main: int) -> KeyValue:
         gone = self._current.pop(key)
-        self._keys.remove(key)
+        assert gone is not None
         if gone.lease:
             self.leases[gone.lease].keys.discard(key)
         self._events.append(Event(_DELETE, KeyValue(gone.key, b"", 0, main, 0), gone))
@@ -351,49 +345,36 @@ class Machine:
             raise Compacted(self.compact_revision)
         if revision > self.revision:
             raise FutureRevision(revision, self.revision)
+        self._past.drop(self.history.after(self.compact_revision, revision), revision)
         self.compact_revision = revision
         self.history.compact(revision)
 
     # For orchestra.store.mvcc.snapshot.
 
-    def base(self) -> Iterator[KeyValue]:
-        """The keys before the history's first event, ascending. Later commands do not affect the result."""
-        return self.history.all_changes().undone(list(self._keys), self._current.copy())
-
-    @classmethod
-    def rebuilt(
-        cls,
-        *,
-        applied_index: int,
-        revision: int,
-        compact_revision: int,
-        leases: Iterable[Lease],
-        alarms: Iterable[AlarmMember],
-        base: Iterable[KeyValue],
-        history: Iterable[KeyValue],
-    ) -> "Machine":
-        """A machine from the parts of a snapshot, which must be in ascending order. Raises: ValueError."""
-        machine = cls()
-        machine.applied_index = applied_index
-        machine.revision = revision
-        machine.compact_revision = compact_revision
-        machine.leases = {lease.lease: lease for lease in leases}
-        for alarm in alarms:
-            machine.alarms.activate(alarm)
-        current = machine._current = {kv.key: kv for kv in base}
+    def load(self, base: Iterable[KeyValue], history: Iterable[KeyValue]) -> None:
+        """Adds a part of a snapshot: keys before the history, or its next changes. Raises: ValueError."""
+        current = self._current
+        for kv in base:
+            current.put(kv.key, kv)
         for kv in history:
-            previous = current.get(kv.key)
+            if kv.mod_revision < self.history.newest_revision:
+                raise ValueError("the changes are not in the order of their revisions")
+            previous = current.get(kv.key) if kv.version else current.pop(kv.key)
+            if previous is not None and kv.key is not previous.key:
+                kv = KeyValue(
+                    previous.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease
+                )
             if kv.version:
-                current[kv.key] = kv
-                event = Event(_PUT, kv, previous)
-            else:
-                current.pop(kv.key, None)
-                event = Event(_DELETE, kv, previous)
-            machine.history.append(kv.mod_revision, event)
-        machine._keys = KeyIndex(sorted(current))
-        for kv in current.values():
+                current.put(kv.key, kv)
+            event = Event(_PUT if kv.version else _DELETE, kv, previous)
+            self.history.append(kv.mod_revision, event)
+            if kv.mod_revision > self.compact_revision:
+                self._past.add(event)
+
+    def attach_leases(self) -> None:
+        """Gives each lease its keys, once a snapshot is loaded. Raises: ValueError."""
+        for kv in self._current.scan(b"", b"\0"):
             if kv.lease:
-                if kv.lease not in machine.leases:
+                if kv.lease not in self.leases:
                     raise ValueError(f"a key has the lease {kv.lease:x}, which is missing")
-                machine.leases[kv.lease].keys.add(kv.key)
-        return machine
+                self.leases[kv.lease].keys.add(kv.key)

@@ -134,7 +134,7 @@ class Committer:
         look: Sequence[bytes] = (),
     ) -> Commit:
         """Commits encoded objects by their keys, with a lease if their kind expires."""
-        lease = await self._event_lease.current() if strategy_of(kind).expires else 0
+        lease = await self._event_lease.current(len(values)) if strategy_of(kind).expires else 0
         puts = [Put(key, data, lease=lease) for key, data in values.items()]
         try:
             return await self._store.commit(compare, [*puts, *more], look)

@@ -14,6 +14,8 @@ from orchestra.store.replication.proposals import STAMP_BYTES, Proposals, stamp_
 
 # Entries applied without a pause, which takes a few milliseconds.
 SLICE_ENTRIES = 128
+# A slice also ends when it has made or dropped so many events, as the ends of leases and compactions do.
+_SLICE_EVENTS = 1000
 
 
 class Applier:
@@ -36,9 +38,15 @@ class Applier:
         self._housekeeping = housekeeping
 
     def apply(self, entries: Sequence[Entry]) -> None:
-        """Applies entries, and notifies watches. Raises: WrongIdentity for a command of a newer version."""
-        machine, proposals = self.machine, self._proposals
+        """Applies the first of the entries, as many as make one slice, and notifies watches.
+
+        Raises: WrongIdentity for a command of a newer version.
+        """
+        machine, proposals, history = self.machine, self._proposals, self.machine.history
+        events = len(history)
         for entry in entries:
+            if abs(len(history) - events) >= _SLICE_EVENTS:
+                break
             if entry.term != self.term:
                 self.term = entry.term
                 proposals.term_applied(entry.term)

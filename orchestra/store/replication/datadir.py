@@ -19,7 +19,9 @@ from typing import Self
 
 from google.protobuf.message import DecodeError
 
+from orchestra.store.mvcc.keyindex import KeyIndex
 from orchestra.store.mvcc.machine import Machine
+from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.mvcc.snapshot import restore
 from orchestra.store.persistence.disk import Disk, Lock, replace_file
 from orchestra.store.persistence.errors import (
@@ -162,16 +164,23 @@ class DataDirectory:
         finally:
             chunks.close()
 
-    def install(self, writer: SnapshotWriter, mark: SnapshotMark, hard_state: HardState | None) -> Machine:
+    def install(
+        self,
+        writer: SnapshotWriter,
+        mark: SnapshotMark,
+        hard_state: HardState | None,
+        known: KeyIndex[KeyValue] | None = None,
+    ) -> Machine:
         """Replaces state and log with a complete snapshot from the leader; returns the new machine.
 
         Syncs the file, reads it back, renames it, and records it in the journal, in this order, so that a
         crash leaves either the old state or the new one. Raises: Damaged, DiskFull: state and log are
         unchanged, and the snapshot may be sent again; DiskFailed.
+        known: the old machine's keys, which the new one shares where it can, so that memory does not double.
         """
         try:
             writer.seal()
-            found, machine = read_machine(writer.chunks(), self.snapshots.path(mark.index))
+            found, machine = read_machine(writer.chunks(), self.snapshots.path(mark.index), known=known)
             if found != mark:
                 raise Damaged(
                     self.snapshots.path(mark.index), 0, "it is of another index", "Have it sent again."
@@ -187,6 +196,7 @@ class DataDirectory:
             raise
         self.mark, self.snapshot_bytes = mark, size
         self.journal.drop_through(self.snapshots.prune())
+        self.machine = machine
         return machine
 
     def close(self) -> None:
@@ -264,11 +274,13 @@ def _restored(path: Path, identity: Identity, snapshots: Snapshots) -> tuple[Sna
     return beginning, Machine()
 
 
-def read_machine(chunks: Iterator[bytes], place: Path, remedy: str = _REMEDY) -> tuple[SnapshotMark, Machine]:
+def read_machine(
+    chunks: Iterator[bytes], place: Path, remedy: str = _REMEDY, known: KeyIndex[KeyValue] | None = None
+) -> tuple[SnapshotMark, Machine]:
     """The content of a snapshot file. Raises: Damaged."""
     try:
         mark = decode_header(next(chunks, b""))
-        machine = restore(chunks)
+        machine = restore(chunks, known)
     except (ValueError, DecodeError) as error:
         raise Damaged(place, 0, f"it has no readable store ({error})", remedy) from error
     if machine.applied_index != mark.index:

@@ -309,7 +309,7 @@ class Driver:
             await self._incoming.take(ready.chunks)
             if ready.install is None:
                 return ready
-            machine = await self._incoming.install(ready.install, ready.hard_state)
+            machine = await self._incoming.install(ready.install, ready.hard_state, self._applier.machine)
         except DiskFull as error:
             log.warning("the disk is too full for the leader's snapshot: it will be sent again", why=error)
             await self._incoming.discard()
@@ -323,15 +323,20 @@ class Driver:
 
     async def _apply(self, ready: Ready) -> None:
         entries = ready.committed
-        for at in range(0, len(entries), SLICE_ENTRIES):
+        if not entries:
+            return
+        machine, at = self._applier.machine, 0
+        while at < len(entries):
             if at:
                 await asyncio.sleep(0)
-            part = entries[at : at + SLICE_ENTRIES]
-            self._applier.apply(part)
-            self._reads.applied(part[-1].index)
-        if entries:
-            self._trimming.applied(entries)
-            self._events.applied(entries)
+            self._applier.apply(entries[at : at + SLICE_ENTRIES])
+            self._reads.applied(machine.applied_index)
+            at = machine.applied_index + 1 - entries[0].index
+        self._trimming.applied(entries)
+        self._events.applied(entries)
+        if entries[-1].index < self.core.commit:
+            # The next Ready follows at once, as after a start or a long absence.
+            await asyncio.sleep(0)
 
     def _follow_up(self, ready: Ready) -> None:
         """Answers reads, sends snapshots, and trims the log."""
@@ -344,7 +349,7 @@ class Driver:
             for entry in ready.committed:
                 if entry.kind is EntryKind.CONFIGURATION:
                     self._check_membership(self.core.configuration_at(entry.index))
-            trim_to = self._trimming.due(self._needed())
+            trim_to = self._trimming.due(self._needed(), self._catching_up)
             if trim_to:
                 self.core.compact(trim_to)
 
@@ -354,6 +359,11 @@ class Driver:
         if core.configuration.everyone == {core.node}:
             return None
         return min((each.match for each in core.progress()), default=core.applied)
+
+    def _catching_up(self) -> tuple[int, int]:
+        """The last entry that all working followers have, and the size of a snapshot."""
+        matches = [each.match for each in self.core.progress() if each.active]
+        return min(matches, default=self.core.applied), self._directory.snapshot_bytes
 
     def _check_membership(self, configuration: Configuration) -> None:
         if self.core.node in configuration.everyone:

@@ -30,11 +30,12 @@ class IncomingSnapshot:
             assert self._writer is not None
             self._writer.write(chunk.data)
 
-    async def install(self, mark: SnapshotMark, hard_state: HardState | None) -> Machine:
-        """Replaces the log and the machine; returns the new machine. Raises: StorageError."""
+    async def install(self, mark: SnapshotMark, hard_state: HardState | None, old: Machine) -> Machine:
+        """Replaces the log, and returns the machine that replaces `old`. Raises: StorageError."""
+        known = old.keys()
         writer, self._writer = self._writer, None
         assert writer is not None
-        return await self._io.run(lambda: self._directory.install(writer, mark, hard_state))
+        return await self._io.run(lambda: self._directory.install(writer, mark, hard_state, known))
 
     async def discard(self) -> None:
         """Removes the chunks received so far."""

@@ -13,8 +13,7 @@ class MemberSettings:
     # The size of one log file.
     segment_bytes: int = SEGMENT_BYTES
     # A snapshot is taken when the log has grown by this many bytes, or this many entries, since the last one.
-    # The bytes must also be twice the size of that snapshot, so that a large state is not written again for a
-    # few changes.
+    # Both grow with the size of that snapshot, so that a large state is not written again for a few changes.
     snapshot_log_bytes: int = 64 * 1024 * 1024
     snapshot_log_entries: int = 100_000
     # How much history the store keeps.

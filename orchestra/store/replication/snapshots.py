@@ -20,6 +20,10 @@ from orchestra.store.replication.settings import MemberSettings
 
 log = get_logger("cluster.snapshots")
 
+_LARGE_BYTES = 256 * 1024 * 1024
+# However small the entries are, each pays for at most so many bytes of a snapshot.
+_BYTES_PER_ENTRY = 1024
+
 
 class SnapshotTaker:
     """Takes a snapshot when the log has grown enough since the last one.
@@ -57,11 +61,11 @@ class SnapshotTaker:
 
     def consider(self, applied: int) -> None:
         """Called when entries have been applied: starts a snapshot if one is due."""
-        directory, settings = self._directory, self._settings
-        if applied > self._index and (
-            applied - self._index >= settings.snapshot_log_entries
-            or self.log_bytes >= max(settings.snapshot_log_bytes, 2 * directory.snapshot_bytes)
-        ):
+        settings, size = self._settings, self._directory.snapshot_bytes
+        # A start holds the log in memory beside the state, so a large state's log grows only to its size.
+        bytes_max = max(settings.snapshot_log_bytes, min(2 * size, _LARGE_BYTES), size)
+        entries_max = max(settings.snapshot_log_entries, size // _BYTES_PER_ENTRY)
+        if applied > self._index and (applied - self._index >= entries_max or self.log_bytes >= bytes_max):
             self._due.set()
 
     def written(self) -> None:

@@ -1,7 +1,7 @@
 """Decides how many applied entries stay in memory: enough that members slightly behind need no snapshot."""
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from orchestra.store.raft.model import Entry
 from orchestra.store.replication.settings import MemberSettings
@@ -9,6 +9,10 @@ from orchestra.store.replication.settings import MemberSettings
 # The log is trimmed in steps of this fraction.
 _STEPS = 8
 _ENTRY_BYTES = 200
+# One trim frees at most so many steps, so that it takes only a few milliseconds.
+_STEPS_AT_ONCE = 16
+# The most that is kept for a working follower of a large store.
+_CATCH_UP_BYTES_MAX = 256 * 1024 * 1024
 
 
 class Trimming:
@@ -41,18 +45,24 @@ class Trimming:
         self._applied = index
         self._last = (index, self._bytes)
 
-    def due(self, needed: int | None) -> int:
+    def due(self, needed: int | None, catching_up: Callable[[], tuple[int, int]] = lambda: (0, 0)) -> int:
         """The index up to which the log can be trimmed now, 0 for none.
 
-        needed: the last entry that all followers have; None without followers.
+        needed: the last entry that all followers have; None without followers. catching_up: returns the
+        same for those that work, and the size of a snapshot. Up to that size the log is kept for them: else
+        the writes during a long transfer would make the next snapshot necessary, without end.
         """
         index = 0
-        while self._marks:
+        for _ in range(min(len(self._marks), _STEPS_AT_ONCE)):
             at, size = self._marks[0]
             kept = self._bytes - size
             if needed is not None and kept < self._kept_bytes_max:
                 little = self._applied - at < self._kept_entries and kept < self._kept_bytes
                 if little or at > needed:
+                    break
+            elif needed is not None:
+                reached, snapshot_bytes = catching_up()
+                if at > reached and kept < min(snapshot_bytes, _CATCH_UP_BYTES_MAX):
                     break
             index = at
             self._marks.popleft()

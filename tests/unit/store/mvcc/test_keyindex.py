@@ -1,7 +1,5 @@
 """KeyIndex, compared with a sorted list."""
 
-from bisect import insort
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -23,17 +21,21 @@ def test_the_index_equals_a_sorted_set(
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
         # Short lists, so that some are split and removed.
-        patch.setattr(keyindex, "_LOAD", 4)
+        patch.setattr(keyindex, "_LOAD", 2)
         plain = sorted(start)
-        index = KeyIndex(plain)
+        index: KeyIndex[bytes] = KeyIndex()
+        for key in plain:
+            index.put(key, key)
+        copy = index.copy()
         for add, key in changes:
-            if add and key not in plain:
-                index.add(key)
-                insort(plain, key)
-            elif not add and key in plain:
-                index.remove(key)
-                plain.remove(key)
-        assert list(index) == plain
+            assert index.get(key) == (key if key in plain else None)
+            if add:
+                index.put(key, key)
+                plain = sorted({*plain, key})
+            else:
+                assert index.pop(key) == (key if key in plain else None)
+                plain = [each for each in plain if each != key]
+        assert [key for leaf in copy.drain() for key in leaf] == sorted(start)
         assert len(index) == len(plain)
         for low, high in [*ranges, (b"\0", b"\0")]:
             expected = [key for key in plain if in_range(key, low, high)]

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.pb import store_v1_pb2 as pb
-from orchestra.store.mvcc import history
+from orchestra.store.mvcc import past
 from orchestra.store.mvcc.commands import (
     AlarmActivate,
     AlarmDeactivate,
@@ -247,7 +247,7 @@ def test_a_transaction_reads_old_revisions_after_its_writes() -> None:
 
 
 def test_reads_of_old_revisions_return_the_state_then() -> None:
-    """Through the index and by scanning, before and after a compaction, with writes in between."""
+    """Before and after a compaction, with writes in between."""
     machine = Machine()
     seen: dict[int, list[KeyValue]] = {}
     for n in range(2000):
@@ -270,10 +270,10 @@ def test_reads_of_old_revisions_return_the_state_then() -> None:
                 assert list(one.kvs) == [kv for kv in seen[revision] if kv.key == b"5"]
 
 
-@pytest.mark.parametrize("few", [0, 3, 1000])
+@pytest.mark.parametrize("few", [1, 3, 1000])
 def test_an_old_revision_is_read_in_pages_during_writes(few: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """By scanning, through the index and from sorted changes."""
-    monkeypatch.setattr(history, "_SCAN_EVENTS", few)
+    """Its count comes from sorted blocks of changes, from those around them, or from both."""
+    monkeypatch.setattr(past, "_BLOCK", few)
     machine, rng = Machine(), random.Random(few)
 
     def write(times: int) -> None:
@@ -402,3 +402,39 @@ def test_a_value_larger_than_the_limit_causes_one_compaction() -> None:
     assert compact is not None
     apply(machine, compact)
     assert plan_compaction(machine, retention) is None
+
+
+def test_a_large_store_keeps_more_history_and_compacts_it_in_steps() -> None:
+    machine, retention = Machine(), Retention(revisions=4000, small_keys=100, revisions_growth=3)
+    for n in range(17_000):
+        put(machine, b"%d" % (n % 1000))
+    steps = []
+    while compact := plan_compaction(machine, retention):
+        before = len(machine.history)
+        apply(machine, compact)
+        steps.append(before - len(machine.history))
+    assert 12_000 <= len(machine.history) <= 13_200
+    assert len(steps) > 1
+    assert max(steps) <= 2000
+
+
+def test_a_watch_of_a_rare_key_searches_a_long_history_in_steps() -> None:
+    machine = Machine()
+    for _ in range(100):
+        put(machine, b"often")
+    put(machine, b"rare")
+    events, following = machine.events_since(2, b"rare", limit=4)
+    assert not events
+    assert following is not None
+    assert [event.kv.key for event in machine.events_since(following, b"rare", limit=4)[0]] == [b"rare"]
+
+
+def test_a_restored_machine_shares_the_records_that_have_not_changed() -> None:
+    machine = Machine()
+    put(machine, b"same", b"1")
+    put(machine, b"changed", b"1")
+    known = machine.keys()
+    put(machine, b"changed", b"2")
+    restored = restore(snapshot(machine), known)
+    assert state_hash(restored) == state_hash(machine)
+    assert restored.range(Range(b"same")).kvs[0] is known.get(b"same")

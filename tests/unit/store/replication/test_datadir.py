@@ -207,3 +207,15 @@ def test_a_missing_snapshot_that_the_log_needs_is_refused(tmp_path: Path) -> Non
     directory.snapshots.path(50).unlink()
     with pytest.raises(Damaged, match="the newest that can be used is at 9 of term 1"):
         opened(tmp_path)
+
+
+def test_a_snapshot_with_empty_chunks_is_installed_and_opened(tmp_path: Path) -> None:
+    # All these keys are in the history, so the chunks of the state before it skip them all.
+    machine = reached(9000)
+    assert b"" in list(snapshot(machine))
+    directory = opened(tmp_path)
+    install(directory, mark(9000), machine)
+    directory.close()
+    directory = opened(tmp_path)
+    directory.close()
+    assert state_hash(directory.machine) == state_hash(machine)
