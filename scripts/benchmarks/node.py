@@ -5,7 +5,6 @@ import tempfile
 import time
 from pathlib import Path
 
-from orchestra.client import Client
 from orchestra.client.waiting.watches import follow
 from orchestra.hosts.local.cluster import LocalCluster, descendants
 from orchestra.objects.kinds import REPLICA_SET
@@ -78,27 +77,6 @@ async def spawn_ms() -> list[Figure]:
     return [figure]
 
 
-async def _scale(client: Client, replicas: int) -> float:
-    """Seconds from creating a ReplicaSet to all its pods being ready."""
-    began = time.perf_counter()
-    await client.create(sleepers("many", replicas))
-    await follow(
-        client,
-        REPLICA_SET,
-        "default",
-        lambda sets: any(found.status.readyReplicas >= replicas for found in sets.values()),
-        120,
-    )
-    return time.perf_counter() - began
-
-
-async def pods_per_s_one_node() -> list[Figure]:
-    """Creates a ReplicaSet of 100 pods on one agent and waits until all are ready."""
-    async with cluster_of(1) as (_, client):
-        took = await _scale(client, NODE_PODS)
-    return [Figure("pods_per_s_one_node", NODE_PODS / took, "pods/s", notes={"pods": NODE_PODS})]
-
-
 def _node_mb(cluster: LocalCluster) -> float:
     """Memory of the agent, its spawner and its helpers in the pods."""
     own = own_processes(cluster, "n1")
@@ -115,7 +93,14 @@ async def pod_overhead_mb() -> list[Figure]:
     async with cluster_of(1) as (cluster, client):
         await asyncio.sleep(SETTLE_SECONDS)
         before = _node_mb(cluster)
-        await _scale(client, NODE_PODS)
+        await client.create(sleepers("many", NODE_PODS))
+        await follow(
+            client,
+            REPLICA_SET,
+            "default",
+            lambda sets: any(found.status.readyReplicas >= NODE_PODS for found in sets.values()),
+            120,
+        )
         await asyncio.sleep(SETTLE_SECONDS)
         after = _node_mb(cluster)
     return [

@@ -74,6 +74,8 @@ _KUBELET = {
     "evictionHard": {"memory.available": "1Mi"},
     "failSwapOn": False,
     "imageGCHighThresholdPercent": 100,
+    "kubeAPIQPS": 500,
+    "kubeAPIBurst": 500,
     "makeIPTablesUtilChains": False,
     "volumePluginDir": "/var/lib/flex",
 }
@@ -84,10 +86,15 @@ _NETWORK = {
 }
 
 
+def has_cgroup_v1() -> bool:
+    """Whether this machine has the control groups for which the node is set up."""
+    return (_CGROUPS / "memory/tasks").exists()
+
+
 def require_kubernetes() -> None:
     """Leaves out the running test unless this machine can run the cluster."""
     require("kubectl", "kube-apiserver", "etcd", "containerd", "/usr/lib/cni/ptp", "runc", "ip")
-    if not (_CGROUPS / "memory/tasks").exists():
+    if not has_cgroup_v1():
         pytest.skip("the node of real Kubernetes is set up for cgroup v1 only")
 
 

@@ -1,0 +1,203 @@
+"""One node that runs an image, beside real Kubernetes with containerd: a pod's start, 100 starts, and `exec`.
+
+The two clusters run one after the other, so that neither takes processor time from the other. The same client
+creates and watches pods through the REST API of each.
+"""
+
+import asyncio
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from statistics import median
+
+import aiohttp
+
+from orchestra.client.context_writing import save_config
+from orchestra.client.contexts import Config, Context
+from scripts.benchmarks.figures import Figure, latency
+from scripts.benchmarks.pods import cluster_of, need_pod_network
+from scripts.benchmarks.tools import install
+from scripts.programs import search_path
+from tests.images import Registry, busybox, registry
+from tests.integration.kubernetes.kubectl import Kubectl
+from tests.integration.kubernetes.real_kubernetes import PAUSE, has_cgroup_v1, real_kubernetes
+
+STARTS = 30
+AT_ONCE = 100
+ROUNDS = 3
+COMMANDS = 30
+_IMAGE = "library/sleeper:1"
+_PODS = "/api/v1/namespaces/default/pods"
+# Each measurement begins on a node that has finished the work of the one before.
+_PAUSE_SECONDS = 0.2
+_LONG_PAUSE_SECONDS = 3.0
+_WAIT_SECONDS = 300.0
+
+
+class _Pods:
+    """Creates and deletes pods in the namespace `default`, and notes when a watch shows them Running."""
+
+    def __init__(self, session: aiohttp.ClientSession) -> None:
+        self._session = session
+        # The time at which each pod that exists was first seen Running, by its name.
+        self._running: dict[str, float] = {}
+        self._changed = asyncio.Event()
+
+    async def watch(self) -> None:
+        """Follows the pods until it is cancelled."""
+        async with self._session.get(_PODS, params={"watch": "true"}) as answer:
+            async for line in answer.content:
+                now, event = time.perf_counter(), json.loads(line)
+                name = event["object"]["metadata"]["name"]
+                if event["type"] == "DELETED":
+                    self._running.pop(name, None)
+                elif event["object"]["status"]["phase"] == "Running":
+                    self._running.setdefault(name, now)
+                self._changed.set()
+        raise RuntimeError("the server has ended the watch of pods")
+
+    async def start(self, names: Sequence[str]) -> float:
+        """Creates pods at once. Returns the seconds until the last of them is seen Running."""
+        began = time.perf_counter()
+        await asyncio.gather(*map(self._create, names))
+        await self._until(names, are_running=True)
+        return max(self._running[name] for name in names) - began
+
+    async def remove(self, names: Sequence[str]) -> None:
+        """Deletes pods, and waits until their node has ended them."""
+        for name in names:
+            async with self._session.delete(f"{_PODS}/{name}") as answer:
+                await answer.read()
+        await self._until(names, are_running=False)
+
+    async def _create(self, name: str) -> None:
+        spec = {"containers": [{"name": "c", "image": _IMAGE}], "terminationGracePeriodSeconds": 1}
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
+        async with self._session.post(_PODS, json=pod) as answer:
+            await answer.read()
+
+    async def _until(self, names: Sequence[str], *, are_running: bool) -> None:
+        async with asyncio.timeout(_WAIT_SECONDS):
+            while not all((name in self._running) == are_running for name in names):
+                self._changed.clear()
+                await self._changed.wait()
+
+
+@contextlib.asynccontextmanager
+async def pods_of(user: Kubectl) -> AsyncIterator[_Pods]:
+    """Connects to a cluster's REST API, and watches its pods."""
+    async with (
+        aiohttp.ClientSession(
+            user.url,
+            headers={"Authorization": f"Bearer {user.token}"},
+            connector=aiohttp.TCPConnector(ssl=user.tls, limit=16, keepalive_timeout=_WAIT_SECONDS),
+            timeout=aiohttp.ClientTimeout(),
+            raise_for_status=True,
+        ) as session,
+        asyncio.TaskGroup() as tasks,
+    ):
+        pods = _Pods(session)
+        watching = tasks.create_task(pods.watch())
+        yield pods
+        watching.cancel()
+
+
+@dataclass(frozen=True, slots=True)
+class _Times:
+    """What one cluster took: milliseconds of single starts and of commands, and seconds of many starts."""
+
+    starts: list[float]
+    commands: list[float]
+    many: list[float]
+
+
+async def _measure(user: Kubectl, program: str, environment: Mapping[str, str], rounds: int) -> _Times:
+    """Runs all three measurements. `program` is the cluster's command line."""
+    times = _Times([], [], [])
+    async with pods_of(user) as pods:
+        # This pod pulls the image.
+        await pods.start(["box"])
+        for number in range(STARTS):
+            await asyncio.sleep(_PAUSE_SECONDS)
+            times.starts.append(await pods.start([f"one-{number}"]) * 1000)
+        await pods.remove([f"one-{number}" for number in range(STARTS)])
+        await asyncio.sleep(_LONG_PAUSE_SECONDS)
+        for _ in range(COMMANDS):
+            words = [program, "exec", "box", "--", "true"]
+            times.commands.append(await asyncio.to_thread(_command_ms, words, environment))
+        for round_ in range(rounds):
+            await asyncio.sleep(_LONG_PAUSE_SECONDS)
+            names = [f"many-{round_}-{number}" for number in range(AT_ONCE)]
+            times.many.append(await pods.start(names))
+            if round_ < rounds - 1:
+                await pods.remove(names)
+    return times
+
+
+def _command_ms(words: Sequence[str], environment: Mapping[str, str]) -> float:
+    began = time.perf_counter()
+    subprocess.run(words, env=environment, stdin=subprocess.DEVNULL, check=True)
+    return (time.perf_counter() - began) * 1000
+
+
+@contextlib.contextmanager
+def images(folder: Path) -> Iterator[Registry]:
+    """Runs a registry with the image of the pods, and with the one of Kubernetes' sandboxes."""
+    with registry(folder) as served:
+        for name in (_IMAGE, PAUSE):
+            served.push(name, [busybox()], {"Cmd": ["sleep", "1d"]})
+        yield served
+
+
+async def ours(folder: Path, served: Registry) -> _Times:
+    """Measures Orchestra. Its command line has a context with a token and calls over TLS, as kubectl does."""
+    async with cluster_of(1, agent_flags=[f"--registries={served.mirrors}"]) as (cluster, client):
+        await need_pod_network(client)
+        user = await Kubectl.of_new_user(client, cluster.server, folder)
+        context = Context(cluster.server, authorities=(folder / "ca.crt").read_bytes(), token=user.token)
+        save_config(config := Config(str(folder / "config.yaml"), "bench", {"bench": context}))
+        program = str(Path(sys.executable).with_name("orchestra"))
+        return await _measure(user, program, user.environment | {"ORCHESTRA_CONFIG": config.path}, ROUNDS)
+
+
+async def _theirs(folder: Path, served: Registry) -> _Times:
+    async with real_kubernetes(folder, served.address) as user:
+        return await _measure(user, "kubectl", user.environment, 1)
+
+
+async def real_node() -> list[Figure]:
+    """A pod from its creation until a watcher sees Running, 100 at once, and the whole command `exec`."""
+    if os.geteuid() != 0 or not has_cgroup_v1():
+        raise RuntimeError("the node of real Kubernetes needs root and cgroup v1")
+    for name in ("images", "network", "etcd", "kubelet", "kubectl", "kube-apiserver"):
+        install(name)
+    os.environ["PATH"] = search_path()
+    with tempfile.TemporaryDirectory(prefix="orchestra-bench-") as name, images(Path(name)) as served:
+        own = await ours(Path(name, "ours"), served)
+        real = await _theirs(Path(name, "real"), served)
+    seconds, real_seconds = median(own.many), median(real.many)
+    notes: dict[str, float | int | str] = {
+        "pods": AT_ONCE,
+        "seconds": round(seconds, 2),
+        "kubernetes_seconds": round(real_seconds, 2),
+    }
+    return [
+        latency("image_pod_start_ms", own.starts, anchor="kubernetes_ms", anchor_value=median(real.starts)),
+        Figure(
+            "pods_per_s_one_node",
+            AT_ONCE / seconds,
+            "pods/s",
+            None,
+            "kubernetes",
+            AT_ONCE / real_seconds,
+            notes,
+        ),
+        latency("exec_command_ms", own.commands, anchor="kubectl_ms", anchor_value=median(real.commands)),
+    ]
