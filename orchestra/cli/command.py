@@ -15,6 +15,7 @@ class Command(NamedTuple):
     arguments.
     process: runs `up`, `master` or `agent`, which have their own event loop.
     is_short_read: whether a line calls only the client's `get` and `list`, a few times, before it prints.
+    It may also run a command with the session's `reader`.
     """
 
     name: str

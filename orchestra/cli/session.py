@@ -60,15 +60,18 @@ class Session:
         self.out = out or sys.stdout
         self.err = err or sys.stderr
         self._client: Client | None = None
-        self._reader: BlockingReader | None = None
+        # What calls the master while the line runs without an event loop.
+        self.reader: BlockingReader | None = None
         self._warned: set[str] = set()
+        # The hints that were printed without an event loop. A line that is run again does not repeat them.
+        self._hinted: set[str] = set()
         self._custom_kinds: list[CustomKind] | None = None
 
     @property
     def client(self) -> "Client":
         """The connection to the master; closed with the session. Within `blocking` it has only reads."""
-        if self._reader is not None:
-            return cast("Client", self._reader)
+        if self.reader is not None:
+            return cast("Client", self.reader)
         if self._client is None:
             from orchestra.client import Client
 
@@ -110,23 +113,23 @@ class Session:
     @contextmanager
     def blocking(self, reader: "BlockingReader") -> Iterator[None]:
         """Reads with `reader`, which needs no event loop, until the end of the block."""
-        self._reader = reader
+        self.reader = reader
         try:
             yield
         finally:
-            self._reader = None
+            self.reader = None
             reader.close()
 
     def need_event_loop(self) -> None:
         """Ends a short read that has printed nothing yet, so that the line is run again on asyncio."""
-        if self._reader is not None:
+        if self.reader is not None:
             from orchestra.aio.rpc.blocking import Unanswered
 
             raise Unanswered("the answer takes more than short reads")
 
     async def gather(self, requests: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
         """The results of concurrent requests; without an event loop they are made one after another."""
-        if self._reader is not None:
+        if self.reader is not None:
             return [await request for request in requests]
         import asyncio
 
@@ -186,8 +189,10 @@ class Session:
 
     def hint(self, text: str) -> None:
         """Prints a hint on standard error, unless --quiet is given."""
-        if not getattr(self.options, "quiet", False):
+        if not getattr(self.options, "quiet", False) and text not in self._hinted:
             self.warn(text)
+            if self.reader is not None:
+                self._hinted.add(text)
 
     def warn_all(self, lines: Iterable[str]) -> None:
         """Prints lines on standard error."""
@@ -199,5 +204,5 @@ class Session:
 
         Units: ns since the epoch.
         """
-        connection = self._reader or self._client
+        connection = self.reader or self._client
         return time.time_ns() if connection is None else connection.now_ns()

@@ -1,7 +1,7 @@
-"""BlockingReader: Client's `get`, `list` and `kinds` without asyncio, for short commands."""
+"""BlockingReader: Client's `get`, `list`, `kinds` and a simple `exec` without asyncio, for short commands."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from google.protobuf.message import DecodeError, Message
@@ -9,6 +9,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
 from orchestra.aio.rpc.metadata import HAS_OTHERS, MASTER_TIME, WARNING, clock_ahead_ns
+from orchestra.base.errors import Unavailable
 from orchestra.client.credentials import NO_CREDENTIALS, Credentials
 from orchestra.objects.kinds import BY_NUMBER, ApiObject, Kind
 from orchestra.pb import api_v1_reads_pb2 as api
@@ -69,17 +70,64 @@ class BlockingReader:
             raise Unanswered("there are more pages")
         return Page([_decode(kind, item) for item in answer.items], int(answer.metadata.resourceVersion))
 
+    def run_command(
+        self,
+        pod: ApiObject,
+        container: str,
+        command: Sequence[str],
+        write: Callable[[bytes], None],
+        write_error: Callable[[bytes], None],
+    ) -> int:
+        """Runs a command without input in a container, passes on its output, and returns its exit code.
+
+        Raises: Unanswered only if the command has certainly not started, and otherwise ApiError.
+        """
+        from orchestra.pb import streams_v1_pb2 as streams
+
+        request = streams.StreamInput()
+        request.open.namespace, request.open.pod = pod.metadata.namespace, pod.metadata.name
+        request.open.container = container
+        request.open.exec.command.extend(command)
+        answers = self._connected().stream(
+            "/orchestra.streams.v1.Streams/Open", request.SerializeToString(), self._metadata()
+        )
+        has_started = False
+        try:
+            for message in map(streams.StreamOutput.FromString, answers):
+                has_started = True
+                if message.HasField("exit_code"):
+                    return message.exit_code
+                if message.data:
+                    write(message.data)
+                if message.stderr:
+                    write_error(message.stderr)
+        except Unanswered as failure:
+            from orchestra.aio.rpc.contract import CallError
+            from orchestra.aio.rpc.status import from_call_error
+
+            failed = CallError(failure.code, str(failure), trailing_metadata=failure.metadata)
+            error = from_call_error(failed, self._target)
+            if error.not_done and not has_started:
+                raise
+            raise error from None
+        raise Unavailable("the stream ended without the command's exit code")
+
     def close(self) -> None:
         """Ends the connection."""
         if self._channel is not None:
             self._channel.close()
 
-    def _call(self, method: str, request: Message, response: _Response) -> _Response:
+    def _connected(self) -> BlockingChannel:
         if self._channel is None:
             self._channel = self._connect()
-        sent = (*self._credentials.metadata(), *((HAS_OTHERS,) if "," in self._target else ()))
-        data, metadata = self._channel.unary(
-            f"/orchestra.api.v1.Objects/{method}", request.SerializeToString(), sent
+        return self._channel
+
+    def _metadata(self) -> tuple[tuple[str, str], ...]:
+        return (*self._credentials.metadata(), *((HAS_OTHERS,) if "," in self._target else ()))
+
+    def _call(self, method: str, request: Message, response: _Response) -> _Response:
+        data, metadata = self._connected().unary(
+            f"/orchestra.api.v1.Objects/{method}", request.SerializeToString(), self._metadata()
         )
         try:
             response.ParseFromString(data)

@@ -9,6 +9,7 @@ The file is $ORCHESTRA_CONFIG or ~/.orchestra/config.yaml:
 
 import binascii
 import os
+import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -18,6 +19,12 @@ from orchestra.base.systems import open_to_read
 # The keys of a context's PEM, in base64, in the order of its fields.
 PEM_KEYS = ("certificate-authority-data", "client-certificate-data", "client-key-data")
 _CONFIG_BYTES_MAX = 1 << 20
+# A line of `KEY:` or `KEY: VALUE` with words that are strings in YAML if they are none of _NO_STRINGS. Each
+# begins with a letter, or has a g-z where no number has one, or begins with an IPv4 address and a port.
+_WORD = r"(?:[A-Za-z]|[0-9][\w.]*?[g-np-su-wyz]|[0-9]+(?:\.[0-9]+){3}:[0-9])(?:[\w+/=.,@:-]*[\w+/=])?"
+_PLAIN_LINE = rf"(?a)((?:  ){{0,2}})({_WORD}):(?: ({_WORD}))?"
+_KEY_MAX = 1000
+_NO_STRINGS = ("null", "true", "false", "yes", "no", "on", "off", "y", "n")
 
 
 class Context(NamedTuple):
@@ -59,7 +66,8 @@ def load_config(environment: Mapping[str, str] = os.environ) -> Config:
         raise OrchestraError(f"cannot read the configuration {path}: {error.strerror}") from error
     if len(data) > _CONFIG_BYTES_MAX:
         raise OrchestraError(f"the configuration {path} is larger than {_CONFIG_BYTES_MAX} bytes")
-    # Imported here because most users have no such file.
+    if (content := read_plain(data)) is not None:
+        return _config(path, content)
     from orchestra.objects.syntax.documents import read_value
     from orchestra.objects.syntax.tree import Unreadable
 
@@ -70,6 +78,29 @@ def load_config(environment: Mapping[str, str] = os.environ) -> Config:
             f"the configuration cannot be read: {path}:{problem.line}: {problem.message}"
         ) from None
     return _config(path, content)
+
+
+def read_plain(data: bytes) -> dict[str, Any] | None:
+    """Reads nested mappings of plain words, which is how the file is written. Returns None for other YAML.
+
+    Importing the reader of all YAML would take a quarter of a short command's time.
+    """
+    # The mappings that are open, by their depth.
+    mappings: list[dict[str, Any]] = [{}]
+    for line in data.decode("ascii", "replace").removesuffix("\n").split("\n"):
+        if (found := re.fullmatch(_PLAIN_LINE, line)) is None:
+            return None
+        depth, key, value = len(found[1]) // 2, found[2], found[3]
+        leaves_empty = depth < len(mappings) - 1 and not mappings[-1]
+        if depth >= len(mappings) or leaves_empty or key in mappings[depth] or len(key) > _KEY_MAX:
+            return None
+        if key.lower() in _NO_STRINGS or (value or "").lower() in _NO_STRINGS:
+            return None
+        del mappings[depth + 1 :]
+        mappings[depth][key] = value or {}
+        if value is None:
+            mappings.append(mappings[depth][key])
+    return mappings[0] if mappings[-1] else None
 
 
 def _config(path: str, content: Any) -> Config:

@@ -1,4 +1,4 @@
-"""Unary gRPC calls on a blocking socket, without asyncio.
+"""gRPC calls with one request on a blocking socket, without asyncio.
 
 Short commands such as `orchestra get` use it, since importing asyncio takes longer than the command. A call
 that fails raises `Unanswered`. The caller then repeats it on a channel of `open_channel`, which can fail
@@ -7,16 +7,18 @@ over, retry and decode errors.
 
 import socket
 import time
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from orchestra.aio.http2.connection import DATA, HEADERS, ROOM, Connection
+from orchestra.aio.http2.connection import DATA, HEADERS, ROOM, Connection, Stream
 from orchestra.aio.http2.errors import Http2Error
 from orchestra.aio.http2.grpc.heads import ResponseHead, Trailers, request_block, request_block_rest
 from orchestra.aio.http2.grpc.inbox import Inbox
 from orchestra.aio.http2.grpc.messages import PREFIX, BadMessage
 from orchestra.aio.http2.grpc.metadata import Metadata
 from orchestra.aio.http2.grpc.status import Code
-from orchestra.aio.rpc.limits import RESPONSE_BYTES_MAX
+from orchestra.aio.rpc import causes
+from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, FAILOVER_KEEPALIVE, RESPONSE_BYTES_MAX
 
 if TYPE_CHECKING:
     from orchestra.aio.rpc.contract import Tls
@@ -27,14 +29,16 @@ GREETING_SECONDS: Final = 0.5
 ANSWER_SECONDS: Final = 2.0
 
 _READ_BYTES: Final = 1 << 18
+_PING: Final = b"blocking"
 
 
 class Unanswered(Exception):
-    """The call failed. Only reads may be repeated. code: the server's, if it has answered."""
+    """The call failed. Only reads may be repeated. code, metadata: the server's, if it has answered."""
 
-    def __init__(self, why: str, code: Code = Code.UNAVAILABLE) -> None:
+    def __init__(self, why: str, code: Code = Code.UNAVAILABLE, metadata: Metadata = ()) -> None:
         super().__init__(why)
         self.code = code
+        self.metadata = metadata
 
 
 class BlockingChannel:
@@ -58,6 +62,7 @@ class BlockingChannel:
         connect_seconds, self._seconds = seconds or (CONNECT_SECONDS, ANSWER_SECONDS)
         # The time limit until the server has sent its first bytes.
         self._greeting_seconds = GREETING_SECONDS if has_others else self._seconds
+        self._keepalive = FAILOVER_KEEPALIVE if has_others else CLIENT_KEEPALIVE
         host, _, port = address.rpartition(":")
         if not host or not port.isdecimal() or int(port) > 65535:
             raise Unanswered(f"{address} is not HOST:PORT")
@@ -84,7 +89,8 @@ class BlockingChannel:
         with self._socket as plain:
             plain.settimeout(self._greeting_seconds)
             try:
-                self._socket = client_context(tls).wrap_socket(plain, server_hostname=tls.server_name)
+                name = tls.server_name.encode() if tls.server_name.isascii() else tls.server_name
+                self._socket = client_context(tls).wrap_socket(plain, server_hostname=name)
             except ssl.SSLError as error:
                 raise Unanswered(cause_of(error, server_side=False)) from error
             except OSError as error:
@@ -105,44 +111,73 @@ class BlockingChannel:
         method: "/package.Service/Method".
         Raises: Unanswered, also when the server answers with an error.
         """
-        http2 = self._http2
         deadline = time.monotonic() + self._seconds
-        stream = http2.sender.open()
-        block = request_block(method, self._authority, self._scheme, "orchestra")
-        http2.sender.send_headers(stream, block + request_block_rest(self._seconds, metadata))
-        http2.sender.send_data(stream, PREFIX.pack(0, len(request)) + request, end=True)
-        call = _Response(Inbox(http2.sender, stream, RESPONSE_BYTES_MAX, single=True, compressible=True))
+        call = self._begin(method, request, metadata, is_unary=True)
         try:
             while call.trailers is None:
-                while output := http2.sender.take_output():
-                    self._socket.sendall(output)
                 left = deadline - time.monotonic()
                 if left <= 0:
                     raise Unanswered("the answer takes too long")
-                self._socket.settimeout(min(left, self._greeting_seconds))
-                data = self._socket.recv(_READ_BYTES)
-                self._greeting_seconds = self._seconds
-                if not data:
-                    raise Unanswered("the server has closed the connection")
-                for kind, of, value, ended in http2.receive(data, time.monotonic()):
-                    if of is stream:
-                        call.take(kind, value, ended)
-                if http2.failure is not None:
-                    raise http2.failure
-            if call.trailers.code is not Code.OK:
-                raise Unanswered(
-                    call.trailers.details or "the server answers with an error", call.trailers.code
-                )
-            call.inbox.end()
-            return call.inbox.take(), call.trailers.metadata
+                self._exchange(call, min(left, self._greeting_seconds))
+            trailing = call.end()
+            return call.inbox.take(), trailing
         except (OSError, Http2Error, BadMessage) as error:
             raise Unanswered("no answer that can be read") from error
+
+    def stream(self, method: str, request: bytes, metadata: Metadata = ()) -> Iterator[bytes]:
+        """Sends the first request of a call that streams both ways, and yields the responses.
+
+        The call has no deadline, and pings find a server that has fallen silent. It ends with the connection.
+        Raises: Unanswered, also when the server ends the call with an error.
+        """
+        call = self._begin(method, request, metadata, is_unary=False)
+        try:
+            while call.trailers is None:
+                try:
+                    self._exchange(call, self._keepalive.interval_ms / 1000)
+                except TimeoutError:
+                    self._http2.control.ping(_PING)
+                    self._exchange(call, self._keepalive.timeout_ms / 1000)
+                while call.inbox:
+                    yield call.inbox.take()
+            call.end()
+        except TimeoutError as error:
+            raise Unanswered(causes.FELL_SILENT) from error
+        except (OSError, Http2Error, BadMessage) as error:
+            raise Unanswered(causes.CLOSED) from error
+
+    def _begin(self, method: str, request: bytes, metadata: Metadata, *, is_unary: bool) -> "_Response":
+        sender = self._http2.sender
+        stream = sender.open()
+        block = request_block(method, self._authority, self._scheme, "orchestra")
+        sender.send_headers(stream, block + request_block_rest(self._seconds if is_unary else None, metadata))
+        sender.send_data(stream, PREFIX.pack(0, len(request)) + request, end=is_unary)
+        return _Response(
+            stream, Inbox(sender, stream, RESPONSE_BYTES_MAX, single=is_unary, compressible=True)
+        )
+
+    def _exchange(self, call: "_Response", seconds: float) -> None:
+        """Sends what is due, and reads once. Raises: Unanswered, OSError, Http2Error, BadMessage."""
+        http2 = self._http2
+        self._socket.settimeout(seconds)
+        while output := http2.sender.take_output():
+            self._socket.sendall(output)
+        data = self._socket.recv(_READ_BYTES)
+        self._greeting_seconds = self._seconds
+        if not data:
+            raise Unanswered(causes.CLOSED)
+        for kind, of, value, ended in http2.receive(data, time.monotonic()):
+            if of is call.stream and call.trailers is None:
+                call.take(kind, value, ended)
+        if http2.failure is not None:
+            raise http2.failure
 
 
 class _Response:
     """What has arrived of a response."""
 
-    def __init__(self, inbox: Inbox) -> None:
+    def __init__(self, stream: Stream, inbox: Inbox) -> None:
+        self.stream = stream
         self.inbox = inbox
         self.trailers: Trailers | None = None
         self._begun = False
@@ -159,3 +194,12 @@ class _Response:
             self._begun = True
         elif kind != ROOM:
             raise Unanswered("the server ends the call")
+
+    def end(self) -> Metadata:
+        """Returns the metadata of a call that has ended well. Raises: Unanswered, BadMessage."""
+        assert self.trailers is not None
+        if self.trailers.code is not Code.OK:
+            why = self.trailers.details or "the server answers with an error"
+            raise Unanswered(why, self.trailers.code, self.trailers.metadata)
+        self.inbox.end()
+        return self.trailers.metadata

@@ -1,12 +1,13 @@
 """`orchestra exec` runs a command in a container."""
 
 from orchestra.base.errors import UsageError
-from orchestra.base.systems import is_terminal
+from orchestra.base.systems import IS_WINDOWS, is_terminal
 from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.pod_arguments import container_named, pod_named
-from orchestra.cli.pods.terminal import hold, size_of, stdin_descriptor
 from orchestra.cli.session import Session
+from orchestra.cli.sink import Sink
+from orchestra.pb import core
 
 
 async def _exec(session: Session) -> int:
@@ -19,6 +20,20 @@ async def _exec(session: Session) -> int:
         raise UsageError("you must specify at least one command for the container")
     pod, _ = await pod_named(session, session.words[0])
     container = container_named(session, pod, options.container)
+    if session.reader is not None:
+        writers = Sink(session.out).write, Sink(session.err).write
+        code = session.reader.run_command(pod, container, session.trailing, *writers)
+    else:
+        code = await _converse(session, pod, container, session.trailing)
+    if code:
+        session.warn(f"command terminated with exit code {code}")
+    return code
+
+
+async def _converse(session: Session, pod: core.Pod, container: str, command: list[str]) -> int:
+    from orchestra.cli.pods.terminal import hold, size_of, stdin_descriptor
+
+    options = session.options
     fd = stdin_descriptor() if options.stdin else -1
     tty = options.tty and (is_terminal(fd) or not options.stdin)
     if options.tty and not tty:
@@ -26,16 +41,18 @@ async def _exec(session: Session) -> int:
     exchange = session.client.exec(
         pod.metadata.namespace,
         pod.metadata.name,
-        session.trailing,
+        command,
         container=container,
         stdin=options.stdin,
         tty=tty,
         size=size_of(fd),
     )
-    code = await hold(session, exchange, fd, tty=tty) or 0
-    if code:
-        session.warn(f"command terminated with exit code {code}")
-    return code
+    return await hold(session, exchange, fd, tty=tty) or 0
+
+
+def _needs_no_loop(session: Session) -> bool:
+    # On Windows, Ctrl-C does not interrupt the wait for a socket.
+    return not (session.options.stdin or session.options.tty or IS_WINDOWS)
 
 
 COMMANDS = (
@@ -59,5 +76,6 @@ COMMANDS = (
         """,
         _exec,
         takes_command=True,
+        is_short_read=_needs_no_loop,
     ),
 )

@@ -3,7 +3,7 @@
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, closing, contextmanager
 from threading import Thread
 from types import SimpleNamespace
 from typing import Any
@@ -13,6 +13,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from orchestra.aio.rpc import blocking
 from orchestra.aio.rpc.blocking import BlockingChannel, Unanswered
+from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.metadata import MASTER_TIME
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.base.errors import NotFound
@@ -133,3 +134,43 @@ def test_nothing_listens() -> None:
 def test_an_address_for_the_real_channel(address: str) -> None:
     with pytest.raises(Unanswered):
         BlockingChannel(address)
+
+
+STREAMING = service("orchestra.test.BlockingStream", both="Talk")
+
+
+def heard(address: str, into: list[str]) -> None:
+    """Appends the responses of a streaming call."""
+    with closing(BlockingChannel(address)) as channel:
+        for data in channel.stream(
+            f"/{STREAMING.full_name}/Talk", StringValue(value="a").SerializeToString()
+        ):
+            into.append(StringValue.FromString(data).value)
+
+
+async def test_a_stream_outlasts_silence_and_windows_and_ends_with_its_error(monkeypatch) -> None:
+    monkeypatch.setattr(blocking, "CLIENT_KEEPALIVE", Keepalive(5, 60_000, without_calls=False))
+
+    async def talk(requests: AsyncIterator[StringValue], context: Any) -> AsyncIterator[StringValue]:
+        text = (await anext(aiter(requests))).value
+        await asyncio.sleep(0.05)
+        for _ in range(100):
+            yield StringValue(value=text * 100_000)
+        raise NotFound("the pod has gone")
+
+    server, answers = RpcServer(), []
+    server.add(STREAMING, SimpleNamespace(Talk=talk))
+    port = await server.start("127.0.0.1:0")
+    try:
+        with pytest.raises(Unanswered, match="the pod has gone"):
+            await asyncio.to_thread(heard, f"127.0.0.1:{port}", answers)
+    finally:
+        await server.stop(0)
+    assert answers == ["a" * 100_000] * 100
+
+
+def test_a_stream_ends_when_its_server_answers_no_ping(monkeypatch) -> None:
+    monkeypatch.setattr(blocking, "CLIENT_KEEPALIVE", Keepalive(5, 5, without_calls=False))
+    # The kernel accepts the connection, and nobody reads it.
+    with socket.create_server(("127.0.0.1", 0)) as server, pytest.raises(Unanswered, match="does not answer"):
+        heard(f"127.0.0.1:{server.getsockname()[1]}", [])
