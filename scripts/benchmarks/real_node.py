@@ -35,6 +35,8 @@ ROUNDS = 3
 COMMANDS = 30
 _IMAGE = "library/sleeper:1"
 _PODS = "/api/v1/namespaces/default/pods"
+_REPLICA_SETS = "/apis/apps/v1/namespaces/default/replicasets"
+_POD = {"containers": [{"name": "c", "image": _IMAGE}], "terminationGracePeriodSeconds": 1}
 # Each measurement begins on a node that has finished the work of the one before.
 _PAUSE_SECONDS = 0.2
 _LONG_PAUSE_SECONDS = 3.0
@@ -63,29 +65,34 @@ class _Pods:
                 self._changed.set()
         raise RuntimeError("the server has ended the watch of pods")
 
-    async def start(self, names: Sequence[str]) -> float:
-        """Creates pods at once. Returns the seconds until the last of them is seen Running."""
-        began = time.perf_counter()
-        await asyncio.gather(*map(self._create, names))
-        await self._until(names, are_running=True)
-        return max(self._running[name] for name in names) - began
+    async def start(self, name: str) -> float:
+        """Creates a pod. Returns the seconds until it is seen Running."""
+        return await self._create(_PODS, {"metadata": {"name": name}, "spec": _POD}, 1)
 
-    async def remove(self, names: Sequence[str]) -> None:
-        """Deletes pods, and waits until their node has ended them."""
-        for name in names:
-            async with self._session.delete(f"{_PODS}/{name}") as answer:
+    async def start_many(self, count: int) -> float:
+        """Creates a ReplicaSet. Returns the seconds until all its pods are seen Running."""
+        labels = {"app": "many"}
+        template = {"metadata": {"labels": labels}, "spec": _POD}
+        spec = {"replicas": count, "selector": {"matchLabels": labels}, "template": template}
+        return await self._create(_REPLICA_SETS, {"metadata": {"name": "many"}, "spec": spec}, count)
+
+    async def remove_all(self) -> None:
+        """Deletes all pods, and waits until their node has ended them."""
+        for path in (_REPLICA_SETS, _PODS):
+            async with self._session.delete(path) as answer:
                 await answer.read()
-        await self._until(names, are_running=False)
+        await self._until_running(0)
 
-    async def _create(self, name: str) -> None:
-        spec = {"containers": [{"name": "c", "image": _IMAGE}], "terminationGracePeriodSeconds": 1}
-        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
-        async with self._session.post(_PODS, json=pod) as answer:
+    async def _create(self, path: str, body: object, pods: int) -> float:
+        began, before = time.perf_counter(), len(self._running)
+        async with self._session.post(path, json=body) as answer:
             await answer.read()
+        await self._until_running(before + pods)
+        return max(self._running.values()) - began
 
-    async def _until(self, names: Sequence[str], *, are_running: bool) -> None:
+    async def _until_running(self, count: int) -> None:
         async with asyncio.timeout(_WAIT_SECONDS):
-            while not all((name in self._running) == are_running for name in names):
+            while len(self._running) != count:
                 self._changed.clear()
                 await self._changed.wait()
 
@@ -97,7 +104,7 @@ async def pods_of(user: Kubectl) -> AsyncIterator[_Pods]:
         aiohttp.ClientSession(
             user.url,
             headers={"Authorization": f"Bearer {user.token}"},
-            connector=aiohttp.TCPConnector(ssl=user.tls, limit=16, keepalive_timeout=_WAIT_SECONDS),
+            connector=aiohttp.TCPConnector(ssl=user.tls, keepalive_timeout=_WAIT_SECONDS),
             timeout=aiohttp.ClientTimeout(),
             raise_for_status=True,
         ) as session,
@@ -123,21 +130,17 @@ async def _measure(user: Kubectl, program: str, environment: Mapping[str, str], 
     times = _Times([], [], [])
     async with pods_of(user) as pods:
         # This pod pulls the image.
-        await pods.start(["box"])
-        for number in range(STARTS):
-            await asyncio.sleep(_PAUSE_SECONDS)
-            times.starts.append(await pods.start([f"one-{number}"]) * 1000)
-        await pods.remove([f"one-{number}" for number in range(STARTS)])
-        await asyncio.sleep(_LONG_PAUSE_SECONDS)
+        await pods.start("box")
         for _ in range(COMMANDS):
             words = [program, "exec", "box", "--", "true"]
             times.commands.append(await asyncio.to_thread(_command_ms, words, environment))
-        for round_ in range(rounds):
+        for number in range(STARTS):
+            await asyncio.sleep(_PAUSE_SECONDS)
+            times.starts.append(await pods.start(f"one-{number}") * 1000)
+        for _ in range(rounds):
+            await pods.remove_all()
             await asyncio.sleep(_LONG_PAUSE_SECONDS)
-            names = [f"many-{round_}-{number}" for number in range(AT_ONCE)]
-            times.many.append(await pods.start(names))
-            if round_ < rounds - 1:
-                await pods.remove(names)
+            times.many.append(await pods.start_many(AT_ONCE))
     return times
 
 

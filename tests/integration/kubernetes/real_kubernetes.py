@@ -195,7 +195,13 @@ async def real_kubernetes(folder: Path, registry: str) -> AsyncIterator[Kubectl]
         await asyncio.to_thread(subprocess.run, ["ip", "-batch", "-"], input=links.encode(), check=True)
         admin = await programs.start_api(_ADDRESS, 6443, "--kubelet-preferred-address-types=InternalIP")
         start, until_good = programs.start, partial(programs.until_good, admin)
-        common = ("--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0", "--kube-api-qps=500")
+        common = (
+            "--kubeconfig=kubeconfig",
+            "--leader-elect=false",
+            "--secure-port=0",
+            "--kube-api-qps=500",
+            "--kube-api-burst=500",
+        )
         own = (
             "--root-ca-file=ca.crt",
             "--service-account-private-key-file=key",
