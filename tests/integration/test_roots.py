@@ -35,7 +35,7 @@ request = dict(
     shown=("/bin", "/lib", "/lib64", "/usr"), cwd=directory, argv=["sh", "-ec", script], env={"PATH": "/bin:/usr/bin"},
 )
 child.run(
-    request, tag=1, namespaces=namespaces.make_shared({"hostname": "p"}), node=node, pod=pod, enter=-1,
+    request, tag=1, namespaces=namespaces.make_shared({"hostname": "p"}, namespaces.SpareNamespaces()), node=node, pod=pod, enter=-1,
     stdio=(0, 1, 2), status=os.dup(1), begin=child.rootfs.stage,
 )
 """

@@ -262,7 +262,7 @@ async def test_a_restarted_agent_recovers_running_containers_and_exits(tmp_path:
     for pod in ("p", "q"):
         (tmp_path / pod / "root").mkdir(parents=True)
         await first.open_sandbox(SandboxSpec(pod, pod))
-        await first.save_checkpoint(pod, f"state of {pod}")
+        first.save_checkpoint(pod, f"state of {pod}")
     shared = tmp_path / "shared"
     shared.mkdir()
     go = shared / "go"
@@ -274,8 +274,8 @@ async def test_a_restarted_agent_recovers_running_containers_and_exits(tmp_path:
         await first.start(
             ContainerSpec(f"{pod}/c/1", pod, argv, PATH, "/", log, mounts, str(tmp_path / pod / "root"))
         )
-    await first.save_checkpoint("q", "newer state of q")
-    await first.save_checkpoint("r", "nothing of it runs")
+    first.save_checkpoint("q", "newer state of q")
+    first.save_checkpoint("r", "nothing of it runs")
     await first.close(stop=False)
     # Without an agent, one of them prints something and ends.
     await asyncio.to_thread(go.write_text, "last words\n")
@@ -292,7 +292,7 @@ async def test_a_restarted_agent_recovers_running_containers_and_exits(tmp_path:
         # An exit is returned again until a checkpoint has it.
         assert [(e.container, e.code) for e in found.exits] == [("q/c/1", 5)]
         assert (await second.recover()).exits == found.exits
-        await second.save_checkpoint("q", "with its end", ["q/c/1"])
+        second.save_checkpoint("q", "with its end", ["q/c/1"])
         assert (await second.recover()).exits == ()
         await second.delete_checkpoint("r")
         assert set((await second.recover()).checkpoints) == {"p", "q"}
@@ -343,7 +343,7 @@ async def test_a_spawner_without_its_socket_is_killed(tmp_path: Path) -> None:
     await machine.pod("p")
     await machine.start("p", SLEEP)
     spawner = runtime.spawner_pid
-    await runtime.save_checkpoint("p", "something to keep")
+    runtime.save_checkpoint("p", "something to keep")
     await runtime.close(stop=False)
     (tmp_path / "spawner.sock").unlink()
     again = await LocalRuntime.open(tmp_path, "host")

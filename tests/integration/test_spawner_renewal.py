@@ -81,7 +81,7 @@ async def test_containers_run_on_and_their_logs_are_complete(
     await start(first, data, "counts", [sys.executable, "-c", COUNTS])
     await start(first, data, "shared", ["sleep", "1000"])
     await start(first, data, "waits", ["sh", "-c", "read line; exec sleep 1000"])
-    await first.save_checkpoint("shared", "its state")
+    first.save_checkpoint("shared", "its state")
     before = await first.recover()
     await first.close(stop=False)
 
@@ -176,7 +176,7 @@ async def test_after_sigterm_the_spawner_ends_with_the_last_container(tmp_path: 
     runtime = await LocalRuntime.open(tmp_path, "host")
     pid = await start(runtime, tmp_path, "p", ["sleep", "1000"])
     spawner = runtime.spawner_pid
-    await runtime.save_checkpoint("p", "state")
+    runtime.save_checkpoint("p", "state")
     ended = os.pidfd_open(spawner)
     await runtime.close(stop=False)
     os.kill(spawner, signal.SIGTERM)

@@ -34,7 +34,9 @@ _HEADER: Final = struct.Struct("=IHHII")
 _ATTRIBUTE: Final = struct.Struct("=HH")
 _READ_BYTES: Final = 1 << 16
 _NOTIFICATION_BYTES: Final = 8192
-_ANSWER_S: Final = 5.0
+# How long a read waits. This option takes two longs, also where a 32-bit system has longer times.
+_SO_RCVTIMEO_OLD: Final = 20
+_ANSWER_TIME: Final = struct.pack("@ll", 5, 0)
 _SO_SNDBUFFORCE, _SO_RCVBUFFORCE, _OVERHEAD_BYTES = 32, 33, 32
 _SOL_NETLINK, _NO_ENOBUFS = 270, 5
 
@@ -69,7 +71,8 @@ class Netlink:
 
     def __init__(self, protocol: int = ROUTE) -> None:
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
-        self._socket.settimeout(_ANSWER_S)
+        # With `settimeout`, Python would poll before each request and each read.
+        self._socket.setsockopt(socket.SOL_SOCKET, _SO_RCVTIMEO_OLD, _ANSWER_TIME)
         self._sequence = 0
 
     def __enter__(self) -> Self:

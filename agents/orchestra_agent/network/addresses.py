@@ -36,47 +36,49 @@ class AddressPool:
     """Records which pod has which primary address, and hands out the free ones."""
 
     def __init__(self) -> None:
-        self._by_uid: dict[str, str] = {}
+        # Each pod's primary address, as an integer.
+        self._by_uid: dict[str, int] = {}
         self._last = 0
         # When each primary address, as an integer, was last freed.
         self._freed: dict[int, float] = {}
 
     def reserve(self, uid: str, addresses: Sequence[str]) -> None:
         """Keeps the addresses that a pod had under an earlier agent, unless another pod has them."""
-        if addresses and addresses[0] not in self._by_uid.values():
-            self._by_uid.setdefault(uid, addresses[0])
+        if addresses and (address := int(ip_address(addresses[0]))) not in self._by_uid.values():
+            self._by_uid.setdefault(uid, address)
 
     def take(self, uid: str, layout: Layout) -> tuple[str, ...]:
         """Returns the addresses that are reserved for a pod, or else allocates free ones.
 
         Raises: NoFreeAddress.
         """
-        number = number_of(layout, self._by_uid[uid]) if uid in self._by_uid else 0
-        if not number:
+        base, numbers = int(layout.families[0].own.network_address), layout.pod_numbers
+        number = self._by_uid.get(uid, base) - base
+        if number not in numbers:
             free = self.free(layout)
             if not free:
                 raise NoFreeAddress(f"every address of the node's range {layout.families[0].own} is in use")
             # The address that has been free longest goes first: clients and other nodes may still know that
             # of a pod that has just ended. A new agent does not know the times, and goes on in turn.
             if not self._last:
-                self._last = max((number_of(layout, each) for each in self._by_uid.values()), default=0)
-            last, base = self._last, int(layout.families[0].own.network_address)
+                used = (each - base for each in self._by_uid.values())
+                self._last = max((each for each in used if each in numbers), default=0)
+            last = self._last
             number = self._last = min(
                 free, key=lambda each: (self._freed.get(base + each, -inf), each <= last)
             )
-        addresses = addresses_of(layout, number)
-        self._by_uid[uid] = addresses[0]
-        return addresses
+        self._by_uid[uid] = base + number
+        return addresses_of(layout, number)
 
     def free(self, layout: Layout) -> list[int]:
         """Returns the pod numbers that are not in use."""
-        used = {number_of(layout, address) for address in self._by_uid.values()}
-        return [number for number in layout.pod_numbers if number not in used]
+        base, used = int(layout.families[0].own.network_address), set(self._by_uid.values())
+        return [number for number in layout.pod_numbers if base + number not in used]
 
     def release(self, uid: str, now: float) -> None:
         """Frees the addresses of a pod that has ended. `now` is in seconds."""
-        if address := self._by_uid.pop(uid, ""):
-            self._freed[int(ip_address(address))] = now
+        if address := self._by_uid.pop(uid, 0):
+            self._freed[address] = now
 
     def rests_until(self, address: str) -> float:
         """Returns the time from which a new pod may use a primary address."""

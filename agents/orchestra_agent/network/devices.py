@@ -27,6 +27,8 @@ log = get_logger("agent.network")
 
 _SETTINGS = Path("/proc/sys/net")
 _IN_POD = "eth0"
+# The number of the loopback device in every network namespace.
+_LOOPBACK = 1
 # Source: linux/sockios.h and ethtool.h.
 _SIOCETHTOOL, _ETHTOOL_STXCSUM = 0x8946, 0x17
 
@@ -114,7 +116,7 @@ def connect_pod(layout: Layout, number: int, namespace: int, mtu: int) -> None:
         with netns.entered(namespace), Rtnetlink() as pod:
             inner = pod.link(_IN_POD).number
             prepare_link(_IN_POD, layout)
-            pod.set_up(pod.link("lo").number)
+            pod.set_up(_LOOPBACK)
             pod.set_up(inner)
             for family in layout.families:
                 pod.add_address(inner, family.own[number])

@@ -156,6 +156,8 @@ class NodeRoutes:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_RETRY_S if self.paths.error else None):
                         await self._is_due.wait()
+                # A sync reads the devices of all pods, and no new pod is connected meanwhile.
+                await self._pods.wait_for_starts()
 
     def _notified(self, message: bytes) -> None:
         if (link := rtnetlink.link_of_neighbour(message)) is None or link in self._own_links:

@@ -30,6 +30,10 @@ log = get_logger("agent.network")
 # Returns a descriptor of a pod's network namespace, which the caller closes. Raises: RuntimeFailure.
 OpenNamespace = Callable[[], Awaitable[int]]
 
+# A pod runs within this time after it was connected.
+_START_S = 0.1
+_STARTS_WAITED_MAX = 20
+
 
 class PodLinks:
     """The part of NodeNetwork that the pods' workers use."""
@@ -52,6 +56,7 @@ class PodLinks:
         self.changing = asyncio.Lock()
         # The primary address of each pod that has a link, and what opens its network namespace, by its uid.
         self._linked: dict[str, tuple[str, OpenNamespace]] = {}
+        self._connected_at = -_START_S
 
     @property
     def nameserver(self) -> str:
@@ -67,18 +72,28 @@ class PodLinks:
         """Gives a pod's network namespace its addresses. Raises: RuntimeFailure, OSError."""
         if (wait_s := self.pool.rests_until(address) - time.monotonic()) > 0:
             await asyncio.sleep(wait_s)
-        async with self.changing:
-            await self._connect(self.layout, address, open_namespace)
-            self.adopt(uid, address, open_namespace)
+        # The spawner may be busy with other pods, so the lock is not held while it answers.
+        namespace = await open_namespace()
+        self._connected_at = time.monotonic()
+        try:
+            async with self.changing:
+                await self._connect(self.layout, address, namespace)
+                self.adopt(uid, address, open_namespace)
+        finally:
+            self._connected_at = time.monotonic()
+            os.close(namespace)
 
-    async def _connect(self, layout: Layout | None, address: str, open_namespace: OpenNamespace) -> None:
+    async def _connect(self, layout: Layout | None, address: str, namespace: int) -> None:
         if layout is None or not (number := number_of(layout, address)):
             raise OSError(f"the node has no range with the pod's address {address}")
-        namespace = await open_namespace()
-        try:
-            await in_thread(devices.connect_pod, layout, number, namespace, self.mtu)
-        finally:
-            os.close(namespace)
+        await in_thread(devices.connect_pod, layout, number, namespace, self.mtu)
+
+    async def wait_for_starts(self) -> None:
+        """Waits until no pod has been connected for a moment, but for two seconds at most."""
+        for _ in range(_STARTS_WAITED_MAX):
+            if time.monotonic() >= self._connected_at + _START_S:
+                return
+            await asyncio.sleep(_START_S)
 
     def adopt(self, uid: str, address: str, open_namespace: OpenNamespace) -> None:
         """Takes note of a pod that has its link, so that the link is mended from now on."""
@@ -94,7 +109,11 @@ class PodLinks:
             if layout.names.pod(number_of(layout, address)) in present:
                 continue
             try:
-                await self._connect(layout, address, open_namespace)
+                namespace = await open_namespace()
+                try:
+                    await self._connect(layout, address, namespace)
+                finally:
+                    os.close(namespace)
                 log.warning("a pod's device was deleted: it has a new one", address=address)
             except (RuntimeFailure, OSError) as error:
                 # As a rule the pod has ended, and its device has gone with its namespace.

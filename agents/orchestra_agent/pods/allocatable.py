@@ -1,11 +1,10 @@
 """The node's allocatable resources, and how much of them its pods have."""
 
-from collections import Counter
 from collections.abc import Mapping
 
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.resources import amount_of, is_extended
-from orchestra.objects.pods.static_pods import PROXY_UID, is_proxy
+from orchestra.objects.pods.static_pods import PROXY_UID
 from orchestra_agent.life.resize import NodeResources
 from orchestra_agent.node import facts
 from orchestra_agent.pods.registry import PodRegistry
@@ -35,16 +34,17 @@ class Allocatable:
 
     def resources_for(self, uid: str) -> NodeResources:
         """What is allocatable, and what other pods than this one have of it."""
-        used: Counter[str] = Counter()
         if uid.startswith(PROXY_UID):
             # The proxy comes without the scheduler, so it neither needs room nor takes a pod's.
             return NodeResources()
+        used = {"pods": 0}
         for worker in self._registry.open():
             # A deleted pod no longer counts, so that its replacement can start.
-            is_there = not worker.state.complete and not worker.state.deleted
-            if worker.uid != uid and is_there and not is_proxy(worker.pod):
-                used.update(worker.resizing.requests)
+            is_there = not worker.state.deleted and not worker.state.complete
+            if is_there and worker.uid != uid and not worker.uid.startswith(PROXY_UID):
                 used["pods"] += 1
+                for name, amount in worker.resizing.requests.items():
+                    used[name] = used.get(name, 0) + amount
         return NodeResources(self.amounts, used)
 
     def pod_ended(self) -> None:

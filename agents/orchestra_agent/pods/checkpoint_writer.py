@@ -1,8 +1,5 @@
 """Saves a pod's checkpoints in the runtime, which outlives the agent."""
 
-from collections.abc import Coroutine
-from typing import Any
-
 from orchestra_agent.runtime.contract import Runtime
 
 
@@ -20,9 +17,8 @@ class CheckpointWriter:
         """Tells that the next checkpoint contains this container's exit."""
         self._exited.append(container)
 
-    def save(self, checkpoint: str) -> Coroutine[Any, Any, None] | None:
-        """The request to await, or None if nothing has changed."""
-        if checkpoint == self._saved and not self._exited:
-            return None
-        exited, self._exited, self._saved = self._exited, [], checkpoint
-        return self._runtime.save_checkpoint(self._uid, checkpoint, exited)
+    def save(self, checkpoint: str) -> None:
+        """Gives the runtime the checkpoint, unless nothing has changed."""
+        if checkpoint != self._saved or self._exited:
+            exited, self._exited, self._saved = self._exited, [], checkpoint
+            self._runtime.save_checkpoint(self._uid, checkpoint, exited)

@@ -99,6 +99,8 @@ class WorkerContext:
     volumes: VolumeCatalog = field(default_factory=VolumeCatalog)
     # How much longer than in a small cluster the master may take to drain a pod.
     drain_delay_ns: int = 0
+    # The uids of the starting pods whose reports wait.
+    unreported: set[str] = field(default_factory=set)
 
     @property
     def why_no_images(self) -> str:

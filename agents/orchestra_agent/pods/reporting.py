@@ -12,6 +12,8 @@ from orchestra_agent.pods.context import WorkerContext
 
 # The report of a starting pod waits this long. Most pods run by then, which saves the master a write.
 _PENDING_REPORT_S = 0.15
+# Where many pods start at once it waits longer: by this time for each of the others, up to the maximum.
+_FOR_EACH_OTHER_S, _FOR_OTHERS_MAX_S = 0.03, 3.0
 
 
 class StatusReporter:
@@ -45,13 +47,19 @@ class StatusReporter:
         if not is_preparing(self._state):
             self._send_now()
         elif self._pending is None:
-            self._pending = asyncio.get_running_loop().call_later(_PENDING_REPORT_S, self._send_now)
+            self._context.unreported.add(self.pod.metadata.uid)
+            self._pending = asyncio.get_running_loop().call_later(_PENDING_REPORT_S, self._wait_for_others)
+
+    def _wait_for_others(self) -> None:
+        seconds = min((len(self._context.unreported) - 1) * _FOR_EACH_OTHER_S, _FOR_OTHERS_MAX_S)
+        self._pending = asyncio.get_running_loop().call_later(seconds, self._send_now)
 
     def cancel(self) -> None:
         """Drops a report that waits."""
         if self._pending is not None:
             self._pending.cancel()
             self._pending = None
+            self._context.unreported.discard(self.pod.metadata.uid)
 
     def _send_now(self) -> None:
         self.cancel()

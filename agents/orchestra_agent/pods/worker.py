@@ -72,6 +72,7 @@ class PodWorker(Actor[Message]):
         ports: dict[str, list[HostPort]] | None = None,
     ) -> None:
         super().__init__(_MAILBOX_BOUND)
+        self.uid: str = pod.metadata.uid
         self._pod = pod
         self._context = context
         self._machine = machine or PodMachine(plan_of(pod, context.backoff))
@@ -118,11 +119,6 @@ class PodWorker(Actor[Message]):
         )
 
     # -- state ---------------------------------------------------------------------------------------
-
-    @property
-    def uid(self) -> str:
-        """The pod's uid."""
-        return str(self._pod.metadata.uid)
 
     @property
     def title(self) -> str:
@@ -303,9 +299,8 @@ class PodWorker(Actor[Message]):
 
     def _save_checkpoint(self) -> None:
         """Saves the state from which the next agent continues."""
-        text = "" if self._finished else checkpoint.dump(self.state, self._pod, self.network.ports)
-        if text and (request := self._checkpoints.save(text)) is not None:
-            self._spawn(self._ignore_failure(request))
+        if not self._finished:
+            self._checkpoints.save(checkpoint.dump(self.state, self._pod, self.network.ports))
 
     def _carry_out(self, todo: Sequence[instructions.Instruction]) -> None:
         # First, so that running containers are never newer than the checkpoint.

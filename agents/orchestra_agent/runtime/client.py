@@ -72,10 +72,11 @@ class SpawnerClient:
         return message
 
     def post(self, op: str, **fields: Any) -> None:
-        """Sends a request and ignores its reply. The spawner handles requests in order."""
-        self._send(next(self._ids), op, fields)
+        """Sends a request that gets no reply. The spawner handles requests in order."""
+        if not self._lost:
+            self._send(None, op, fields)
 
-    def _send(self, number: int, op: str, fields: Mapping[str, Any]) -> None:
+    def _send(self, number: int | None, op: str, fields: Mapping[str, Any]) -> None:
         frame = json.dumps({"op": op, "id": number, **fields}).encode()
         if len(frame) > FRAME_MAX:
             raise RuntimeFailure("command and environment together are larger than 8 MiB")

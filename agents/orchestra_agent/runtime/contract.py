@@ -5,8 +5,8 @@ late message about one run is never taken for another's.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
-from typing import Protocol
+from dataclasses import dataclass, field
+from typing import Any, Protocol
 
 from orchestra.base.errors import OrchestraError
 
@@ -28,6 +28,11 @@ class RuntimeLost(RuntimeFailure):
     """The spawner has ended, and every container with it."""
 
 
+def fields_of(flat: Any) -> dict[str, Any]:
+    """Returns the fields of a dataclass with slots. `dataclasses.asdict` would take time to copy each."""
+    return {name: getattr(flat, name) for name in flat.__slots__}
+
+
 @dataclass(frozen=True, slots=True)
 class Limits:
     """Resources of a container or pod; 0 for no limit.
@@ -43,7 +48,7 @@ class Limits:
 
     def as_dict(self) -> dict[str, int]:
         """Returns the limits in the form that the spawner's requests use."""
-        return asdict(self)
+        return fields_of(self)
 
 
 @dataclass(frozen=True, slots=True)
@@ -381,9 +386,10 @@ class Runtime(Protocol):
         """The directory of the node's control group by controller. Version 2 has one, under ""."""
         ...
 
-    async def save_checkpoint(self, pod: str, checkpoint: str, settled: Sequence[str] = ()) -> None:
+    def save_checkpoint(self, pod: str, checkpoint: str, settled: Sequence[str] = ()) -> None:
         """Keeps a pod's checkpoint for the next agent; also without a sandbox.
 
+        The runtime has it before it carries out any later request.
         settled: containers whose exits are in the checkpoint. `recover` does not return these.
         """
         ...

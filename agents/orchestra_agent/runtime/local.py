@@ -8,7 +8,6 @@ import contextlib
 import os
 import socket
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from dataclasses import asdict
 from pathlib import Path
 
 from orchestra.base.log import get_logger
@@ -37,6 +36,7 @@ from orchestra_agent.runtime.contract import (
     SandboxSpec,
     Usage,
     VolumeMount,
+    fields_of,
 )
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
 from orchestra_agent.runtime.spawner.descriptors import close_all
@@ -223,7 +223,7 @@ class LocalRuntime:
                 layers=spec.root.layers,
                 shown=spec.root.shown,
                 image_volumes=spec.root.image_volumes,
-                security=asdict(spec.security) if spec.security is not None else None,
+                security=fields_of(spec.security) if spec.security is not None else None,
             )
         except RequestTimeout:
             # The container may still start, and this agent would not know of it.
@@ -276,7 +276,7 @@ class LocalRuntime:
 
     async def exec(self, container: str, argv: Sequence[str], streams: CommandStreams) -> Command:
         reply = await self._client.call(
-            "execute", container=container, argv=list(argv), streams=asdict(streams)
+            "execute", container=container, argv=list(argv), streams=fields_of(streams)
         )
         made: Command = reply["made"]
         return made
@@ -293,8 +293,8 @@ class LocalRuntime:
 
     # -- what outlives the agent -----------------------------------------------------------------
 
-    async def save_checkpoint(self, pod: str, checkpoint: str, settled: Sequence[str] = ()) -> None:
-        await self._client.call("remember", pod=pod, blob=checkpoint, settled=list(settled))
+    def save_checkpoint(self, pod: str, checkpoint: str, settled: Sequence[str] = ()) -> None:
+        self._client.post("remember", pod=pod, blob=checkpoint, settled=list(settled))
 
     async def delete_checkpoint(self, pod: str) -> None:
         await self._client.call("forget", pod=pod)

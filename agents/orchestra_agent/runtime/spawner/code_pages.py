@@ -1,13 +1,13 @@
-"""Frees memory that holds rarely used code, such as that which starts a process.
+"""Frees memory that holds rarely used code, and copies ahead of time the memory that a fork has shared.
 
 Pages of programs and libraries are mapped from files. A page that was never written to can be unmapped, and
 the next use maps it again, mostly from the page cache. For the agent and its spawner, which are idle nearly
 always, this is a third of their resident memory.
 """
 
-import ctypes
+from orchestra_agent.runtime.spawner import syscalls
 
-_MADV_DONTNEED = 4
+_MADV_DONTNEED, _MADV_POPULATE_WRITE = 4, 23
 
 
 def _clean_mappings() -> list[tuple[int, int]]:
@@ -31,7 +31,18 @@ def _clean_mappings() -> list[tuple[int, int]]:
 
 def release_code_pages() -> None:
     """Unmaps all clean pages of files until they are used again. Takes about a millisecond."""
-    libc = ctypes.CDLL(None)
-    libc.madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
     for start, length in _clean_mappings():
-        libc.madvise(start, length, _MADV_DONTNEED)
+        syscalls.advise(start, length, _MADV_DONTNEED)
+
+
+def take_page_faults() -> None:
+    """Takes the page faults that follow a fork now, so that they do not delay a container's start.
+
+    Parent and child share their memory until they write to it, and Python writes a reference count whenever
+    it uses an object. Before Linux 5.14 this does nothing.
+    """
+    with open("/proc/self/maps", "rb") as file:
+        lines = [line for line in file if b" rw-p " in line]
+    for line in lines:
+        start, end = (int(each, 16) for each in line.partition(b" ")[0].split(b"-"))
+        syscalls.advise(start, end - start, _MADV_POPULATE_WRITE)

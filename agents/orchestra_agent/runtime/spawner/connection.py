@@ -1,7 +1,7 @@
 """The agent's connection to the spawner.
 
 The protocol: frames of a 4-byte length and JSON on a Unix socket, with descriptors beside them. A request has
-an `id`, and gets one reply with it. Events have none.
+an `id`, and gets one reply with it, unless the `id` is null. Events have none.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 _FRAME_MAX = 8 << 20
 # An agent with more unread bytes is disconnected. The next one asks for what it missed.
 _UNSENT_MAX = 16 << 20
-_READ = 1 << 18
+# For a larger buffer malloc would map and unmap memory at each read.
+_READ = 1 << 16
 _ACCEPT_PAUSE_S = 0.005
 
 
@@ -36,6 +37,8 @@ class Connection:
         # Descriptors to send: (offset of their frame in _unsent, the descriptors).
         self._unsent_fds: list[tuple[int, list[int]]] = []
         self.broken = False
+        # Whether the poller also waits for room to write.
+        self.awaits_room = False
 
     def fileno(self) -> int:
         """The socket's descriptor."""
@@ -186,5 +189,6 @@ class AgentLink:
             return
         if connection.broken:
             self._disconnect()
-        else:
+        elif connection.awaits_room != connection.has_unsent:
+            connection.awaits_room = connection.has_unsent
             self._poller.watch_writable(connection.fileno(), connection.has_unsent)

@@ -191,7 +191,7 @@ class Spawner(state.Serializable):
             text = f"no such container or pod: {error}" if isinstance(error, KeyError) else str(error)
             reply = {"ok": False, "errno": number or 0, "error": text, "stage": "prepare"}
         # None: the reply follows when the work is done.
-        if reply is not None:
+        if reply is not None and request["id"] is not None:
             self._agent.send({"id": request["id"], **reply})
             if request["op"] == "open" and reply["ok"]:
                 self._standby.expect_start()

@@ -46,7 +46,7 @@ _CAP_MKNOD = 1 << 27
 class Forker(Serializable):
     """Knows the node's root file system, PID namespaces and control groups. Does not wait for anything."""
 
-    TRANSIENT = ("guard", "preforked")
+    TRANSIENT = ("guard", "preforked", "spare_namespaces", "unstarted")
     STATE_FIELDS: ClassVar = {"node_rootfs": "ground", "pid_namespaces": "pids", "cgroups": "groups"}
 
     def __init__(self, node_tag: int, node_rootfs: NodeRootfs | None, data: str = "") -> None:
@@ -56,6 +56,9 @@ class Forker(Serializable):
         self.node_rootfs = node_rootfs
         self.pid_namespaces = PidNamespaces(node_rootfs.pause_program if node_rootfs is not None else "")
         self.preforked = PreforkedProcesses()
+        self.spare_namespaces = namespaces.SpareNamespaces()
+        # The pods that have recently got a sandbox, and no container yet.
+        self.unstarted: set[str] = set()
         self.guard = Guard()
         # The agent's data directory, for seccomp profiles.
         self.data = data
@@ -136,12 +139,13 @@ class Forker(Serializable):
             if request.get("user_ids"):
                 sandbox.users = UserNamespace.make(sandbox.pod, request["user_ids"])
                 sandbox.users.take_over(sandbox.rootfs.path)
-            sandbox.namespaces = namespaces.make_shared(request, sandbox.users)
+            sandbox.namespaces = namespaces.make_shared(request, self.spare_namespaces, sandbox.users)
             if request.get("share_pids"):
                 self._make_pid_namespace(sandbox)
         except OSError:
             self.close_sandbox(sandbox)
             raise
+        self.unstarted.add(sandbox.pod)
         return sandbox
 
     def _make_pid_namespace(self, sandbox: Sandbox) -> None:
@@ -151,6 +155,7 @@ class Forker(Serializable):
 
     def close_sandbox(self, sandbox: Sandbox) -> None:
         """Frees everything of a pod. Its containers have ended."""
+        self.unstarted.discard(sandbox.pod)
         if sandbox.pause_pidfd >= 0:
             with contextlib.suppress(ProcessLookupError):
                 syscalls.pidfd_send_signal(sandbox.pause_pidfd, signal.SIGKILL)
@@ -181,6 +186,7 @@ class Forker(Serializable):
 
         target: a container whose PID namespace it shares (orchestra debug --target).
         """
+        self.unstarted.discard(sandbox.pod)
         self._check_descriptors()
         log = LogFile(request["log"], request["log_bytes_max"], request["log_files_max"])
         is_image = self.node_rootfs is not None and request.get("base") == "image"
@@ -189,7 +195,8 @@ class Forker(Serializable):
         tag, pause_pid, pid_namespace, status = self.next_tag(), 0, -1, -1
         try:
             if self.node_rootfs is not None:
-                self.node_rootfs.read_mounts()
+                if not is_image:
+                    self.node_rootfs.read_mounts()
                 self._deny_devices(request)
                 volume_sources.share_volumes(request, sandbox.shared_volumes)
             if is_image:
@@ -266,7 +273,14 @@ class Forker(Serializable):
             return None
         if security.get("privileged") or security.get("unmasked"):
             return None
-        preforked = self.preforked.of_kind(for_image=request.get("base") == "image")
+        for_image = request.get("base") == "image"
+        if not self.preforked.of_kind(for_image=for_image).pid and self.unstarted and self._can_prefork(node):
+            # What fails here is done by the ordinary start.
+            with contextlib.suppress(OSError):
+                self.preforked.fork_batch(
+                    self.pid_namespaces, node, 1 + len(self.unstarted), for_image=for_image
+                )
+        preforked = self.preforked.of_kind(for_image=for_image)
         # Its mount namespace is older than the mounts of shared volumes.
         if not preforked.pid or sandbox.shared_volumes:
             return None
@@ -296,16 +310,21 @@ class Forker(Serializable):
         if node is None:
             return
         with contextlib.suppress(OSError):
-            node.read_mounts()
-            # A process that is forked into its control group cannot exist before the group.
-            if node.overlay_options and node.has_layer and not self.cgroups.can_fork_into:
-                self.preforked.fork(self.pid_namespaces, node)
+            if not self.unstarted:
+                self.spare_namespaces.make()
+            if self._can_prefork(node):
+                self.preforked.fork(self.pid_namespaces, node, has_time=not self.unstarted)
             else:
                 self.pid_namespaces.keep_spare()
+
+    def _can_prefork(self, node: NodeRootfs) -> bool:
+        # A process that is forked into its control group cannot exist before the group.
+        return bool(node.overlay_options and node.has_layer and not self.cgroups.can_fork_into)
 
     def undo_preparation(self) -> None:
         """Undoes prepare_next() and start_guard(), for another version of the code. Raises: OSError."""
         self.preforked.end()
+        self.spare_namespaces.close()
         self.guard.end()
         if self.node_rootfs is not None:
             self.node_rootfs.stop_sharing()

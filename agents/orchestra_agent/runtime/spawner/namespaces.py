@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 
 from orchestra_agent.runtime.spawner import syscalls
 from orchestra_agent.runtime.spawner.descriptors import close_all
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
 
 # Has the pid of a process that is in its own mount namespace already, also after an exec (see `own_program`).
 _ENTERED = "ORCHESTRA_SPAWNER_WITH_OWN_MOUNTS"
+_ALL = [("uts", syscalls.CLONE_NEWUTS), ("ipc", syscalls.CLONE_NEWIPC), ("net", syscalls.CLONE_NEWNET)]
 
 
 def enter_own() -> None:
@@ -78,26 +80,53 @@ def why_unavailable() -> str:
     return "" if answer == b"+" else answer.decode() or "unknown"
 
 
-def make_shared(request: dict[str, Any], users: UserNamespace | None = None) -> list[tuple[int, int]]:
+class SpareNamespaces:
+    """Empty namespaces for the next pod with a network of its own. Making them takes a millisecond."""
+
+    def __init__(self) -> None:
+        self._is_wanted = False
+        self._made: list[tuple[int, int]] = []
+
+    def make(self) -> None:
+        """Makes them, if they are missing and a pod has asked for some. Raises: OSError."""
+        if self._is_wanted and not self._made:
+            self._made = _make_here(_ALL, {"host_names": True}, [])
+
+    def take(self) -> list[tuple[int, int]]:
+        """Returns the descriptor and the flag of each, or nothing. The caller closes them."""
+        taken, self._made, self._is_wanted = self._made, [], True
+        return taken
+
+    def close(self) -> None:
+        """Frees them."""
+        close_all(fd for fd, _ in self._made)
+        self._made = []
+
+
+def make_shared(
+    request: dict[str, Any], spare: SpareNamespaces, users: UserNamespace | None = None
+) -> list[tuple[int, int]]:
     """(descriptor, CLONE_NEW* flag) of each; the descriptors keep the namespaces alive. Raises: OSError.
 
     users: the owner of the namespaces, None for the node.
     """
-    kinds = [("uts", syscalls.CLONE_NEWUTS)] if not request.get("host_names") else []
-    if not request.get("host_ipc"):
-        kinds.append(("ipc", syscalls.CLONE_NEWIPC))
-    if request.get("own_network"):
-        kinds.append(("net", syscalls.CLONE_NEWNET))
+    is_own = (not request.get("host_names"), not request.get("host_ipc"), request.get("own_network"))
+    kinds = [kind for kind, wanted in zip(_ALL, is_own, strict=True) if wanted]
     if not kinds:
         return []
     # Root of a user namespace cannot return to a namespace of the host.
     if users is None and syscalls.is_host_root():
-        return _make_here(kinds, request)
+        return _make_here(kinds, request, spare.take() if kinds == _ALL else [])
     return _make_by_fork(kinds, request, users)
 
 
-def _enter_new(kinds: list[tuple[str, int]], request: dict[str, Any]) -> None:
-    syscalls.unshare(sum(flag for _, flag in kinds))
+def _enter_new(
+    kinds: list[tuple[str, int]], request: dict[str, Any], spare: Sequence[tuple[int, int]] = ()
+) -> None:
+    for fd, kind in spare:
+        syscalls.setns(fd, kind)
+    if not spare:
+        syscalls.unshare(sum(flag for _, flag in kinds))
     if not request.get("host_names"):
         syscalls.set_hostname(request["hostname"])
     for name, value in request.get("sysctls", {}).items():
@@ -116,18 +145,19 @@ def _opened(pid: int | str, kinds: list[tuple[str, int]]) -> list[tuple[int, int
     return found
 
 
-def _make_here(kinds: list[tuple[str, int]], request: dict[str, Any]) -> list[tuple[int, int]]:
+def _make_here(
+    kinds: list[tuple[str, int]], request: dict[str, Any], spare: list[tuple[int, int]]
+) -> list[tuple[int, int]]:
     """Moves this process into the new namespaces and back: a fork would take five times as long."""
-    own = _opened("self", kinds)
+    own: list[tuple[int, int]] = []
     try:
-        try:
-            _enter_new(kinds, request)
-            return _opened("self", kinds)
-        finally:
-            for fd, kind in own:
-                syscalls.setns(fd, kind)
+        own = _opened("self", kinds)
+        _enter_new(kinds, request, spare)
+        return _opened("self", kinds)
     finally:
-        close_all(fd for fd, _ in own)
+        for fd, kind in own:
+            syscalls.setns(fd, kind)
+        close_all(fd for fd, _ in (*own, *spare))
 
 
 def _make_by_fork(

@@ -17,8 +17,9 @@ import signal
 import socket
 from collections.abc import Iterator, Mapping, Sequence
 
-from orchestra_agent.runtime.spawner import child, privilege, syscalls
-from orchestra_agent.runtime.spawner.descriptors import close_all, open_descriptors
+from orchestra_agent.runtime.spawner import child, syscalls
+from orchestra_agent.runtime.spawner.code_pages import take_page_faults
+from orchestra_agent.runtime.spawner.descriptors import close_all, close_others
 from orchestra_agent.runtime.spawner.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.pid_namespaces import PidNamespaces
 from orchestra_agent.runtime.spawner.pod_rootfs import PodRootfs
@@ -30,43 +31,63 @@ if TYPE_CHECKING:
 # A socket takes a message of this size at once, without waiting for the reader.
 _MESSAGE_MAX = 1 << 16
 _DESCRIPTORS_MAX = 64
+_BATCH_MAX = 8
 
 
 class PreforkedProcesses:
-    """The preforked process for images, and the one for all other containers."""
+    """The preforked processes for images, and those for all other containers."""
 
     def __init__(self) -> None:
-        self._by_kind: dict[bool, PreforkedProcess] = {}
+        self._by_kind: dict[bool, list[PreforkedProcess]] = {}
+
+    def _all(self) -> list[PreforkedProcess]:
+        return [each for found in self._by_kind.values() for each in found]
 
     @property
     def exist(self) -> bool:
         """Whether a process waits for a container."""
-        return any(each.pid for each in self._by_kind.values())
+        return any(each.pid for each in self._all())
 
     def of_kind(self, *, for_image: bool) -> PreforkedProcess:
         """Returns the process for a container, and from now on keeps one of this kind."""
         if for_image not in self._by_kind:
-            self._by_kind[for_image] = PreforkedProcess(for_image=for_image)
-        return self._by_kind[for_image]
+            self._by_kind[for_image] = [PreforkedProcess(for_image=for_image) for _ in range(_BATCH_MAX)]
+        found = self._by_kind[for_image]
+        return next((each for each in found if each.pid), found[0])
 
-    def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs) -> None:
-        """Forks each that is missing. Raises: OSError."""
-        for each in list(self._by_kind.values()) or [self.of_kind(for_image=False)]:
+    def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs, *, has_time: bool) -> None:
+        """Forks one of each kind that has none. has_time: no container is about to start. Raises: OSError."""
+        wanted = [self.of_kind(for_image=kind) for kind in list(self._by_kind) or [False]]
+        missing = [each for each in wanted if not each.pid]
+        for each in missing:
+            each.fork(pid_namespaces, node, has_time=has_time)
+        if missing and has_time:
+            take_page_faults()
+
+    def fork_batch(
+        self, pid_namespaces: PidNamespaces, node: NodeRootfs, count: int, *, for_image: bool
+    ) -> None:
+        """Forks the processes for several containers that are about to start. Raises: OSError.
+
+        After each fork the spawner takes a page fault for every page that it writes to, which costs more than
+        the fork. Forks in a row share that cost.
+        """
+        for each in self._by_kind[for_image][:count]:
             each.fork(pid_namespaces, node)
 
     def join_groups(self) -> None:
         """Tells the process that became a container that its control groups exist."""
-        for each in self._by_kind.values():
+        for each in self._all():
             each.join_groups()
 
     def reaped(self, pid: int) -> None:
         """Notes that a child of the spawner has ended."""
-        for each in self._by_kind.values():
+        for each in self._all():
             each.reaped(pid)
 
     def end(self) -> None:
         """Ends them all."""
-        for each in self._by_kind.values():
+        for each in self._all():
             each.end()
 
 
@@ -77,14 +98,16 @@ class PreforkedProcess:
         self._for_image = for_image
         self.pid = self.pause_pid = 0
         self._socket: socket.socket | None = None
-        # The node's mounts when it was forked.
+        # The node's mounts when it was forked. An image shows none of them.
         self._host_mounts: list[str] = []
 
-    def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs) -> None:
-        """Forks it, if there is none. Raises: OSError."""
+    def fork(self, pid_namespaces: PidNamespaces, node: NodeRootfs, *, has_time: bool = False) -> None:
+        """Forks it, if there is none. has_time: no container is about to start. Raises: OSError."""
         if self.pid:
             return
         node.share()
+        if not self._for_image:
+            node.read_mounts()
         self._host_mounts = node.host_mounts
         self._socket, its_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._socket.setblocking(False)
@@ -94,7 +117,7 @@ class PreforkedProcess:
                 with pid_namespaces.entered(namespace):
                     self.pid = os.fork()
                     if self.pid == 0:
-                        _wait(its_socket, node, for_image=self._for_image)
+                        _wait(its_socket, node, for_image=self._for_image, has_time=has_time)
             finally:
                 if namespace >= 0:
                     os.close(namespace)
@@ -123,7 +146,7 @@ class PreforkedProcess:
         """
         if self._socket is None:
             raise ProcessLookupError(3, "no process was forked ahead")
-        if self._host_mounts != node.host_mounts:
+        if not self._for_image and self._host_mounts != node.host_mounts:
             self.end()
             raise ProcessLookupError(3, "the node's mounts have changed since")
         message = (
@@ -180,17 +203,18 @@ class PreforkedProcess:
         self._forget()
 
 
-def _wait(spawner: socket.socket, node: NodeRootfs, *, for_image: bool) -> None:
+def _wait(spawner: socket.socket, node: NodeRootfs, *, for_image: bool, has_time: bool) -> None:
     """Waits for a container's request and becomes that container. Never returns."""
     try:
         # Copies of other containers' pipes would keep them open.
-        close_all(fd for fd in open_descriptors() if fd != spawner.fileno())
+        close_others(spawner.fileno())
         failed: list[OSError] = []
         try:
             child.begin(node, {"base": "image" if for_image else "node"})
         except OSError as error:
             failed.append(error)
-        _touch_pages()
+        if has_time:
+            take_page_faults()
         data, fds, _, _ = socket.recv_fds(spawner, _MESSAGE_MAX, _DESCRIPTORS_MAX)
         if data:
             for fd in fds:
@@ -228,14 +252,3 @@ def _when_made(spawner: socket.socket, cgroup_files: Sequence[str]) -> Iterator[
     if not spawner.recv(1):
         raise ProcessLookupError(3, "the container's control groups could not be made")
     yield from cgroup_files
-
-
-def _touch_pages() -> None:
-    """Runs code that the container's start will run.
-
-    Memory is shared with the spawner until it is written to, and Python writes a reference count whenever it
-    uses an object. This copies the pages now.
-    """
-    with contextlib.suppress(OSError):
-        privilege.home_of(0)
-        child.find_program("sh", {"PATH": os.defpath})

@@ -57,9 +57,11 @@ class Standby:
         return [moment - time.monotonic() for moment in (self._due_at, self._idle_at) if moment]
 
     def free_when_idle(self, forker: Forker) -> None:
-        """After 10 s without a start: ends the preforked process, then releases code pages."""
+        """After 10 s without a start: undoes what was prepared, then releases code pages."""
         if not self._idle_at or self._idle_at > time.monotonic():
             return
+        forker.unstarted.clear()
+        forker.spare_namespaces.close()
         if forker.preforked.exist:
             forker.preforked.end()
             self._idle_at = time.monotonic() + _REAP_S

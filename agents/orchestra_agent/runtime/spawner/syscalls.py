@@ -91,6 +91,11 @@ def is_host_root() -> bool:
         return ranges.readline().split()[:2] == [b"0", b"0"]
 
 
+def advise(start: int, length: int, advice: int) -> None:
+    """madvise(2). Advice is optional, so a kernel may refuse it."""
+    _libc.madvise(ctypes.c_void_p(start), ctypes.c_size_t(length), advice)
+
+
 def pidfd_open(pid: int) -> int:
     """A descriptor of a process, readable once it has ended."""
     fd: int = _libc.syscall(_SYS_PIDFD_OPEN, ctypes.c_long(pid), ctypes.c_long(0))
