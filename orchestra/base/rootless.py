@@ -5,7 +5,6 @@ Source: subuid(5), newuidmap(1), slirp4netns(1).
 """
 
 import os
-import shutil
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -57,7 +56,10 @@ def own_ranges() -> tuple[list[IdRange], list[IdRange]]:
 
 def program(name: str) -> str:
     """Returns the path of a system program, which an ordinary user's PATH may lack; "" if it is missing."""
-    return shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin") or ""
+    # `shutil.which` would bring the libraries of bzip2 and xz into the agent.
+    folders = (*os.environ.get("PATH", os.defpath).split(":"), "/usr/sbin", "/sbin")
+    paths = (os.path.join(folder, name) for folder in folders)
+    return next((path for path in paths if os.path.isfile(path) and os.access(path, os.X_OK)), "")
 
 
 def why_no_namespaces() -> str:

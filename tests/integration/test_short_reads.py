@@ -15,6 +15,7 @@ HEAVY = (
     "asyncio",
     "dataclasses",
     "difflib",
+    "google.protobuf.text_format",
     "grpc",
     "logging",
     "orchestra.client.client",

@@ -1,7 +1,6 @@
 """Facts about the machine from /proc and /sys: capacity, labels, system information, current load."""
 
 import os
-import platform
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -155,7 +154,7 @@ def system_info(isolation: str) -> core.NodeSystemInfo:
         machineID=_read("/etc/machine-id") or _read("/var/lib/dbus/machine-id"),
         systemUUID=_read("/sys/class/dmi/id/product_uuid") or _read("/proc/device-tree/serial-number"),
         bootID=_read("/proc/sys/kernel/random/boot_id"),
-        kernelVersion=platform.release(),
+        kernelVersion=os.uname().release,
         osImage=f"{image} ({board})" if board else image,
         containerRuntimeVersion=f"orchestra-{isolation}://{orchestra.__version__}",
         kubeletVersion=SHOWN_VERSION,

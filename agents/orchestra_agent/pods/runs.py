@@ -21,7 +21,6 @@ from orchestra_agent.life.security import SecurityFailure
 from orchestra_agent.life.service_variables import cluster_ip_variables, service_variables
 from orchestra_agent.life.status import container_id
 from orchestra_agent.node.limits import not_enforced, why_not_enforced
-from orchestra_agent.pods import pushed_folders
 from orchestra_agent.pods.attachment import Attachment
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.handlers import HandlerRunner
@@ -138,6 +137,8 @@ class Runs:
         spec = await asyncio.to_thread(describe) if may_block else describe()
         spec = restricted(spec, self.pod, container, context.runtime.isolation, context.runtime.lacks)
         if images.image is not None and spec.root.base != "image":
+            from orchestra_agent.pods import pushed_folders
+
             spec = await pushed_folders.fitted(spec, self.pod, container, start_context)
         of_image = images.image.config.env if images.image is not None and not moved else ()
         about_ports = port_mismatch(ports, spec.environment, of_image) if follows else ""

@@ -12,7 +12,6 @@ from pathlib import Path
 from orchestra.pb import core
 from orchestra_agent.life import events
 from orchestra_agent.runtime.contract import VolumeMount
-from orchestra_agent.streams.log_reader import end_of_log
 from orchestra_agent.volumes.directory import PodDirectory
 
 VARIABLE = "TERMINATION_LOG"
@@ -49,6 +48,8 @@ def with_message(exit_: events.Exited, container: core.Container, directory: Pod
     """Adds the message from the container's file, or from the end of its log if the manifest says so."""
     text = _read(message_file(directory, exit_.container, exit_.run))
     if not text and exit_.code and container.terminationMessagePolicy == "FallbackToLogsOnError":
+        from orchestra_agent.streams.log_reader import end_of_log
+
         text = end_of_log(directory.log(exit_.container, exit_.run))
     return replace(exit_, message=": ".join(filter(None, (exit_.message, text))))
 

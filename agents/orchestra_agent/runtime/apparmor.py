@@ -3,11 +3,10 @@
 It forbids what the default profiles of container engines forbid. Source: apparmor.d(5).
 """
 
-import os
-import shutil
 import subprocess
 from pathlib import Path
 
+from orchestra.base.rootless import program
 from orchestra_agent.runtime.contract import DEFAULT_APPARMOR, NO_APPARMOR
 from orchestra_agent.runtime.spawner import syscalls
 
@@ -66,8 +65,7 @@ def load_default() -> str:
         return NO_APPARMOR
     if not syscalls.is_host_root():
         return "this node's agent runs as an ordinary user"
-    parser = shutil.which("apparmor_parser", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
-    if parser is None:
+    if not (parser := program("apparmor_parser")):
         return "this node has no apparmor_parser: install the package apparmor"
     try:
         done = subprocess.run(

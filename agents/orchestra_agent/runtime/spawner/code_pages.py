@@ -5,6 +5,9 @@ the next use maps it again, mostly from the page cache. For the agent and its sp
 always, this is a third of their resident memory.
 """
 
+import os
+import re
+
 from orchestra_agent.runtime.spawner import syscalls
 
 _MADV_DONTNEED, _MADV_POPULATE_WRITE = 4, 23
@@ -43,6 +46,9 @@ def take_page_faults() -> None:
     """
     with open("/proc/self/maps", "rb") as file:
         lines = [line for line in file if b" rw-p " in line]
+    page = os.sysconf("SC_PAGE_SIZE")
     for line in lines:
         start, end = (int(each, 16) for each in line.partition(b" ")[0].split(b"-"))
-        syscalls.advise(start, end - start, _MADV_POPULATE_WRITE)
+        # Pages that were never used must not take memory from now on.
+        for used in re.finditer(rb"[^\0]+", syscalls.resident_pages(start, end - start)):
+            syscalls.advise(start + used.start() * page, len(used[0]) * page, _MADV_POPULATE_WRITE)

@@ -96,6 +96,13 @@ def advise(start: int, length: int, advice: int) -> None:
     _libc.madvise(ctypes.c_void_p(start), ctypes.c_size_t(length), advice)
 
 
+def resident_pages(start: int, length: int) -> bytes:
+    """mincore(2): a byte for each page, which is 0 unless the page is in memory."""
+    found = ctypes.create_string_buffer(length // os.sysconf("SC_PAGE_SIZE"))
+    _libc.mincore(ctypes.c_void_p(start), ctypes.c_size_t(length), found)
+    return found.raw
+
+
 def pidfd_open(pid: int) -> int:
     """A descriptor of a process, readable once it has ended."""
     fd: int = _libc.syscall(_SYS_PIDFD_OPEN, ctypes.c_long(pid), ctypes.c_long(0))
