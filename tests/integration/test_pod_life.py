@@ -122,7 +122,7 @@ async def test_what_a_container_waits_for_may_come_while_it_is_refused(
             try:
                 return container_spec(*words)
             except EnvironmentFailure:
-                agent._context.configs.handle(order)
+                agent.parts.context.configs.handle(order)
                 raise
 
         monkeypatch.setattr(runs, "container_spec", overtaken)

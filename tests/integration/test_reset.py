@@ -93,7 +93,7 @@ async def test_a_deleted_pod_leaves_no_process_mount_group_descriptor_or_file(
     async with serving() as master:
         given = settings(master, tmp_path, runtime=isolation)
         async with running(given) as agent:
-            spawner = agent._runtime.spawner_pid
+            spawner = agent.parts.runtime.spawner_pid
             # The first pod also makes what all pods share.
             await made_and_deleted(master, "first", isolation)
             before = Traces(given.data_dir, spawner)
@@ -108,7 +108,7 @@ async def test_reset_removes_everything_unless_an_agent_runs(tmp_path: Path, iso
     async with serving() as master:
         given = settings(master, tmp_path, runtime=isolation, stop_pods_on_exit=False)
         async with running(given) as agent:
-            spawner = agent._runtime.spawner_pid
+            spawner = agent.parts.runtime.spawner_pid
             await made(master, "stays", isolation)
             await until(lambda: any((given.data_dir / "kept").glob("pod-*")))
             pidfds = open_files(spawner)[PIDFD]

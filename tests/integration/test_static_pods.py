@@ -131,7 +131,7 @@ async def test_a_restart_of_the_agent_changes_nothing_about_them(tmp_path: Path)
         good = (folder / "web.yaml").read_text()
         write(folder / "web.yaml", "half a fi")
         async with running(settings(master, tmp_path, manifest_dir=folder)) as agent:
-            await until(agent._session.synced.is_set)
+            await until(agent.parts.session.synced.is_set)
             await said(master, "web-n1", b"\n")
             write(folder / "web.yaml", good)
             assert (await master.client.get("pods", "default", "web-n1")).metadata.uid == mirror.metadata.uid
@@ -149,7 +149,7 @@ async def test_after_a_restart_of_the_machine_they_go_on_counting(
         async with running(given) as agent:
             await seen(master, "web-n1", is_running)
             await until(lambda: words(marks), lambda found: found == ["up"])
-            await agent._store.flush()
+            await agent.parts.store.flush()
         await rebooted(given.data_dir)
         # What is known already is not read again.
         monkeypatch.setattr(static, "read_pods", lambda *_: pytest.fail("read again"))

@@ -52,7 +52,7 @@ async def test_a_node_that_was_restarted_starts_its_pods_without_a_master(tmp_pa
                 await seen(master, name, is_running)
             await until(lambda: lines(marks), lambda found: len(found) == 3)
             await until(lambda: list((given.data_dir / "kept").glob("pod-*")), lambda found: len(found) == 3)
-            await agent._store.flush()
+            await agent.parts.store.flush()
         await rebooted(given.data_dir)
         await master.client.delete("pods", "default", "goes", grace_seconds=0)
         store, port = master.store, master.port
@@ -84,7 +84,7 @@ async def test_a_cloned_node_is_refused_and_runs_no_copies(tmp_path: Path) -> No
             wanted = pod("one", ["sh", "-c", f'echo x >> "{marks}"; exec sleep 1000'])
             await master.client.create(wanted)
             await seen(master, "one", is_running)
-            await first._store.flush()
+            await first.parts.store.flush()
             # The clone starts while no master is in reach, so it takes itself for the node.
             clone = replace(given, data_dir=tmp_path / "clone")
             unfinished = shutil.ignore_patterns("*.tmp")
@@ -94,10 +94,10 @@ async def test_a_cloned_node_is_refused_and_runs_no_copies(tmp_path: Path) -> No
                 async with running(replace(clone, masters=[way.address])) as second:
                     await until(lambda: lines(marks), lambda found: len(found) == 2)
                     way.mend()
-                    await until(lambda: second._session.registration.taken)
+                    await until(lambda: second.parts.session.registration.taken)
                     master.liveness.heartbeat("n1", master.objects.clock.monotonic_ns())
                     await until(second.pods, lambda found: not found)
-                    assert second._session.registration.displaced
+                    assert second.parts.session.registration.displaced
             assert is_running(await master.client.get("pods", "default", "one"))
         # And one that comes while its name is taken begins nothing.
         assert len(lines(marks)) == 2
@@ -178,7 +178,7 @@ async def test_a_pod_that_is_being_stopped_has_the_rest_of_its_grace(tmp_path: P
         ends: list[int] = []
 
         def note_end(agent: Agent) -> None:
-            ends.extend(c.stop_at_ns for worker in agent._registry for c in worker.state.containers)
+            ends.extend(c.stop_at_ns for worker in agent.parts.registry for c in worker.state.containers)
 
         async def first(agent: Agent) -> None:
             await master.client.create(deaf)

@@ -96,7 +96,7 @@ async def test_a_restarted_agent_keeps_updating_volumes(
     # Changes one without an agent, and the other after it has restarted.
     await master.client.update(config(core.ConfigMap, text="two"))
     async with running(given) as agent:
-        await until(lambda: agent.connected)
+        await until(lambda: agent.parts.reporter.connected)
         await master.client.update(config(core.Secret, word=b"two"))
         await said(master, "p", b"changed")
         found = await seen(master, "p", is_running)
@@ -121,7 +121,7 @@ async def test_volumes_are_provided_after_a_reboot_without_a_master(tmp_path: Pa
             await until(lambda: marks.exists() and marks.read_text() == "onesesame")
             # The program may print before the node has stored the pod.
             await seen(master, "p", is_running)
-            await agent._store.flush()
+            await agent.parts.store.flush()
         await rebooted(given.data_dir)
     async with running(replace(given, stop_pods_on_exit=True)):
         await until(marks.read_text, lambda found: found == "onesesame" * 2)

@@ -1,0 +1,176 @@
+"""Creates the parts of an agent, and connects them to each other. `agent.py` runs them."""
+
+import os
+from functools import partial
+
+from orchestra.aio.rpc.services import channel_of
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.clock import Clock
+from orchestra_agent.address_change import AddressChangeHandler
+from orchestra_agent.identity.node import NodeIdentity
+from orchestra_agent.identity.tokens import NodeTokens
+from orchestra_agent.images.in_cluster import ClusterImages
+from orchestra_agent.lease import NodeLease
+from orchestra_agent.life.environment import NodeFacts
+from orchestra_agent.link.session import MasterSession
+from orchestra_agent.master_handler import MasterHandler
+from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
+from orchestra_agent.node import facts, memory
+from orchestra_agent.node.address import LOOPBACK, NodeAddress
+from orchestra_agent.node.local_store import LocalStore, boot_id
+from orchestra_agent.node.metering import PodMeter
+from orchestra_agent.node.reboots import Rebooter
+from orchestra_agent.node.status import NodeStatus
+from orchestra_agent.orders import OrderHandler
+from orchestra_agent.persistence import Persistence
+from orchestra_agent.pods.allocatable import Allocatable
+from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.pods.event_correlator import EventCorrelator
+from orchestra_agent.pods.evictions import Evictions
+from orchestra_agent.pods.launch import base_environment
+from orchestra_agent.pods.registry import PodRegistry
+from orchestra_agent.pods.static import StaticPods
+from orchestra_agent.proxy_switch import ProxySwitch
+from orchestra_agent.reporter import NodeReporter
+from orchestra_agent.runtime.local import LocalRuntime
+from orchestra_agent.services.fallback.switch import Fallback
+from orchestra_agent.services.host_ports import PortReservations
+from orchestra_agent.services.proxy import NodePortProxy
+from orchestra_agent.settings import AgentSettings
+from orchestra_agent.sleep_switch import SleepSwitch
+from orchestra_agent.streams.server import StreamServer
+from orchestra_agent.volumes.disk_meter import DiskMeter
+from orchestra_agent.volumes.folders import DiskFolders
+from orchestra_agent.volumes.held import HeldVolumes
+from orchestra_agent.volumes.keeper import VolumeKeeper
+
+
+class Parts:
+    """The parts of one agent. Those that need the runtime exist once `assemble` has been called."""
+
+    def __init__(self, settings: AgentSettings, clock: Clock) -> None:
+        self.settings = settings
+        self.clock = clock
+        self.reporter = NodeReporter(self)
+        self.instance = os.urandom(8).hex()
+        self.supervisor = Supervisor(f"agent/{settings.name}")
+        self.registry = PodRegistry(self.supervisor)
+        self.ports = PortReservations(settings.port_range)
+        self.proxy = NodePortProxy(settings.name, settings.address or LOOPBACK)
+        self.identity = identity = NodeIdentity(settings)
+        self.tokens = NodeTokens(identity)
+        self.session = MasterSession(
+            settings.masters,
+            MasterHandler(self),
+            known=identity.masters,
+            unauthorized=identity.refused,
+            dial=identity.dial,
+            doubted=lambda stub: channel_of(stub).doubted(),
+            has_streams=lambda: self.streams.is_busy,
+        )
+        self.sleep = SleepSwitch(self.proxy.catalog, self.session.outbox)
+        self.proxy.wake_by(lambda: self.sleep.sleepers)
+        self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
+        self.streams = StreamServer(self.registry.get, self.images, lambda: self.context)
+        self.events = EventCorrelator(settings.name, self.clock)
+        self.store = LocalStore(settings.data_dir / "kept")
+        self.fallback = Fallback(
+            settings,
+            self.proxy,
+            self.registry.on_host_network,
+            self.reporter.record,
+            self.store.save_loopback,
+        )
+        self.memory = memory.MemoryTrimmer()
+        self.rebooter = Rebooter(settings.reboot_command, boot_id(), self.reporter.node_changed)
+
+    def assemble(self, runtime: LocalRuntime, address: NodeAddress, lease_ns: int) -> None:
+        """Creates the parts that need the runtime and the node's address."""
+        settings = self.settings
+        self.runtime, self.address = runtime, address
+        capacity = facts.capacity(settings.capacity, settings.data_dir)
+        self.allocatable = Allocatable(capacity, settings.reserved, self.registry)
+        node_facts = NodeFacts(
+            settings.name,
+            self.address.value,
+            self.allocatable.amounts["cpu"],
+            self.allocatable.amounts["memory"],
+            base_environment(),
+        )
+        listener = NetworkListener(
+            self.reporter.node_changed,
+            self.store.save_network,
+            self.store.save_policies,
+            self.reporter.record,
+            self._ranges_changed,
+            lambda: self.reporter.connected,
+        )
+        self.network = NodeNetwork(settings, runtime, self.address, self.proxy, self.fallback, listener)
+        self.sleep.hold_in(self.network.pods.rules, partial(self.reporter.record, None))
+        lease = NodeLease(self.session, runtime, self.registry, lease_ns)
+        self.context = WorkerContext(
+            settings,
+            runtime,
+            node_facts,
+            self.ports,
+            self.reporter,
+            self.clock,
+            settings.backoff,
+            services=self.proxy.catalog.services,
+            resources_for=self.allocatable.resources_for,
+            leased=lease.wait_until_held,
+            address_assigned=self.address.assigned,
+            tokens=self.tokens,
+            images=self.images,
+            mount_namespace=runtime.mount_namespace,
+            network=self.network.pods,
+            loopback_places=self.fallback.places,
+            write_names=self.fallback.write_names,
+        )
+        self.address_change = AddressChangeHandler(self.address, self.registry, self.reporter.record)
+        self.lease = lease
+        folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root))
+        self.keeper = VolumeKeeper(
+            settings.name, self.context.volumes, folders, self.session.outbox.report_volume
+        )
+        self.disks = DiskMeter(self.session.outbox.report_disks)
+        self.held = HeldVolumes(
+            settings.name, settings.data_dir, self.context.volumes, self.session.outbox.report_volume
+        )
+        self.orders = OrderHandler(self.context, self.registry, self.network, self.session.outbox.report)
+        self.edge = ProxySwitch(
+            self.context, self.registry, self.network, self.store, self.session.outbox, self.sleep
+        )
+        self.static = StaticPods(
+            settings.manifest_dir or settings.data_dir / "manifests",
+            settings.name,
+            self.registry,
+            self.orders.stored,
+            self.orders.start_static,
+            partial(self.reporter.record, None),
+        )
+        self.pod_meter = PodMeter(runtime, self.clock)
+        self.evictions = Evictions(self.context, self.registry, self.pod_meter, self.reporter.node_changed)
+        self.status = NodeStatus(
+            settings,
+            runtime,
+            self.allocatable.capacity,
+            self.allocatable.quantities,
+            self.address,
+            self.network,
+            self.clock,
+            lambda: [*self.evictions.conditions(), *self.rebooter.conditions(self.clock.wall_ns())],
+            self.images.report,
+        )
+        self.persistence = Persistence(
+            self.store,
+            self.orders,
+            self.context.configs,
+            self.context.volumes,
+            self.proxy.catalog,
+            self.session,
+            settings.master_wait_seconds,
+        )
+
+    async def _ranges_changed(self) -> None:
+        await self.orders.fail_stranded()
