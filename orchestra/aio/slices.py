@@ -12,6 +12,8 @@ from collections.abc import AsyncIterator, Iterable
 from typing import Final, TypeVar
 from weakref import WeakKeyDictionary
 
+from orchestra.base.steps import Steps
+
 T = TypeVar("T")
 
 SLICE_SECONDS: Final = 0.005
@@ -87,3 +89,14 @@ async def sliced(items: Iterable[T]) -> AsyncIterator[T]:
     for item in items:
         await give_way()
         yield item
+
+
+async def in_slices(steps: Steps[T]) -> T:
+    """Runs a computation, gives way wherever it yields, and returns its result."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        await give_way()

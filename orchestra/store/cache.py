@@ -148,6 +148,10 @@ class ObjectCache:
                 if (entry := self._entries.get(namespace, {}).get(name)) is not None:
                     yield entry
 
+    def names(self, namespace: str = "") -> Sequence[str]:
+        """The names of the objects of a namespace, or of all that have none. It decodes none."""
+        return tuple(self._entries.get(namespace, ()))
+
     def all_keys(self) -> Sequence[Key]:
         """The namespace and the name of every object."""
         return [(namespace, name) for namespace, entries in self._entries.items() for name in entries]
@@ -156,6 +160,13 @@ class ObjectCache:
         """The objects with a value in an index."""
         entries = self._indexes[index].buckets.get(value, ())
         return [self._revive(it) if it.obj is None else it.obj for it in entries]
+
+    async def each_in(self, index: str, value: str) -> AsyncIterator[ApiObject]:
+        """Yields what `by_index` returns, in slices. It leaves out objects that leave or come meanwhile."""
+        bucket = self._indexes[index].buckets.get(value, ())
+        async for entry in sliced(tuple(bucket)):
+            if entry in bucket:
+                yield self._look(entry) if entry.obj is None else entry.obj
 
     def count_in(self, index: str, value: str) -> int:
         """How many objects have a value in an index. It decodes none."""

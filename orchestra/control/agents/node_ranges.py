@@ -192,7 +192,8 @@ class NodeRanges:
 
         async with self._widening:
             await self._cidrs.wait_revision(self._objects.store.revision)
-            if cluster not in ranges_of(self._cidrs.get("", KUBERNETES)).pods:
+            default = self._cidrs.get("", KUBERNETES)
+            if default is None or cluster not in ranges_of(default).pods:
                 return ""
             why = self._not_widened.get(cluster) or await self._node_within(wider, cluster)
             if not why:

@@ -1,5 +1,6 @@
 """The disruption controller: keeps the status of PodDisruptionBudgets."""
 
+from orchestra.aio.slices import sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import (
     DONE,
@@ -10,12 +11,13 @@ from orchestra.control.controllers.contract import (
     key_of,
     until,
 )
+from orchestra.control.controllers.pod_selections import Selectors
 from orchestra.control.controllers.writes import unless_gone
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, ApiObject, kind_of
 from orchestra.objects.policies import budgets
+from orchestra.objects.selectors import NOTHING
 from orchestra.objects.times import ns_of
-from orchestra.pb import core
 from orchestra.store.objects.evicting import custom_replicas
 
 
@@ -33,8 +35,8 @@ class BudgetsReconciler:
         self._budgets = context.informers.of(POD_DISRUPTION_BUDGET)
         self._pods = context.informers.of(POD)
         self._owners = {kind: context.informers.of(kind) for kind in KINDS if kind.scalable}
-        self._budgets.subscribe(lambda old, new: self.queue.add(key_of(new or old)))
-        self._pods.subscribe(self._pod_changed)
+        self._selectors = Selectors(context.selections, lambda key, old, new: self.queue.add(key))
+        self._budgets.subscribe(self._budget_changed)
         for owners in self._owners.values():
             owners.subscribe(self._owner_changed)
         context.informers.of_all(lambda kind: not kind.is_built_in, self._owner_changed)
@@ -44,14 +46,13 @@ class BudgetsReconciler:
         """Every budget."""
         return [key_of(budget) for budget in self._budgets.list()]
 
-    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        states = [pod for pod in (old, new) if pod is not None]
-        for budget in self._budgets.list(states[0].metadata.namespace):
-            if budgets.selected(budget, states):
-                self.queue.add(key_of(budget))
+    def _budget_changed(self, old: ApiObject, new: ApiObject) -> None:
+        key = key_of(old if new is None else new)
+        self._selectors.set(key, NOTHING if new is None else budgets.selector_of(new))
+        self.queue.add(key)
 
     def _owner_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        if old is None or new is None or _counted(old) != _counted(new):
+        if self._budgets and (old is None or new is None or _counted(old) != _counted(new)):
             for budget in filter(budgets.needs_replicas, self._budgets.list(key_of(new or old)[0])):
                 self.queue.add(key_of(budget))
 
@@ -62,8 +63,8 @@ class BudgetsReconciler:
             return DONE
         # An eviction writes the budget and the pod at one revision.
         await self._pods.wait_revision(int(budget.metadata.resourceVersion))
-        pods, now_ns = self._pods.list(key[0]), self._clock.wall_ns()
-        selected = budgets.selected(budget, pods)
+        selected = [pod async for pod in sliced(self._selectors.pods(key))]
+        now_ns = self._clock.wall_ns()
         custom = await custom_replicas(
             selected if budgets.needs_replicas(budget) else (),
             self._objects.kinds,
@@ -79,7 +80,7 @@ class BudgetsReconciler:
             if problem := budgets.problem_of(status):
                 self._recorder.record(budget, "Warning", "CalculateExpectedPodCountFailed", problem)
         expiries = (ns_of(since) + budgets.DISRUPTED_NS for since in status.disruptedPods.values())
-        return until(min(expiries, default=None), now_ns, cooldown_ns=cooldown_for(len(pods)))
+        return until(min(expiries, default=None), now_ns, cooldown_ns=cooldown_for(len(selected)))
 
 
 def _counted(owner: ApiObject) -> object:

@@ -1,7 +1,7 @@
 """The contract between controllers and their runner, and the context that controllers are made from."""
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from orchestra.aio.workqueue import WorkQueue
@@ -9,8 +9,9 @@ from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.liveness import Liveness
 from orchestra.control.controllers.pod_loads import PodLoads
+from orchestra.control.controllers.pod_selections import PodSelections
 from orchestra.control.controllers.settings import ControllerSettings
-from orchestra.objects.kinds import ApiObject
+from orchestra.objects.kinds import POD, ApiObject
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer, Informers
 from orchestra.store.kv.election import NO_TERM
@@ -83,6 +84,10 @@ class ControllerContext:
     clock: Clock
     settings: ControllerSettings
     loads: PodLoads
+    selections: PodSelections = field(init=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "selections", PodSelections(self.informers.of(POD)))
 
     @property
     def is_waiting(self) -> bool:

@@ -1,7 +1,6 @@
 """The DaemonSet controller. It plans again only for the nodes on which something has changed."""
 
-from collections.abc import Iterable
-
+from orchestra.aio.slices import sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import (
     DONE,
@@ -25,15 +24,13 @@ from orchestra.control.controllers.writes import OwnWrites, is_namespace_termina
 from orchestra.objects.kinds import DAEMON_SET, NODE, POD
 from orchestra.objects.workloads.controller_revisions import hash_of
 from orchestra.pb import apps, core
-from orchestra.store.informer import BY_CONTROLLER
-
-# The index of DaemonSets' pods by `uid of the owner/node`.
-_BY_PLACE = "daemon-place"
 
 
-def _place(pod: core.Pod) -> Iterable[str]:
-    owner = controller_of(pod.metadata)
-    return (f"{owner.uid}/{node_of(pod)}",) if owner is not None and owner.kind == DAEMON_SET.kind else ()
+def _place(pod: core.Pod | None) -> tuple[str, str] | None:
+    """Returns the uid of a pod's DaemonSet and its node, or None if it belongs to no DaemonSet."""
+    if pod is None or (owner := controller_of(pod.metadata)) is None or owner.kind != DAEMON_SET.kind:
+        return None
+    return owner.uid, node_of(pod)
 
 
 class DaemonSetReconciler:
@@ -50,7 +47,8 @@ class DaemonSetReconciler:
         self._owners, self._pods = self._dependents.owners, self._dependents.cache
         self._nodes = context.informers.of(NODE)
         self._rollouts: dict[Key, DaemonRollout] = {}
-        self._pods.add_index(_BY_PLACE, _place)
+        # The keys of DaemonSets' pods, by the uid of the DaemonSet and by node.
+        self._placed: dict[str, dict[str, list[Key]]] = {}
         self._pods.subscribe(self._pod_changed)
         self._nodes.subscribe(self._node_changed)
         self.informers = (self._owners, self._pods, self._nodes, self._history.cache)
@@ -67,6 +65,19 @@ class DaemonSetReconciler:
                 self.queue.add(key)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        after = _place(new)
+        before = _place(old) if self._placed else None
+        if before is None and after is None:
+            return
+        if old is not None and before is not None:
+            by_node = self._placed[before[0]]
+            by_node[before[1]].remove(key_of(old))
+            if not by_node[before[1]]:
+                del by_node[before[1]]
+            if not by_node:
+                del self._placed[before[0]]
+        if new is not None and after is not None:
+            self._placed.setdefault(after[0], {}).setdefault(after[1], []).append(key_of(new))
         for pod in (old, new) if self._rollouts else ():
             if pod is None or (owner := self._dependents.owner_of(pod)) is None:
                 continue
@@ -98,10 +109,12 @@ class DaemonSetReconciler:
             return Outcome(0)
         history = await self._history.ensure(owner)
         rollout = self._rollout(owner, hash_of(history[-1]))
-        now_ns, wall_ns = self._clock.monotonic_ns(), self._clock.wall_ns()
-        for name in rollout.stale(now_ns):
-            pods = self._pods.by_index(_BY_PLACE, f"{owner.metadata.uid}/{name}")
-            rollout.plan(name, self._nodes.get("", name), pods, now_ns, wall_ns)
+        async for name in sliced(rollout.stale(self._clock.monotonic_ns())):
+            keys = self._placed.get(owner.metadata.uid, {}).get(name, ())
+            pods = [pod for each in keys if (pod := self._pods.get(*each)) is not None]
+            rollout.plan(
+                name, self._nodes.get("", name), pods, self._clock.monotonic_ns(), self._clock.wall_ns()
+            )
         await self._carry_out(owner, rollout)
         await self._history.truncate(owner, history, rollout.revisions)
         return until(rollout.next_ns(), self._clock.monotonic_ns(), cooldown_ns=cooldown_for(len(rollout)))
@@ -114,8 +127,7 @@ class DaemonSetReconciler:
             before = known.daemon.owner.metadata
             if (before.uid, before.generation) == (metadata.uid, metadata.generation):
                 return known
-        names = [node.metadata.name for node in self._nodes.list()]
-        names += map(node_of, self._pods.by_index(BY_CONTROLLER, metadata.uid))
+        names = [*self._nodes.names(), *self._placed.get(metadata.uid, ())]
         self._rollouts[key] = DaemonRollout(Daemon(owner, revision), names)
         return self._rollouts[key]
 

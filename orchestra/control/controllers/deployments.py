@@ -10,10 +10,10 @@ from orchestra.control.controllers.contract import DONE, ControllerContext, Key,
 from orchestra.control.controllers.plans import deployments, revisions, rolling, rollout_status
 from orchestra.control.controllers.plans.deployments import Change, DeploymentObserved
 from orchestra.control.controllers.plans.ownership import controller_of
-from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.writes import OwnWrites, is_namespace_terminating, unless_gone
 from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET
+from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
 from orchestra.store.informer import BY_CONTROLLER
@@ -43,7 +43,7 @@ class DeploymentReconciler:
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
         """A Deployment with the strategy Recreate waits until the last old pod has ended."""
-        if old is None or (new is not None and not is_finished(new)):
+        if old is None or (new is not None and new.status.phase not in FINISHED):
             return
         controller = controller_of(old.metadata)
         if controller is None or controller.kind != REPLICA_SET.kind:

@@ -1,10 +1,28 @@
-"""The EndpointSlice controller: keeps the slices of Services current with their pods."""
+"""The EndpointSlice controller: keeps the slices of Services current with their pods.
 
-from collections.abc import Mapping
+It plans a whole Service only when the Service or a slice was changed by another. Otherwise it plans the pods
+that have changed. While the whole cluster has more such changes than a pace allows, those of each Service are
+gathered for a while, because every slice that is written goes to every node.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 from functools import partial
+from typing import Final
 
+from orchestra.aio.slices import in_slices
 from orchestra.aio.workqueue import WorkQueue
-from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, cooldown_for, key_of
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    Outcome,
+    cooldown_for,
+    key_of,
+    until,
+)
+from orchestra.control.controllers.cut_off import CutOffNodes
 from orchestra.control.controllers.plans import endpoints
 from orchestra.control.controllers.plans.endpoints import (
     EndpointsObserved,
@@ -12,18 +30,46 @@ from orchestra.control.controllers.plans.endpoints import (
     keeps_slices,
     pod_matters,
 )
-from orchestra.control.controllers.plans.selections import Selections
+from orchestra.control.controllers.plans.pace import Pace
+from orchestra.control.controllers.plans.pods import is_deleting, is_ready
+from orchestra.control.controllers.pod_selections import Selectors
 from orchestra.control.controllers.sleep.sleepers import Sleepers
 from orchestra.control.controllers.writes import OwnWrites, all_of, unless_gone
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE, ApiObject
 from orchestra.objects.pods.network import ZONE_LABEL
-from orchestra.objects.selectors import selector_from_map
+from orchestra.objects.selectors import NOTHING, selector_from_map
 from orchestra.pb import core, discovery
 from orchestra.store.informer import BY_NODE
 
 # The index of slices by namespace/name of their Service.
 BY_SERVICE = "service"
-_BY_LABEL = "label"
+
+# So many seconds' worth of writes may come at once before any change is gathered.
+_BURST_SECONDS: Final = 5
+# A change is gathered for at most this long after the Service's last write. A pod that stops serving is not
+# gathered at all, unless its node is one of many that are lost.
+_GATHER_NS: Final = 4 * NS_PER_SECOND
+_GATHER_LOST_NS: Final = NS_PER_SECOND
+
+
+@dataclass(slots=True)
+class _Progress:
+    """What has happened to a Service since its slices were last right. Times are monotonic."""
+
+    # The resource versions of the Service and its slices at that time, or None before it.
+    versions: dict[str, str] | None = None
+    # The pods that have changed, by uid. None stands for one that is gone or no longer selected.
+    changed: dict[str, core.Pod | None] = field(default_factory=dict)
+    written_ns: int = 0
+    # How long after that write the pace allows the next one, and how long the changes can wait.
+    rest_ns: int = 0
+    patience_ns: int = _GATHER_NS
+
+
+def _versions(service: core.Service, slices: Iterable[discovery.EndpointSlice]) -> dict[str, str]:
+    return {"": service.metadata.resourceVersion} | {
+        each.metadata.name: each.metadata.resourceVersion for each in slices
+    }
 
 
 def service_of(found: discovery.EndpointSlice) -> tuple[str, ...]:
@@ -32,47 +78,42 @@ def service_of(found: discovery.EndpointSlice) -> tuple[str, ...]:
     return (f"{found.metadata.namespace}/{name}",) if name else ()
 
 
-def _label_values(namespace: str, labels: Mapping[str, str]) -> list[str]:
-    return [f"{namespace}/{key}={labels[key]}" for key in labels]
-
-
-def _labels_of(pod: core.Pod) -> list[str]:
-    """A pod without an address is in no slice."""
-    return _label_values(pod.metadata.namespace, pod.metadata.labels) if pod.status.podIP else []
-
-
-async def write_slices(writes: OwnWrites[Key], key: Key, plan: endpoints.SlicesPlan) -> None:
-    """Carries out a plan."""
+async def write_slices(
+    writes: OwnWrites[Key], key: Key, plan: endpoints.SlicesPlan
+) -> list[discovery.EndpointSlice]:
+    """Carries out a plan, and returns the updated and the created slices."""
 
     async def delete(found: discovery.EndpointSlice) -> None:
         await unless_gone(writes.delete(key, found))
 
     # Updates first: they take out stopping pods.
-    await all_of([partial(writes.update, key, changed) for changed in plan.update])
+    updated = await all_of([partial(writes.update, key, changed) for changed in plan.update])
     await all_of([partial(delete, found) for found in plan.delete])
-    await all_of([partial(writes.create, key, new) for new in plan.create])
+    return updated + await all_of([partial(writes.create, key, new) for new in plan.create])
 
 
 class EndpointsReconciler:
     """Keeps the slices of every Service that selects pods."""
 
-    def __init__(self, context: ControllerContext, sleepers: Sleepers) -> None:
+    def __init__(self, context: ControllerContext, sleepers: Sleepers, cut_off: CutOffNodes) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
+        self._now_ns = context.clock.monotonic_ns
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._services = context.informers.of(SERVICE)
         self._pods = context.informers.of(POD)
         self._slices = context.informers.of(ENDPOINT_SLICE)
         self._slices.add_index(BY_SERVICE, service_of)
-        self._pods.add_index(_BY_LABEL, _labels_of)
-        self._selections = Selections()
+        self._selectors = Selectors(context.selections, self._pod_changed)
+        self._progress: dict[Key, _Progress] = {}
+        self._pace = Pace(context.settings.slice_writes_per_second, _BURST_SECONDS, _GATHER_NS)
         self._sleepers = sleepers
-        sleepers.on_service = self.queue.add
+        sleepers.on_service = self._plan_anew
+        self._cut_off = cut_off
+        cut_off.on_change = self._pods_changed_on
         self._zones: dict[str, str] = {}
         nodes = context.informers.of(NODE)
         nodes.subscribe(self._node_changed)
-        self._services.subscribe(self._selections.service_changed)
         self._services.subscribe(self._service_changed)
-        self._pods.subscribe(self._pod_changed)
         self._slices.subscribe(self._slice_changed)
         self.informers = (self._services, self._pods, self._slices, nodes, *sleepers.informers)
 
@@ -84,10 +125,14 @@ class EndpointsReconciler:
                 keys.add((found.metadata.namespace, found.metadata.labels[endpoints.SERVICE_NAME_LABEL]))
         return list(keys)
 
-    def _service_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        changed = new if new is not None else old
-        if changed is not None:
-            self.queue.add(key_of(changed))
+    def _plan_anew(self, key: Key) -> None:
+        self._progress.pop(key, None)
+        self.queue.add(key)
+
+    def _service_changed(self, old: ApiObject, new: ApiObject) -> None:
+        key, selects = key_of(old if new is None else new), new is not None and keeps_slices(new)
+        self._selectors.set(key, selector_from_map(new.spec.selector) if selects else NOTHING)
+        self._plan_anew(key)
 
     def _slice_changed(
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
@@ -97,13 +142,26 @@ class EndpointsReconciler:
                 for service in service_of(found):
                     self.queue.add((found.metadata.namespace, service.partition("/")[2]))
 
-    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        keys = self._selections.of(new)
-        if old is not None and (new is None or old.metadata.labels != new.metadata.labels):
-            keys += self._selections.of(old)
-        if keys and pod_matters(old, new):
-            for key in keys:
-                self.queue.add(key)
+    def _pod_changed(self, key: Key, old: core.Pod | None, new: core.Pod | None) -> None:
+        if key not in self._progress:
+            self.queue.add(key)
+        elif pod_matters(old, new) and (pod := old if new is None else new) is not None:
+            served = old is not None and is_ready(old) and not is_deleting(old)
+            stops = served and (new is None or not is_ready(new) or is_deleting(new))
+            is_urgent = stops and pod.spec.nodeName not in self._cut_off
+            self._note(key, pod.metadata.uid, new, 0 if is_urgent else _GATHER_NS)
+
+    def _pods_changed_on(self, node: str) -> None:
+        for pod in self._pods.by_index(BY_NODE, node):
+            for key in self._selectors.keys_of(pod):
+                self._note(key, pod.metadata.uid, pod, _GATHER_LOST_NS)
+
+    def _note(self, key: Key, uid: str, pod: core.Pod | None, patience_ns: int) -> None:
+        progress = self._progress.get(key)
+        if progress is None or not progress.changed or patience_ns < progress.patience_ns:
+            self.queue.add(key)
+        if progress is not None:
+            progress.changed[uid], progress.patience_ns = pod, min(progress.patience_ns, patience_ns)
 
     def _node_changed(self, old: ApiObject, new: ApiObject) -> None:
         name = (old if new is None else new).metadata.name
@@ -114,8 +172,7 @@ class EndpointsReconciler:
         if zone:
             self._zones[name] = zone
         if zone != before:
-            for pod in self._pods.by_index(BY_NODE, name):
-                self._pod_changed(None, pod)
+            self._pods_changed_on(name)
 
     async def reconcile(self, key: Key) -> Outcome:
         """Updates, deletes and creates slices until they show the Service's pods."""
@@ -127,15 +184,42 @@ class EndpointsReconciler:
             return DONE
         if service.metadata.HasField("deletionTimestamp") or not keeps_slices(service):
             return DONE
-        selector = selector_from_map(service.spec.selector)
-        labelled = (
-            self._pods.by_index(_BY_LABEL, each) for each in _label_values(key[0], service.spec.selector)
-        )
-        pods = [pod for pod in min(labelled, key=len) if selector.matches(pod.metadata.labels)]
-        wakes = any(self._sleepers.behind(key))
+        progress, wakes = self._progress.setdefault(key, _Progress()), any(self._sleepers.behind(key))
+        versions = _versions(service, slices)
+        is_patch = progress.versions == versions
+        if is_patch and not progress.changed:
+            return DONE
+        due_ns = progress.written_ns + min(progress.rest_ns, progress.patience_ns)
+        if is_patch and not wakes and due_ns > self._now_ns():
+            return until(due_ns, self._now_ns())
+        changed = progress.changed
+        progress.versions, progress.changed, progress.patience_ns = None, {}, _GATHER_NS
+        observed = self._observe(service, slices, changed if is_patch and not wakes else None, wakes)
+        plan = await in_slices(endpoints.planning(observed))
+        if count := len(plan.create) + len(plan.update) + len(plan.delete):
+            progress.written_ns = self._now_ns()
+            progress.rest_ns = self._pace.spend(progress.written_ns, count)
+        written = await write_slices(self._writes, key, plan)
+        for found in plan.delete:
+            del versions[found.metadata.name]
+        progress.versions = versions | _versions(service, written)
+        return Outcome(cooldown_ns=cooldown_for(sum(len(each.endpoints) for each in slices)))
+
+    def _observe(
+        self,
+        service: core.Service,
+        slices: Sequence[discovery.EndpointSlice],
+        changed: dict[str, core.Pod | None] | None,
+        wakes: bool,
+    ) -> EndpointsObserved:
+        pods: Iterable[core.Pod]
+        if changed is None:
+            pods = self._selectors.pods(key_of(service))
+        else:
+            pods = [pod for pod in changed.values() if pod is not None]
+        withdrawn: set[str] = set()
         # The names of a headless Service lead to pods for as long as they run.
-        may_withdraw = pods if wakes and service.spec.clusterIP != "None" else ()
-        withdrawn = {pod.metadata.uid for pod in may_withdraw if self._sleepers.is_withdrawn(pod)}
-        observed = EndpointsObserved(service, pods, slices, self._zones, wakes, withdrawn)
-        await write_slices(self._writes, key, endpoints.plan(observed))
-        return Outcome(cooldown_ns=cooldown_for(len(pods)))
+        if wakes and service.spec.clusterIP != "None":
+            pods = list(pods)
+            withdrawn = {pod.metadata.uid for pod in pods if self._sleepers.is_withdrawn(pod)}
+        return EndpointsObserved(service, pods, slices, self._zones, wakes, withdrawn, self._cut_off, changed)

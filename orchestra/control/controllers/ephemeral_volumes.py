@@ -30,7 +30,8 @@ class EphemeralVolumesReconciler:
         return [key_of(pod) for pod in self._caches.pods.list() if self._lacking(pod)]
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if new is not None and self._lacking(new):
+        # A pod's volumes never change.
+        if old is None and new is not None and self._lacking(new):
             self.queue.add(key_of(new))
 
     def _claim_changed(self, old: ApiObject, new: ApiObject) -> None:
@@ -40,7 +41,7 @@ class EphemeralVolumesReconciler:
     def _lacking(self, pod: core.Pod) -> list[core.Volume]:
         return [
             volume
-            for volume in pod.spec.volumes
+            for volume in pod.spec.volumes[:]
             if volume.volumeSource.HasField("ephemeral")
             and is_active(pod)
             and not mirrored(pod)

@@ -9,7 +9,7 @@ from orchestra.base.errors import NotFound
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.aggregation.client import RemoteKind, RemoteObject
-from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome
+from orchestra.control.controllers.contract import DONE, ControllerContext, Outcome, cooldown_for
 from orchestra.control.controllers.plans import garbage
 from orchestra.control.controllers.plans.garbage import DependentObserved, OwnerState, awaits_dependents
 from orchestra.control.controllers.plans.ownership import remove_owner
@@ -25,6 +25,9 @@ _UNSYNCED_SECONDS = 1.0
 
 # Kind, namespace, name.
 ObjectKey = tuple[Kind | RemoteKind, str, str]
+# A key of this kind, which is never collected, names the uid of a removed owner with many dependents.
+_GONE = EVENT
+_DEPENDENTS_AT_ONCE = 100
 
 
 def _key(obj: ApiObject) -> ObjectKey:
@@ -47,8 +50,9 @@ class GarbageCollector:
         apis.on_unseen = self._queue_waiting_owners
         # Empty while the first caches are subscribed to: all_keys() finds what they have.
         self._caches: Mapping[Kind, Informer] = {}
-        # The kinds of which an object has had an owner. Only their caches are searched for dependents.
-        self._owned: dict[Kind, None] = {}
+        # For each kind of which an object has had an owner, the groups and kinds of those owners. Only these
+        # caches are searched for dependents.
+        self._owned: dict[Kind, set[tuple[str, str]]] = {}
         # The dependents whose owners are of no known kind, by the owner's group and kind.
         self._undecided: dict[tuple[str, str], dict[ObjectKey, None]] = {}
         self._caches = context.informers.of_all(lambda kind: kind is not EVENT, self._changed)
@@ -60,13 +64,20 @@ class GarbageCollector:
         return tuple(cache for kind, cache in self._caches.items() if kind.is_built_in)
 
     def all_keys(self) -> list[ObjectKey]:
-        """Every object that has owners, or whose deletion waits for its dependents."""
+        """Every object that may lack an owner, or whose deletion waits for its dependents."""
         return [
             _key(obj)
             for found in (*(cache.list() for cache in self._caches.values()), self._apis.objects())
             for obj in found
-            if obj.metadata.ownerReferences or awaits_dependents(obj.metadata)
+            if self._is_suspect(obj)
         ]
+
+    def _is_suspect(self, obj: ApiObject) -> bool:
+        metadata = obj.metadata
+        for reference in metadata.ownerReferences[:]:
+            if self._cached_state(obj, reference) is not OwnerState.PRESENT:
+                return True
+        return awaits_dependents(metadata)
 
     def has_work_for(self, kind: Kind) -> bool:
         """Whether an object may still have to be deleted or released because it names an owner of a kind."""
@@ -76,7 +87,7 @@ class GarbageCollector:
     def _dependents_of_kind(self, kind: Kind) -> list[ApiObject]:
         return [
             obj
-            for cache in self._owned_caches()
+            for cache in self._owned_caches(kind)
             for obj in cache.list()
             if (kind.group, kind.kind) in map(_group_and_kind, obj.metadata.ownerReferences)
             and not obj.metadata.HasField("deletionTimestamp")
@@ -94,7 +105,7 @@ class GarbageCollector:
 
     def _remote_kind_listed(self, kind: RemoteKind) -> None:
         """Queues the dependents of an aggregated kind, whose owners may have gone unseen."""
-        for found in (*(cache.list() for cache in self._owned_caches()), self._apis.objects()):
+        for found in (*(cache.list() for cache in self._owned_caches(kind)), self._apis.objects()):
             for obj in found:
                 if (kind.group, kind.kind) in map(_group_and_kind, obj.metadata.ownerReferences):
                     self.queue.add(_key(obj))
@@ -125,20 +136,31 @@ class GarbageCollector:
             if old is not None:
                 self._removed(old)
             return
-        references = new.metadata.ownerReferences[:]
-        if references and not isinstance(new, RemoteObject):
-            self._owned[kind_of(new)] = None
-        if awaits_dependents(new.metadata) or any(
-            self._cached_state(new, reference) is not OwnerState.PRESENT for reference in references
+        metadata = new.metadata
+        has_same_owners = old is not None and old.metadata.ownerReferences == metadata.ownerReferences
+        if (
+            has_same_owners
+            and not metadata.HasField("deletionTimestamp")
+            and not isinstance(new, RemoteObject)
         ):
+            # Whatever happens to an owner queues its dependents.
+            return
+        if (references := metadata.ownerReferences[:]) and not isinstance(new, RemoteObject):
+            self._owned.setdefault(kind_of(new), set()).update(map(_group_and_kind, references))
+        if self._is_suspect(new):
             self.queue.add(_key(new))
-        if old is not None and old.metadata.ownerReferences != new.metadata.ownerReferences:
+        if old is not None and not has_same_owners:
             self._decided(old)
             self._queue_waiting_owners(old)
 
     def _removed(self, obj: ApiObject) -> None:
-        for dependent in self._dependents(obj.metadata.uid):
-            self.queue.add(_key(dependent))
+        uid = obj.metadata.uid
+        if (count := self._count_dependents(uid)) > _DEPENDENTS_AT_ONCE:
+            # A worker queues them, in slices.
+            self.queue.add((_GONE, "", uid))
+        elif count:
+            for dependent in self._dependents(uid):
+                self.queue.add(_key(dependent))
         self._decided(obj)
         self._queue_waiting_owners(obj)
 
@@ -151,17 +173,26 @@ class GarbageCollector:
 
     def _queue_waiting_owners(self, dependent: ApiObject) -> None:
         """Queues the owners whose deletion waits for their dependents: this may have been the last."""
-        for reference in dependent.metadata.ownerReferences:
+        for reference in dependent.metadata.ownerReferences[:]:
             owner = self._cached_owner(dependent, reference)
             if owner is not None and awaits_dependents(owner.metadata):
                 self.queue.add(_key(owner))
 
-    def _owned_caches(self) -> list[Informer]:
-        return [self._caches[kind] for kind in self._owned if kind in self._caches]
+    def _owned_caches(self, owner: Kind | RemoteKind | None = None) -> list[Informer]:
+        """The caches that may have dependents of owners of one kind, or of any."""
+        return [
+            self._caches[kind]
+            for kind, owners in self._owned.items()
+            if kind in self._caches and (owner is None or (owner.group, owner.kind) in owners)
+        ]
 
     def _dependents(self, uid: str) -> list[ApiObject]:
         own = [obj for cache in self._owned_caches() for obj in cache.by_index(BY_OWNER, uid)]
         return own + self._apis.dependents(uid)
+
+    def _count_dependents(self, uid: str) -> int:
+        own = sum(cache.count_in(BY_OWNER, uid) for cache in self._owned_caches())
+        return own + len(self._apis.dependents(uid))
 
     def _cached_owner(self, obj: ApiObject, reference: meta.OwnerReference) -> ApiObject | None:
         kind = self._kind_named(reference)
@@ -201,16 +232,24 @@ class GarbageCollector:
 
     async def reconcile(self, key: ObjectKey) -> Outcome:
         """Treats an object as an owner if its deletion waits for its dependents, else as a dependent."""
+        if key[0] is _GONE:
+            for cache in self._owned_caches():
+                async for dependent in cache.each_in(BY_OWNER, key[2]):
+                    self.queue.add(_key(dependent))
+            for dependent in self._apis.dependents(key[2]):
+                self.queue.add(_key(dependent))
+            return DONE
         obj = self._cached(*key)
         if obj is None:
             return DONE
         if awaits_dependents(obj.metadata):
             await self._reconcile_owner(obj)
-            return DONE
+            # Each dependent that goes queues the owner, whose plan reads all of them.
+            return Outcome(cooldown_ns=cooldown_for(self._count_dependents(obj.metadata.uid)))
         owners = {
             reference.uid: await self._state(obj, reference) for reference in obj.metadata.ownerReferences
         }
-        has_dependents = bool(self._dependents(obj.metadata.uid))
+        has_dependents = bool(self._count_dependents(obj.metadata.uid))
         plan = garbage.plan_dependent(DependentObserved(obj, owners, has_dependents))
         if plan.remove_owners:
             await all_of([partial(self._remove_owner, obj, uid) for uid in plan.remove_owners])

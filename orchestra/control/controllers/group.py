@@ -95,9 +95,12 @@ class ControllerGroup:
         informers.of(POD).subscribe(bursts.pod_changed, replays=False)
         paced = bursts.cooldown_ns
         self.controllers: tuple[Runnable, ...] = (
-            # One worker: each reconcile of a node counts the lost nodes of the whole cluster.
-            Controller("node-lifecycle", self.nodes, 1),
-            Controller("endpointslice", EndpointsReconciler(context, self.sleepers), workers),
+            # A node needs two writes, one after the other, and hundreds of nodes may be lost at once.
+            Controller("node-lifecycle", self.nodes, 4 * workers),
+            Controller("taint-eviction", self.nodes.evictions, workers),
+            Controller(
+                "endpointslice", EndpointsReconciler(context, self.sleepers, self.nodes.cut_off), workers
+            ),
             Controller("endpoints", MirroringReconciler(context), workers, paced),
             Controller("cluster-ip", ClusterIpsReconciler(context), workers),
             Controller("load-balancer", LoadBalancersReconciler(context), 2),

@@ -8,6 +8,7 @@ from orchestra.store.objects.authors import API_SERVER, CONTROLLER_MANAGER, EXEM
 _AUTHORS: Final[Mapping[str, Author]] = {
     # A failover needs these. docs/webhooks.md lists them.
     "node-lifecycle": EXEMPT,
+    "taint-eviction": EXEMPT,
     "endpointslice": EXEMPT,
     "endpoints": EXEMPT,
     "api-service": EXEMPT,

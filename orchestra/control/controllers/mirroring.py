@@ -4,6 +4,7 @@ For a Service with a selector, it fills the Endpoints from the slices. For any o
 Endpoints into slices. It has a queue of its own, so that agents never wait for it.
 """
 
+from orchestra.aio.slices import in_slices
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, cooldown_for, key_of
 from orchestra.control.controllers.endpoints import BY_SERVICE, service_of, write_slices
@@ -14,6 +15,7 @@ from orchestra.control.controllers.plans.endpoints import (
     is_managed,
     keeps_slices,
 )
+from orchestra.control.controllers.plans.pace import Pace
 from orchestra.control.controllers.writes import OwnWrites, unless_gone
 from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE, ApiObject
 from orchestra.pb import core, discovery
@@ -22,6 +24,8 @@ from orchestra.pb import core, discovery
 # slices.
 _COOLDOWN_FACTOR = 20
 _COOLDOWN_NS_MIN = 50_000_000
+# The Endpoints of all Services are written at half the pace of slices, and so many seconds' worth at once.
+_BURST_SECONDS = 10
 
 
 def _is_mirror(found: discovery.EndpointSlice) -> bool:
@@ -35,6 +39,10 @@ class MirroringReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.objects.rng)
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._recorder = context.recorder("endpoint-controller")
+        self._now_ns = context.clock.monotonic_ns
+        self._pace = Pace(max(1, context.settings.slice_writes_per_second // 2), _BURST_SECONDS)
+        # The Services that have waited for their turn.
+        self._waited: set[Key] = set()
         self._services = context.informers.of(SERVICE)
         self._endpoints = context.informers.of(ENDPOINTS)
         self._slices = context.informers.of(ENDPOINT_SLICE)
@@ -56,6 +64,8 @@ class MirroringReconciler:
     async def reconcile(self, key: Key) -> Outcome:
         """Derives one Service's Endpoints from its slices, or its slices from its Endpoints."""
         await self._writes.seen(key, self._endpoints, self._slices)
+        has_waited = key in self._waited
+        self._waited.discard(key)
         service, found = self._services.get(*key), self._endpoints.get(*key)
         slices = self._slices.by_index(BY_SERVICE, "/".join(key))
         await self._mirror(key, service, found, list(filter(_is_mirror, slices)))
@@ -69,10 +79,15 @@ class MirroringReconciler:
         managed = list(filter(is_managed, slices))
         if not managed or not keeps_slices(service) or service.metadata.HasField("deletionTimestamp"):
             return DONE
-        wanted = mirroring.filled(service, managed, found)
+        if not has_waited and self._pace.spend(self._now_ns(), 0):
+            self._waited.add(key)
+            wait_ns = self._pace.spend(self._now_ns())
+            return Outcome(wait_ns, wait_ns)
+        wanted = await in_slices(mirroring.filling(service, managed, found))
         cooldown_ns = _COOLDOWN_FACTOR * cooldown_for(sum(len(each.endpoints) for each in managed))
         if wanted == found:
             return Outcome(cooldown_ns=cooldown_ns)
+        self._pace.spend(self._now_ns(), int(not has_waited))
         await (self._writes.create if found is None else self._writes.update)(key, wanted)
         return Outcome(cooldown_ns=max(cooldown_ns, _COOLDOWN_NS_MIN))
 

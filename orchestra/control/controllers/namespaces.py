@@ -16,6 +16,8 @@ from orchestra.pb import core
 # Objects with finalizers or a grace period stay for a while. The removal of an object queues its namespace.
 # Only the removal of Events and of the objects of aggregated servers goes unseen.
 RECHECK_NS = 5_000_000_000
+# A round deletes every object that is left once more, which takes far longer than to look at it.
+_COOLDOWN_FACTOR = 20
 
 
 class NamespacesReconciler:
@@ -102,7 +104,7 @@ class NamespacesReconciler:
             return Outcome(0)
         await self._report(namespace, left, elsewhere)
         # Each removed object queues the namespace.
-        return Outcome(RECHECK_NS, cooldown_for(deleted))
+        return Outcome(RECHECK_NS, min(RECHECK_NS, _COOLDOWN_FACTOR * cooldown_for(deleted)))
 
     async def _report(
         self, namespace: core.Namespace, left: Mapping[Kind, Sequence[ApiObject]], elsewhere: Emptied

@@ -37,6 +37,11 @@ class NodeHealth:
         # Nodes that were still lost when a disruption ended, and until when they are not evicted.
         self._spared_until_ns: dict[str, int] = {}
 
+    @property
+    def lost_count(self) -> int:
+        """How many nodes are lost."""
+        return len(self._lost)
+
     def added(self, name: str) -> None:
         """A Node object was created."""
         self._added_ns[name] = self._clock.monotonic_ns()

@@ -11,15 +11,14 @@ from orchestra.control.controllers.contract import (
     ControllerContext,
     Key,
     Outcome,
-    cooldown_for,
     key_of,
     until,
 )
 from orchestra.control.controllers.plans.pod_garbage import (
     FINISHED_PODS_MAX,
     UNKNOWN_NODE_SECONDS,
+    FinishedPods,
     garbage_reason,
-    surplus_pods,
     waits_for_node_until_ns,
 )
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
@@ -33,6 +32,8 @@ log = get_logger("controllers.podgc")
 
 # The key that stands for all finished pods together.
 FINISHED: Key = ("", "")
+# One reconcile removes at most this many surplus pods. Their removal queues the next one.
+_SURPLUS_AT_ONCE = 256
 
 
 class PodGarbageCollector:
@@ -46,6 +47,7 @@ class PodGarbageCollector:
         self._safe_after_ns = safe_after_ns(context.settings.node_lease_ms * NS_PER_MS)
         # When each leased pod without a Node has certainly stopped, by uid; monotonic.
         self._safe_at_ns: dict[str, int] = {}
+        self._finished = FinishedPods()
         self._pods = context.informers.of(POD)
         self._nodes = context.informers.of(NODE)
         self._pods.subscribe(self._pod_changed)
@@ -57,19 +59,19 @@ class PodGarbageCollector:
         return [FINISHED, *(key_of(pod) for pod in self._pods.list() if self._is_suspect(pod))]
 
     def _is_suspect(self, pod: core.Pod) -> bool:
-        if pod.spec.nodeName:
-            return self._nodes.get("", pod.spec.nodeName) is None
+        if node := pod.spec.nodeName:
+            return self._nodes.get("", node) is None
         return is_deleting(pod)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        if self._finished.changed(old, new):
+            self.queue.add(FINISHED)
         if new is None:
             if old is not None:
                 self._safe_at_ns.pop(old.metadata.uid, None)
             return
         if self._is_suspect(new):
             self.queue.add(key_of(new))
-        if is_finished(new) and (old is None or not is_finished(old)):
-            self.queue.add(FINISHED)
 
     def _node_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if new is None and old is not None:
@@ -81,10 +83,10 @@ class PodGarbageCollector:
     async def reconcile(self, key: Key) -> Outcome:
         """Removes one pod if it is garbage, or the surplus of finished pods."""
         if key == FINISHED:
-            pods = self._pods.list()
-            surplus = f"more than {FINISHED_PODS_MAX} finished pods"
-            await all_of([partial(self._remove, pod, surplus) for pod in surplus_pods(pods)])
-            return Outcome(cooldown_ns=cooldown_for(len(pods)))
+            pods = [self._pods.get(*each) for each in self._finished.surplus(_SURPLUS_AT_ONCE)]
+            why = f"more than {FINISHED_PODS_MAX} finished pods"
+            await all_of([partial(self._remove, pod, why) for pod in pods if pod is not None])
+            return DONE
         pod = self._pods.get(*key)
         if pod is None:
             return DONE

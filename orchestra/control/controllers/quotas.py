@@ -1,7 +1,9 @@
 """The quota controller: counts what namespaces use of their ResourceQuotas."""
 
+from dataclasses import dataclass, field
 from weakref import WeakSet
 
+from orchestra.aio.slices import in_slices, sliced
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.contract import (
     DONE,
@@ -12,13 +14,22 @@ from orchestra.control.controllers.contract import (
     key_of,
     until,
 )
-from orchestra.objects.kinds import POD, RESOURCE_QUOTA, ApiObject, Kind
+from orchestra.objects.kinds import RESOURCE_QUOTA, ApiObject, Kind, kind_of
 from orchestra.objects.policies import quotas
 from orchestra.objects.quantity import ZERO
 from orchestra.store.informer import Informer
 
-# To sum up an object's resources takes about as long as to look at this many objects.
-_WEIGHT = 10
+
+@dataclass(slots=True)
+class _Count:
+    """The use of one quota by one kind."""
+
+    cache: Informer
+    tally: quotas.Tally
+    # The names of the objects that the first count has not reached yet.
+    uncounted: dict[str, None]
+    # The objects that have changed since they were counted, by name: the counted state and the newest one.
+    changes: dict[str, tuple[ApiObject | None, ApiObject | None]] = field(default_factory=dict)
 
 
 class QuotasReconciler:
@@ -32,13 +43,20 @@ class QuotasReconciler:
         self._context = context
         self._followed: WeakSet[Informer] = WeakSet()
         self._quotas = context.informers.of(RESOURCE_QUOTA)
-        self._quotas.subscribe(lambda old, new: self.queue.add(key_of(new or old)))
+        self._counts: dict[Key, dict[Kind, _Count]] = {}
+        self._quotas.subscribe(self._quota_changed)
         self.informers = (self._quotas,)
         context.informers.follow_kinds(self._kind_changed)
 
     def all_keys(self) -> list[Key]:
         """Every quota."""
         return [key_of(quota) for quota in self._quotas.list()]
+
+    def _quota_changed(self, old: ApiObject, new: ApiObject) -> None:
+        key = key_of(old if new is None else new)
+        if old is None or new is None or old.spec != new.spec:
+            self._counts.pop(key, None)
+        self.queue.add(key)
 
     def _kind_changed(self, kind: Kind) -> None:
         for quota in self._quotas.list():
@@ -50,14 +68,18 @@ class QuotasReconciler:
         cache = self._context.informers.of(kind)
         if cache not in self._followed:
             self._followed.add(cache)
-            cache.subscribe(self._changed)
+            cache.subscribe(self._changed, replays=False)
         return cache
 
     def _changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
-        found = self._quotas.list(key_of(new or old)[0])
+        obj: ApiObject = old if new is None else new
+        namespace, name = key_of(obj)
+        found = self._quotas.list(namespace)
         if found and (old is None or new is None or quotas.may_differ(old, new)):
-            for quota in found:
-                self.queue.add(key_of(quota))
+            for key in map(key_of, found):
+                if (count := self._counts.get(key, {}).get(kind_of(obj))) and name not in count.uncounted:
+                    count.changes[name] = count.changes.get(name, (old, new))[0], new
+                self.queue.add(key)
 
     async def reconcile(self, key: Key) -> Outcome:
         """Writes the quota's status if it has changed.
@@ -70,15 +92,23 @@ class QuotasReconciler:
             return DONE
         now_ns = self._context.clock.wall_ns()
         used = dict.fromkeys(quota.spec.hard, ZERO)
-        objects: dict[Kind, list[ApiObject]] = {}
+        counts, ends, size = self._counts.setdefault(key, {}), [], 0
         for kind in quotas.kinds_counted(quota, self._context.objects.kinds.stored()):
             cache = self._cache(kind)
             await cache.wait_revision(int(quota.metadata.resourceVersion))
-            objects[kind] = cache.list(key[0])
-            used |= quotas.total(quota, kind, objects[kind], now_ns)
+            if (count := counts.get(kind)) is None or count.cache is not cache:
+                count = counts[kind] = _Count(
+                    cache, quotas.Tally(quota, kind), dict.fromkeys(cache.names(key[0]))
+                )
+            async for name in sliced(list(count.uncounted)):
+                del count.uncounted[name]
+                count.tally.count(None, cache.get(key[0], name))
+            async for name in sliced(list(count.changes)):
+                count.tally.count(*count.changes.pop(name))
+            used |= await in_slices(count.tally.used_at(now_ns))
+            ends.append(count.tally.next_ns())
+            size += count.tally.size
         counted = quotas.with_use(quota, used)
         if counted.status != quota.status:
             await self._context.objects.update(counted, subresource="status")
-        ends = (end for end in map(quotas.counts_until_ns, objects.get(POD, ())) if end and end > now_ns)
-        cooldown_ns = cooldown_for(_WEIGHT * sum(map(len, objects.values())))
-        return until(min(ends, default=None), now_ns, cooldown_ns=cooldown_ns)
+        return until(min(filter(None, ends), default=None), now_ns, cooldown_ns=cooldown_for(size))

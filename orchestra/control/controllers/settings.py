@@ -18,6 +18,10 @@ class ControllerSettings:
     startup_grace_ms: int = 10_000
     # While most nodes are lost, one node is evicted in each such interval.
     disrupted_eviction_interval_ms: int = 10_000
+    # While at least so many nodes are lost, their pods are replaced with as few writes as possible.
+    many_lost_nodes: int = 16
+    # Beyond this many writes of EndpointSlices in a second, further changes of a Service are gathered.
+    slice_writes_per_second: int = 100
     # How many objects each controller reconciles at a time. Concurrent writes share a commit.
     workers: int = 8
     # Keep the default roles and ServiceAccounts. Only a master that has callers needs them.

@@ -44,9 +44,14 @@ class VolumesReconciler:
             self.queue.add(key_of(obj))
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        # A claim is reconciled when it is created, with the pods that have named it before.
+        if not self._caches.claims:
+            return
         if old is None and new is not None:
             for name in volumes.claim_names(new):
                 self.queue.add((new.metadata.namespace, name))
+        elif _may_open_claims(old) == _may_open_claims(new):
+            return
         for key in sorted(_open_claims(old) ^ _open_claims(new)):
             self.queue.add(key)
 
@@ -132,8 +137,12 @@ class VolumesReconciler:
             return None
 
 
+def _may_open_claims(pod: core.Pod | None) -> bool:
+    return pod is not None and bool(pod.spec.nodeName) and not is_finished(pod)
+
+
 def _open_claims(pod: core.Pod | None) -> set[Key]:
     """The claims whose volumes a pod may have open."""
-    if pod is None or not pod.spec.nodeName or is_finished(pod):
+    if pod is None or not _may_open_claims(pod):
         return set()
     return {(pod.metadata.namespace, name) for name in volumes.claim_names(pod)}

@@ -1,6 +1,6 @@
 """Finds the pods of webhooks that have to admit their own pods. Once all are gone, none can be created."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -38,13 +38,16 @@ async def own_pods(objects: ObjectStore, hook: Hook) -> Sequence[ApiObject] | No
     return None
 
 
-async def irreplaceable(objects: ObjectStore, pods: Sequence[ApiObject]) -> set[str]:
-    """Returns the uids of a lost node's pods that cannot be replaced, because their own webhook is down."""
+async def irreplaceable(objects: ObjectStore, pods: Sequence[ApiObject], cut_off: Container[str]) -> set[str]:
+    """Returns the uids of a lost node's pods that cannot be replaced, because their own webhook is down.
+
+    The pods on the nodes `cut_off` count as unready.
+    """
     namespaces, found = {pod.metadata.namespace for pod in pods}, set[str]()
     for hook in (await objects.reviewing.configurations.refresh()).derived(Hooks).all:
         if hook.spec.clientConfig.service.namespace in namespaces and not hook.spec.matchConditions:
             own = await own_pods(objects, hook) or ()
-            if not any(map(is_ready, own)):
+            if not any(is_ready(pod) and pod.spec.nodeName not in cut_off for pod in own):
                 found.update(
                     pod.metadata.uid for pod in own if not pod.metadata.HasField("deletionTimestamp")
                 )

@@ -3,7 +3,8 @@
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.scheduling.shape import labels_of, requests_of
+from orchestra.control.scheduling.shape import requests_of
+from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import core

@@ -24,7 +24,7 @@ from orchestra.control.scheduling.pod_states import (
 from orchestra.control.scheduling.preemption import Preemption
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.queue import SchedulingQueue
-from orchestra.control.scheduling.shape import PodShape, is_for_this_scheduler, labels_of, shape_of
+from orchestra.control.scheduling.shape import PodShape, is_for_this_scheduler, shape_of
 from orchestra.control.scheduling.trial import why_unplaced
 from orchestra.control.scheduling.view import ClusterView
 from orchestra.control.scheduling.waiting import WaitingPods
@@ -40,6 +40,7 @@ from orchestra.objects.kinds import (
     Kind,
     name_of,
 )
+from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes import SELECTED_NODE

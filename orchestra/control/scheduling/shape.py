@@ -8,6 +8,7 @@ from orchestra.control.scheduling.excerpts import excerpt_of
 from orchestra.control.scheduling.rules import NO_RULES, Rules, rules_of
 from orchestra.objects.pods.images import images_of
 from orchestra.objects.pods.isolation import needs, why_own_network
+from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.resources import amount_of, pod_amounts
 from orchestra.pb import core
 
@@ -129,12 +130,6 @@ def requests_of(pod: core.Pod) -> dict[str, int]:
 
 # The pods of a template share the memory of their shapes and tolerations.
 _shape, _toleration = lru_cache(1024)(PodShape), lru_cache(256)(Toleration)
-
-
-def labels_of(pod: core.Pod) -> tuple[tuple[str, str], ...]:
-    """Returns a pod's labels as its shape has them."""
-    labels = pod.metadata.labels
-    return tuple([(key, labels[key]) for key in sorted(labels)])
 
 
 def shape_of(pod: core.Pod, policy: str = "") -> PodShape:

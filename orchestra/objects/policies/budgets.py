@@ -65,12 +65,17 @@ def scalable_controller(obj: ApiObject) -> tuple[Kind, str] | None:
 def _replicas(pods: Iterable[core.Pod], lookup: Lookup, custom: Mapping[str, int]) -> int:
     """Sums the replicas that the pods' controllers want. A Deployment stands for all its ReplicaSets."""
     replicas: dict[str, int] = {}
+    seen = set[str]()
     for pod in pods:
+        references = pod.metadata.ownerReferences[:]
+        if len(references) == 1 and references[0].controller and references[0].uid in seen:
+            continue
         named = scalable_controller(pod)
         if named is not None and (owner := lookup(*named)) is not None:
             if (above := scalable_controller(owner)) is not None and above[0] is DEPLOYMENT:
                 owner = lookup(*above) or owner
             replicas[owner.metadata.uid] = owner.spec.replicas
+            seen.update(each.uid for each in references if each.controller)
         elif uids := [
             each.uid for each in pod.metadata.ownerReferences if each.controller and each.uid in custom
         ]:

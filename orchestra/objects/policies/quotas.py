@@ -6,6 +6,7 @@ Source: Kubernetes, "Resource Quotas".
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
+from orchestra.base.steps import Steps
 from orchestra.objects.kinds import (
     EVENT,
     KINDS,
@@ -135,6 +136,51 @@ def total(quota: core.ResourceQuota, kind: Kind, objects: Iterable[ApiObject], n
         own = _usage(quota, obj, now_ns)
         used = {name: amount + own.get(name, ZERO) for name, amount in used.items()}
     return used
+
+
+class Tally:
+    """The running sum of what the objects of one kind use of a quota."""
+
+    def __init__(self, quota: core.ResourceQuota, kind: Kind) -> None:
+        self._quota, self._kind = quota, kind
+        # How many objects it has counted.
+        self.size = 0
+        self._used = total(quota, kind, (), 0)
+        # The pods that are being deleted, by name, each with the time until which it counts.
+        self._ending: dict[str, tuple[int, core.Pod]] = {}
+
+    def count(self, old: ApiObject | None, new: ApiObject | None) -> None:
+        """Replaces the state of an object that was counted before by a newer one."""
+        self.size += (new is not None) - (old is not None)
+        if old is not None:
+            ending = self._ending.pop(old.metadata.name, None)
+            # A pod whose time has run out was counted as of the end of that time.
+            self._add(old, 0 if ending else self._until_ns(old) or 0, -1)
+        if new is not None:
+            self._add(new, 0, 1)
+            if until_ns := self._until_ns(new):
+                self._ending[new.metadata.name] = until_ns, new
+
+    def _until_ns(self, obj: ApiObject) -> int | None:
+        return counts_until_ns(obj) if self._kind is POD else None
+
+    def _add(self, obj: ApiObject, now_ns: int, sign: int) -> None:
+        for name, amount in _usage(self._quota, obj, now_ns).items():
+            if name in self._used:
+                self._used[name] += amount if sign > 0 else -amount
+
+    def used_at(self, now_ns: int) -> Steps[Amounts]:
+        """Returns the sum, without the pods whose grace period is over."""
+        for name in [name for name, (until_ns, _) in self._ending.items() if until_ns <= now_ns]:
+            until_ns, pod = self._ending.pop(name)
+            self._add(pod, 0, -1)
+            self._add(pod, until_ns, 1)
+            yield
+        return dict(self._used)
+
+    def next_ns(self) -> int | None:
+        """Returns the next time at which a pod stops counting, or None."""
+        return min((until_ns for until_ns, _ in self._ending.values()), default=None)
 
 
 def growth(quota: core.ResourceQuota, new: ApiObject, old: ApiObject | None, now_ns: int) -> Amounts:

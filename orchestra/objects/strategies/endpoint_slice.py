@@ -8,7 +8,12 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.addresses import endpoint_problem, ipv4_problem, ipv6_problem
+from orchestra.objects.validation.addresses import (
+    endpoint_problem,
+    ipv4_problem,
+    ipv6_problem,
+    is_usual_endpoint,
+)
 from orchestra.objects.validation.findings import Check, Findings
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.pb import discovery
@@ -67,7 +72,10 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
         if len(obj.endpoints) > _ENDPOINTS_MAX:
             found.too_many("endpoints", len(obj.endpoints), _ENDPOINTS_MAX)
         else:
-            for index, endpoint in enumerate(obj.endpoints):
+            is_ipv4 = obj.addressType == "IPv4"
+            for index, endpoint in enumerate(obj.endpoints[:]):
+                if is_ipv4 and _is_usual(endpoint):
+                    continue
                 _validate_endpoint(found, endpoint, f"endpoints[{index}]", obj.addressType)
         if len(obj.ports) > PORTS_MAX:
             found.too_many("ports", len(obj.ports), PORTS_MAX)
@@ -124,6 +132,17 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
         out.line("Endpoints:" + ("" if obj.endpoints else " <none>"))
         for endpoint in obj.endpoints:
             _describe_endpoint(out, endpoint)
+
+
+def _is_usual(endpoint: discovery.Endpoint) -> bool:
+    """Whether an IPv4 endpoint is plainly valid. Each write of a slice checks up to a hundred."""
+    addresses = endpoint.addresses
+    return (
+        len(addresses) == 1
+        and is_usual_endpoint(addresses[0])
+        and not (endpoint.HasField("hostname") or endpoint.HasField("hints"))
+        and not names.dns_subdomain(endpoint.nodeName)
+    )
 
 
 def _validate_endpoint(found: Findings, endpoint: discovery.Endpoint, path: str, address_type: str) -> None:

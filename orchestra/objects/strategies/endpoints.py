@@ -10,7 +10,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.endpoint_slice import PORTS_MAX, first_few
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.addresses import endpoint_problem, ip_problem
+from orchestra.objects.validation.addresses import endpoint_problem, ip_problem, is_usual_endpoint
 from orchestra.objects.validation.findings import Findings
 from orchestra.objects.validation.ports import PROTOCOLS, validate_port_number
 from orchestra.pb import core
@@ -59,8 +59,9 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
             if not subset.addresses and not subset.notReadyAddresses:
                 found.required(path, "must specify `addresses` or `notReadyAddresses`")
             for field in ("addresses", "notReadyAddresses"):
-                for at, address in enumerate(getattr(subset, field)):
-                    _validate_address(found, address, f"{path}.{field}[{at}]")
+                for at, address in enumerate(getattr(subset, field)[:]):
+                    if not _is_usual(address):
+                        _validate_address(found, address, f"{path}.{field}[{at}]")
             _validate_ports(found, subset.ports, f"{path}.ports")
 
     def row(self, obj: core.Endpoints, now_ns: int) -> list[str]:
@@ -82,6 +83,12 @@ class EndpointsStrategy(Strategy[core.Endpoints]):
                 "NotReadyAddresses", ",".join(each.ip for each in subset.notReadyAddresses) or "<none>", 1
             )
             out.field("Ports", ", ".join(ports) or "<none>", 1)
+
+
+def _is_usual(address: core.EndpointAddress) -> bool:
+    """Whether an address is plainly valid. Each write checks up to a thousand."""
+    is_plain = is_usual_endpoint(address.ip) and not address.HasField("hostname")
+    return is_plain and not names.dns_subdomain(address.nodeName)
 
 
 def _validate_address(found: Findings, address: core.EndpointAddress, path: str) -> None:

@@ -7,6 +7,8 @@ from ipaddress import ip_address, ip_interface, ip_network
 FAMILIES = ("IPv4", "IPv6")
 # Every pod and every endpoint has such an address, and the module ipaddress takes ten times as long for it.
 _IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
+# Only an address that begins like this may be one at which no endpoint can be.
+_DOUBTFUL = ("0", "127.", "169.254.", "224.0.0.", ":", "f")
 
 
 def family_of(address: str) -> str:
@@ -29,9 +31,14 @@ def ipv6_problem(text: str) -> str | None:
     return None if _version(text) == 6 else "must be a valid IPv6 address, (e.g. 2001:db8::ffff)"
 
 
+def is_usual_endpoint(text: str) -> bool:
+    """Whether the text is an IPv4 address that passes every check of an endpoint. Some others pass too."""
+    return _IPV4.fullmatch(text) is not None and not text.startswith(_DOUBTFUL)
+
+
 def endpoint_problem(text: str) -> str | None:
     """Checks that a valid address is one at which other machines can reach an endpoint."""
-    if not text.lower().startswith(("0", "127.", "169.254.", "224.0.0.", ":", "f")):
+    if not text.lower().startswith(_DOUBTFUL):
         return None
     address = ip_address(text)
     address = getattr(address, "ipv4_mapped", None) or address

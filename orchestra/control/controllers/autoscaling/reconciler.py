@@ -18,7 +18,6 @@ from orchestra.base.errors import (
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.autoscaling.adapters import Adapters, Question
-from orchestra.control.controllers.autoscaling.selections import Selections
 from orchestra.control.controllers.autoscaling.targets import Targets, group_of
 from orchestra.control.controllers.contract import DONE, ControllerContext, Key, Outcome, key_of
 from orchestra.control.controllers.plans.autoscaling import decision
@@ -26,7 +25,8 @@ from orchestra.control.controllers.plans.autoscaling.history import History
 from orchestra.control.controllers.plans.autoscaling.model import Load, Observed, Reading, is_from_agents
 from orchestra.control.controllers.plans.autoscaling.pacing import SYNC_SECONDS, Why
 from orchestra.control.controllers.plans.autoscaling.report import Report, gist
-from orchestra.control.controllers.plans.pods import pod_matters
+from orchestra.control.controllers.plans.pods import is_active, pod_matters
+from orchestra.control.controllers.pod_selections import Selectors
 from orchestra.control.controllers.runner import Controller
 from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, POD, ApiObject, kind_of
@@ -72,8 +72,7 @@ class AutoscalersReconciler:
         self._autoscalers.add_index(_BY_TARGET, _target_of)
         self._autoscalers.subscribe(self._autoscaler_changed)
         pods = context.informers.of(POD)
-        self._selections = Selections(pods)
-        pods.subscribe(self._pod_changed)
+        self._selections = Selectors(context.selections, self._pod_changed)
         self._caches = context.informers.of_all(
             lambda kind: kind.scalable or not kind.is_built_in, self._target_changed
         )
@@ -94,11 +93,9 @@ class AutoscalersReconciler:
         if old is None or new is None or old.spec != new.spec:
             self.queue.add(key_of(new or old))
 
-    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        keys = [key for pod in (old, new) if pod is not None for key in self._selections.of(pod)]
-        if keys and (pod_matters(old, new) or (old and new and old.spec.nodeName != new.spec.nodeName)):
-            for key in keys:
-                self.queue.add(key)
+    def _pod_changed(self, key: Key, old: core.Pod | None, new: core.Pod | None) -> None:
+        if pod_matters(old, new) or (old and new and old.spec.nodeName != new.spec.nodeName):
+            self.queue.add(key)
 
     def _target_changed(self, old: ApiObject, new: ApiObject) -> None:
         if old is None or new is None or old.metadata.generation != new.metadata.generation:
@@ -157,7 +154,8 @@ class AutoscalersReconciler:
         # The plan reports a selector that is missing or wrong.
         with suppress(BadRequest):
             chosen = NOTHING if (parsed := parse_label_selector(selector)).everything else parsed
-        pods = self._selections.select(key, chosen)
+        self._selections.set(key, chosen)
+        pods = sorted(filter(is_active, self._selections.pods(key)), key=lambda pod: pod.metadata.name)
         self._context.loads.follow(key, pods if any(map(is_from_agents, metrics)) else ())
         questions = {
             index: Question(key[0], metric.SerializeToString(deterministic=True), selector)
@@ -176,7 +174,7 @@ class AutoscalersReconciler:
             for pod in pods
             if (load := context.loads.of(uid := pod.metadata.uid)) is not None
         }
-        rivals = {name for pod in pods for _, name in self._selections.of(pod)} - {key[1]}
+        rivals = {name for _, name in self._selections.rivals(key, is_active)}
         kind = context.objects.kinds.in_group(group_of(target), target.kind)
         cached = self._caches[kind].get(key[0], target.name) if kind and kind in self._caches else None
         is_asleep = cached is not None and ASLEEP in cached.metadata.annotations

@@ -6,9 +6,10 @@ of their own, so most of their slices hold one pod.
 Source: Kubernetes' pkg/controller/endpointslice and staging/src/k8s.io/endpointslice.
 """
 
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Container, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 
+from orchestra.base.steps import Steps, batches, finish
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
 from orchestra.objects import intstr
@@ -20,6 +21,8 @@ SERVICE_NAME_LABEL = "kubernetes.io/service-name"
 MANAGED_BY_LABEL = "endpointslice.kubernetes.io/managed-by"
 MANAGED_BY = "endpointslice-controller.k8s.io"
 ENDPOINTS_PER_SLICE_MAX = 100
+# One step of a plan reads this many pods.
+_STEP_PODS = 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +30,7 @@ class EndpointsObserved:
     """A Service, the pods that its selector matches, and its slices that this controller manages."""
 
     service: core.Service
-    pods: Sequence[core.Pod]
+    pods: Iterable[core.Pod]
     slices: Sequence[discovery.EndpointSlice]
     # By node name.
     zones: Mapping[str, str] = field(default_factory=dict)
@@ -35,6 +38,10 @@ class EndpointsObserved:
     wakes: bool = False
     # The uids of such a workload's pods that are to get no new connection, although they may be ready.
     withdrawn: Set[str] = frozenset()
+    # The nodes whose pods count as unready, whatever they say themselves.
+    cut_off: Container[str] = ()
+    # If it is set, the slices are right but for the pods with these uids, and `pods` has only those.
+    changed: Container[str] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,17 +92,16 @@ def is_managed(found: discovery.EndpointSlice) -> bool:
 
 
 def pod_matters(old: core.Pod | None, new: core.Pod | None) -> bool:
-    """Whether a change of a pod can change a slice."""
-    if old is None or new is None:
-        return True
-    if old.metadata.labels != new.metadata.labels or old.spec.nodeName != new.spec.nodeName:
-        return True
+    """Whether a change of a selected pod can change a slice. A pod without an address is in none."""
+    was_listed, is_listed = old is not None and old.status.podIP, new is not None and new.status.podIP
+    if old is None or new is None or not was_listed or not is_listed:
+        return bool(was_listed or is_listed)
     return _digest(old) != _digest(new)
 
 
 def _digest(pod: core.Pod) -> tuple[object, ...]:
     return (
-        pod.metadata.uid,
+        pod.spec.nodeName,
         is_ready(pod),
         is_deleting(pod),
         is_finished(pod),
@@ -108,13 +114,18 @@ def _digest(pod: core.Pod) -> tuple[object, ...]:
 
 def plan(observed: EndpointsObserved) -> SlicesPlan:
     """The writes that make the slices show the pods."""
+    return finish(planning(observed))
+
+
+def planning(observed: EndpointsObserved) -> Steps[SlicesPlan]:
+    """Computes `plan` in steps. That takes a single one for a small Service."""
     service = observed.service
     if not keeps_slices(service):
         return SlicesPlan()
-    groups = _wanted(observed)
+    groups = yield from _wanted(observed)
     alive = [found for found in observed.slices if not found.metadata.HasField("deletionTimestamp")]
     existing = sorted(alive, key=lambda s: s.metadata.name)
-    placed, free = _keep(groups, existing)
+    placed, free, unchanged = yield from _keep(groups, existing, observed.changed)
     contents = _place(groups, placed)
     if not contents:
         # A Service without endpoints has one empty slice for each family, as in Kubernetes.
@@ -125,6 +136,10 @@ def plan(observed: EndpointsObserved) -> SlicesPlan:
     create: list[discovery.EndpointSlice] = []
     update: list[discovery.EndpointSlice] = []
     for found, group, endpoints in contents:
+        if found is not None and found.metadata.name in unchanged and len(endpoints) == len(found.endpoints):
+            continue
+        if len(contents) > 1:
+            yield
         base = found
         if base is None:
             # Reusing an emptied slice is one write, deleting it and creating another is two.
@@ -143,27 +158,38 @@ def plan(observed: EndpointsObserved) -> SlicesPlan:
     return SlicesPlan(tuple(create), tuple(update), tuple(free))
 
 
-def _wanted(observed: EndpointsObserved) -> dict[_Group, dict[str, discovery.Endpoint]]:
-    """The endpoints of each group, by pod uid."""
-    groups: dict[_Group, dict[str, discovery.Endpoint]] = {}
+def _wanted(observed: EndpointsObserved) -> Steps[dict[_Group, dict[str, discovery.Endpoint]]]:
+    """The endpoints of each group, by pod uid, in the order of the pods' names."""
     service, families = observed.service, observed.service.spec.ipFamilies[:]
-    for pod in sorted(observed.pods, key=lambda p: p.metadata.name):
-        if is_finished(pod) or not pod.status.podIP:
-            continue
-        ports, zone = _ports(service, pod), observed.zones.get(pod.spec.nodeName, "")
-        is_withdrawn = pod.metadata.uid in observed.withdrawn
-        own = dict.fromkeys((pod.status.podIP, *(each.ip for each in pod.status.podIPs)))
-        # Node ports also reach a pod whose node has an address of another family only.
-        for address in [each for each in own if family_of(each) in families] or [pod.status.podIP]:
-            listed = groups.setdefault((family_of(address), ports), {})
-            listed.setdefault(pod.metadata.uid, _endpoint(service, pod, address, zone, is_withdrawn))
+    found: dict[str, list[tuple[_Group, str, discovery.Endpoint]]] = {}
+    for number, pods in enumerate(batches(observed.pods, _STEP_PODS)):
+        if number:
+            yield
+        for pod in pods:
+            if is_finished(pod) or not pod.status.podIP:
+                continue
+            ports, own = _ports(service, pod), (pod.status.podIP, *(each.ip for each in pod.status.podIPs[:]))
+            by_address = {address: family_of(address) for address in dict.fromkeys(own)}
+            # Node ports also reach a pod whose node has an address of another family only.
+            addresses = [each for each, family in by_address.items() if family in families] or own[:1]
+            found[pod.metadata.name] = [
+                ((by_address[address], ports), pod.metadata.uid, _endpoint(observed, pod, address))
+                for address in addresses
+            ]
+    groups: dict[_Group, dict[str, discovery.Endpoint]] = {}
+    for number, names in enumerate(batches(sorted(found), 32 * _STEP_PODS)):
+        if number:
+            yield
+        for name in names:
+            for group, uid, endpoint in found[name]:
+                groups.setdefault(group, {}).setdefault(uid, endpoint)
     return groups
 
 
-def _endpoint(
-    service: core.Service, pod: core.Pod, address: str, zone: str, is_withdrawn: bool
-) -> discovery.Endpoint:
-    serving = is_ready(pod) and not is_withdrawn
+def _endpoint(observed: EndpointsObserved, pod: core.Pod, address: str) -> discovery.Endpoint:
+    service, zone = observed.service, observed.zones.get(pod.spec.nodeName, "")
+    is_withdrawn = pod.metadata.uid in observed.withdrawn
+    serving = is_ready(pod) and not is_withdrawn and pod.spec.nodeName not in observed.cut_off
     terminating = is_deleting(pod)
     made = discovery.Endpoint(
         addresses=[address],
@@ -245,26 +271,40 @@ _Content = tuple[discovery.EndpointSlice | None, _Group, list[discovery.Endpoint
 
 
 def _keep(
-    groups: dict[_Group, dict[str, discovery.Endpoint]], existing: Sequence[discovery.EndpointSlice]
-) -> tuple[list[_Content], list[discovery.EndpointSlice]]:
+    groups: dict[_Group, dict[str, discovery.Endpoint]],
+    existing: Sequence[discovery.EndpointSlice],
+    changed: Container[str] | None,
+) -> Steps[tuple[list[_Content], list[discovery.EndpointSlice], set[str]]]:
     """Keeps endpoints in the slices that hold them, and removes them from `groups`.
 
-    Returns the slices with the endpoints that they keep, and the slices that keep none.
+    Returns the slices with the endpoints that they keep, the slices that keep none, and the names of those
+    that have none of the `changed` pods.
     """
     placed: list[_Content] = []
     free: list[discovery.EndpointSlice] = []
-    for found in existing:
+    unchanged: set[str] = set()
+    for number, found in enumerate(existing, 1):
+        if not number % 8:
+            yield
         group = _group_of(found)
         wanted = groups.get(group, {})
         kept: list[discovery.Endpoint] = []
-        for endpoint in found.endpoints:
-            if len(kept) < ENDPOINTS_PER_SLICE_MAX and endpoint.targetRef.uid in wanted:
-                kept.append(wanted.pop(endpoint.targetRef.uid))
+        is_touched = changed is None
+        for endpoint in found.endpoints[:]:
+            uid = endpoint.targetRef.uid
+            if changed is not None and uid not in changed:
+                kept.append(endpoint)
+                continue
+            is_touched = True
+            if len(kept) < ENDPOINTS_PER_SLICE_MAX and uid in wanted:
+                kept.append(wanted.pop(uid))
+        if not is_touched:
+            unchanged.add(found.metadata.name)
         if kept:
             placed.append((found, group, kept))
         else:
             free.append(found)
-    return placed, free
+    return placed, free, unchanged
 
 
 def _place(groups: dict[_Group, dict[str, discovery.Endpoint]], placed: Sequence[_Content]) -> list[_Content]:

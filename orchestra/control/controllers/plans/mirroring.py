@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from itertools import islice
 
+from orchestra.base.steps import Steps, batches
 from orchestra.control.controllers.plans.endpoints import (
     MANAGED_BY_LABEL,
     SERVICE_NAME_LABEL,
@@ -38,36 +39,42 @@ def _copy(fields: Sequence[str], target: ApiObject, source: ApiObject) -> None:
             copy_field(field, target, source)
 
 
-def filled(
+def filling(
     service: core.Service, slices: Sequence[discovery.EndpointSlice], found: core.Endpoints | None
-) -> core.Endpoints:
-    """The Endpoints that show a Service's slices. A pod appears once, in the primary IP family if it can."""
+) -> Steps[core.Endpoints]:
+    """Makes the Endpoints that show a Service's slices. A pod appears once, by its primary address."""
     made = core.Endpoints() if found is None else core.Endpoints(metadata=found.metadata)
     metadata, labels = made.metadata, labels_of(service)
     metadata.namespace, metadata.name = service.metadata.namespace, service.metadata.name
     del labels[SERVICE_NAME_LABEL], labels[MANAGED_BY_LABEL]
     metadata.labels.clear()
     metadata.labels.update(labels | {FILLED_BY_LABEL: FILLED_BY})
-    pods: dict[str, tuple[discovery.Endpoint, discovery.EndpointSlice]] = {}
+    # For each pod: whether it is unready, its name, its endpoint, its slice, and the slice's ports.
+    pods: dict[str, tuple[bool, str, discovery.Endpoint, discovery.EndpointSlice, tuple[bytes, ...]]] = {}
     for part in sorted(
         slices, key=lambda s: (s.addressType not in service.spec.ipFamilies[:1], s.metadata.name)
     ):
-        for endpoint in part.endpoints if part.ports or not service.spec.ports else ():
-            if endpoint.conditions.ready or not endpoint.conditions.terminating:
-                pods.setdefault(endpoint.targetRef.name, (endpoint, part))
+        if pods:
+            yield
+        ports = tuple(port.SerializeToString() for port in part.ports)
+        for endpoint in part.endpoints[:] if part.ports or not service.spec.ports else ():
+            conditions, name = endpoint.conditions, endpoint.targetRef.name
+            if conditions.ready or not conditions.terminating:
+                pods.setdefault(name, (not conditions.ready, name, endpoint, part, ports))
     metadata.annotations.pop(OVER_CAPACITY, None)
     if len(pods) > ADDRESSES_MAX:
         metadata.annotations[OVER_CAPACITY] = "truncated"
     subsets: dict[tuple[bytes, ...], core.EndpointSubset] = {}
-    for name in sorted(pods, key=lambda name: (not pods[name][0].conditions.ready, name))[:ADDRESSES_MAX]:
-        endpoint, part = pods[name]
-        ports = tuple(port.SerializeToString() for port in part.ports)
-        if ports not in subsets:
-            subsets[ports] = made.subsets.add()
-            for port in part.ports:
-                _copy(_PORT_FIELDS, subsets[ports].ports.add(), port)
-        listed = subsets[ports].addresses if endpoint.conditions.ready else subsets[ports].notReadyAddresses
-        _copy(_ADDRESS_FIELDS, listed.add(ip=endpoint.addresses[0]), endpoint)
+    for number, batch in enumerate(batches(sorted(pods.values())[:ADDRESSES_MAX], 100)):
+        if number:
+            yield
+        for is_unready, _, endpoint, part, ports in batch:
+            if ports not in subsets:
+                subsets[ports] = made.subsets.add()
+                for port in part.ports:
+                    _copy(_PORT_FIELDS, subsets[ports].ports.add(), port)
+            listed = subsets[ports].notReadyAddresses if is_unready else subsets[ports].addresses
+            _copy(_ADDRESS_FIELDS, listed.add(ip=endpoint.addresses[0]), endpoint)
     return made
 
 

@@ -10,6 +10,9 @@ exception for up to two lost nodes; here there is none, so that two of three nod
 only node of a cluster too. During a disruption one node is evicted at a time. During a full one pods stay
 ready as well. After it the nodes that are still lost get some time to return.
 
+While many nodes are lost, they are cut off: their pods leave all Services without being written. A pod that
+is about to be removed then does not become unready first, which halves the writes before its replacement.
+
 Times named *_ns are monotonic unless they are wall time.
 Source: Kubernetes' pkg/controller/nodelifecycle and tainteviction.
 """
@@ -45,6 +48,13 @@ NO_EXECUTE = "NoExecute"
 
 READY = "Ready"
 _MOST_PERCENT = 55
+# A pod on a node that is cut off is not made unready if it is removed within this time.
+_SOON_NS = 2 * NS_PER_SECOND
+# Losses of this share of all nodes may be the beginning of a disruption, since they are noticed one by one.
+_WAVE_PERCENT = 20
+# Evictions then wait until no node has been lost for the first time span, but no longer than the second.
+_WAVE_QUIET_NS = NS_PER_SECOND
+_WAVE_LIMIT_NS = 10 * NS_PER_SECOND
 
 
 class AgentState(Enum):
@@ -89,6 +99,8 @@ class NodeObserved:
     lease_ns: int = LEASE_MS * NS_PER_MS
     taints_seen_ns: Mapping[tuple[str, str], int] | None = None
     shutdown: ShutdownDeadlines | None = None
+    # Whether Services have dropped the node's pods already.
+    is_cut_off: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +135,13 @@ def disruption_of(total: int, lost: int) -> Disruption:
     return Disruption.PARTIAL if lost * 100 >= total * _MOST_PERCENT else Disruption.NONE
 
 
+def wave_ends_ns(total: int, lost: int, lost_at_ns: int, last_loss_ns: int) -> int:
+    """Returns until when one of many lost nodes keeps its pods, because a disruption may be under way."""
+    if lost * 100 < total * _WAVE_PERCENT:
+        return 0
+    return min(last_loss_ns + _WAVE_QUIET_NS, lost_at_ns + _WAVE_LIMIT_NS)
+
+
 def ready_condition(node: core.Node) -> core.NodeCondition | None:
     """The node's Ready condition, None if it has none."""
     return next((found for found in node.status.conditions if found.type == READY), None)
@@ -135,7 +154,7 @@ def plan(observed: NodeObserved, now_ns: int, wall_ns: int) -> NodePlan:
     return NodePlan(
         condition=_condition(observed, wall_ns),
         taints=_taints(observed, wall_ns),
-        unready=_unready(observed),
+        unready=_unready(observed, now_ns),
         evict=evict,
         requeue_at_ns=min(waits, default=None),
     )
@@ -202,10 +221,12 @@ def _taints(observed: NodeObserved, wall_ns: int) -> tuple[core.Taint, ...] | No
     return tuple(result)
 
 
-def _unready(observed: NodeObserved) -> tuple[core.Pod, ...]:
+def _unready(observed: NodeObserved, now_ns: int) -> tuple[core.Pod, ...]:
     if observed.agent is not AgentState.LOST or observed.disruption is Disruption.FULL:
         return ()
-    return tuple(pod for pod in observed.pods if is_ready(pod))
+    leaving = _evictions(observed, now_ns + _SOON_NS)[0] if observed.is_cut_off else ()
+    removed = {each.pod.metadata.uid for each in leaving if each.force and not each.pod.metadata.finalizers}
+    return tuple(pod for pod in observed.pods if pod.metadata.uid not in removed and is_ready(pod))
 
 
 def _evictions(observed: NodeObserved, now_ns: int) -> tuple[tuple[Eviction, ...], int | None]:

@@ -3,7 +3,7 @@
 Source: Kubernetes' pkg/controller/podgc.
 """
 
-from collections.abc import Iterable
+from bisect import bisect_left, insort
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
@@ -42,8 +42,31 @@ def waits_for_node_until_ns(pod: core.Pod) -> int:
     return ns_of(pod.metadata.creationTimestamp) + UNKNOWN_NODE_SECONDS * NS_PER_SECOND if is_kept else 0
 
 
-def surplus_pods(pods: Iterable[core.Pod], limit: int = FINISHED_PODS_MAX) -> list[core.Pod]:
-    """The oldest finished pods beyond the limit."""
-    finished = [pod for pod in pods if is_finished(pod) and not is_deleting(pod)]
-    finished.sort(key=lambda pod: (ns_of(pod.metadata.creationTimestamp), pod.metadata.name))
-    return finished[: max(0, len(finished) - limit)]
+class FinishedPods:
+    """The finished pods that are not being deleted, the oldest first."""
+
+    def __init__(self, limit: int = FINISHED_PODS_MAX) -> None:
+        self._limit = limit
+        self._order: list[tuple[int, str, str]] = []
+
+    def changed(self, old: core.Pod | None, new: core.Pod | None) -> bool:
+        """Notes a change of a pod. Returns whether the finished pods have changed and are too many."""
+        before, after = _place(old), _place(new)
+        if before == after:
+            return False
+        if before is not None:
+            del self._order[bisect_left(self._order, before)]
+        if after is not None:
+            insort(self._order, after)
+        return len(self._order) > self._limit
+
+    def surplus(self, most: int) -> list[tuple[str, str]]:
+        """Returns the namespaces and names of up to `most` of the oldest pods beyond the limit."""
+        count = min(most, max(0, len(self._order) - self._limit))
+        return [(namespace, name) for _, name, namespace in self._order[:count]]
+
+
+def _place(pod: core.Pod | None) -> tuple[int, str, str] | None:
+    if pod is None or not is_finished(pod) or is_deleting(pod):
+        return None
+    return ns_of(pod.metadata.creationTimestamp), pod.metadata.name, pod.metadata.namespace

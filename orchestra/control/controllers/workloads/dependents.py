@@ -89,6 +89,8 @@ class Dependents:
 
     def _dependent_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         """Queues the old and the new owner; for an orphan every workload that could adopt it."""
+        if not self.owners:
+            return
         keys, orphan = [], None
         for obj in (old, new):
             if obj is None:

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from orchestra.base.steps import finish
 from orchestra.control.controllers.plans import endpoints, mirroring
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE
@@ -167,7 +168,7 @@ def planned(pods, *families):
     service = service_with(ipFamilies=families)
     made = endpoints.plan(endpoints.EndpointsObserved(service, pods, [])).create
     by_family = {part.addressType: [each.addresses[0] for each in part.endpoints] for part in made}
-    return by_family, mirroring.filled(service, made, None)
+    return by_family, finish(mirroring.filling(service, made, None))
 
 
 def test_each_family_has_its_slices_and_endpoints_have_each_pod_once():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.controllers.plans.pod_garbage import garbage_reason, surplus_pods
+from orchestra.control.controllers.plans.pod_garbage import FinishedPods, garbage_reason
 from orchestra.pb import core
 
 
@@ -32,4 +32,8 @@ def test_pods_that_no_agent_will_finish(made: core.Pod, node_exists: bool, garba
 
 def test_the_oldest_finished_pods_are_surplus() -> None:
     made = [pod(f"p{i}", phase="Succeeded", created=9 - i) for i in range(4)] + [pod("alive")]
-    assert [found.metadata.name for found in surplus_pods(made, 2)] == ["p3", "p2"]
+    finished = FinishedPods(2)
+    assert [finished.changed(None, each) for each in made] == [False, False, True, True, False]
+    assert [name for _, name in finished.surplus(9)] == ["p3", "p2"]
+    assert finished.changed(made[3], None)
+    assert [name for _, name in finished.surplus(9)] == ["p2"]
