@@ -24,9 +24,13 @@ KEY = "bench"
 ROUNDS = 7
 SECONDS = 1.0
 WARM_UP_CALLS = 1000
+_KEYS = ("--key-size=16", f"--val-size={VALUE_BYTES}", "--key-space-size=10000")
 # What the tool does.
 WORKS = {
-    "put": ["put", "--key-size=16", f"--val-size={VALUE_BYTES}", "--key-space-size=10000"],
+    "put": ["put", *_KEYS],
+    # One put in each transaction, and ten.
+    "txn": ["txn-put", *_KEYS],
+    "txn_10": ["txn-put", *_KEYS, "--txn-ops=10"],
     "range": ["range", KEY],
     "keepalive": ["lease-keepalive"],
 }
@@ -35,7 +39,7 @@ _RATE = re.compile(r"Requests/sec:\s*([0-9.]+)")
 
 
 async def etcd_benchmark() -> list[Figure]:
-    """Puts, reads of one key, and keep-alives of leases, by CLIENTS clients with a connection each.
+    """Puts, transactions, reads of one key and keep-alives of leases, by CLIENTS clients with a connection each.
 
     With one member and with three, of which the leader is asked.
     """

@@ -115,9 +115,8 @@ async def _puts_per_s(members: int) -> Figure:
         works = {"echo": puts(call)}
         ours = await stack.enter_async_context(stores.orchestra(members))
         works["ours"] = puts((await stack.enter_async_context(_kv(ours))).Put)
-        if stores.has_etcd():
-            real = await stack.enter_async_context(stores.etcd(members))
-            works["etcd"] = puts((await stack.enter_async_context(_kv(real))).Put)
+        real = await stack.enter_async_context(stores.etcd(members))
+        works["etcd"] = puts((await stack.enter_async_context(_kv(real))).Put)
         rates: dict[str, list[float]] = {name: [] for name in works}
         for _ in range(ROUNDS):
             for name, work in works.items():
@@ -126,9 +125,8 @@ async def _puts_per_s(members: int) -> Figure:
         "members": members,
         "to_echo": ratio(rates["ours"], rates["echo"]),
     }
-    if "etcd" in rates:
-        notes["etcd"] = round(median(rates["etcd"]))
-        notes["to_etcd"] = ratio(rates["ours"], rates["etcd"])
+    notes["etcd"] = round(median(rates["etcd"]))
+    notes["to_etcd"] = ratio(rates["ours"], rates["etcd"])
     value, anchor = median(rates["ours"]), median(rates["echo"])
     return Figure("store_put_per_s", value, "put/s", None, "grpc.aio echo", anchor, notes)
 
@@ -140,8 +138,7 @@ async def _beside_etcd(
     rates: dict[str, list[float]] = {"ours": [], "etcd": []}
     async with contextlib.AsyncExitStack() as stack:
         running = {"ours": await stack.enter_async_context(stores.orchestra(1))}
-        if stores.has_etcd():
-            running["etcd"] = await stack.enter_async_context(stores.etcd(1))
+        running["etcd"] = await stack.enter_async_context(stores.etcd(1))
         kvs = {key: await stack.enter_async_context(_kv(value)) for key, value in running.items()}
         for kv in kvs.values():
             for number in range(RANGE_KEYS):
@@ -150,8 +147,6 @@ async def _beside_etcd(
             for key, kv in kvs.items():
                 rates[key].append(await rate(make(kv), clients) * each)
     ours = median(rates["ours"])
-    if not rates["etcd"]:
-        return [Figure(name, ours, unit)]
     theirs = median(rates["etcd"])
     notes: dict[str, float | int | str] = {"to_etcd": ratio(rates["ours"], rates["etcd"])}
     return [Figure(name, ours, unit, None, "etcd", theirs, notes)]
@@ -169,14 +164,15 @@ async def store_range_per_s() -> list[Figure]:
 
 async def watch_fanout_per_s() -> list[Figure]:
     """One writer and WATCHES watches of its key. Units: received events per second."""
-    makes = {"ours": stores.orchestra} | ({"etcd": stores.etcd} if stores.has_etcd() else {})
+    makes: dict[str, Callable[[int], contextlib.AbstractAsyncContextManager[Running]]] = {
+        "ours": stores.orchestra,
+        "etcd": stores.etcd,
+    }
     rates: dict[str, list[float]] = {name: [] for name in makes}
     for _ in range(FANOUT_ROUNDS):
         for name, make in makes.items():
             rates[name].append(await _fanout(make(1)))
     value = median(rates["ours"])
-    if "etcd" not in rates:
-        return [Figure("watch_fanout_per_s", value, "event/s")]
     notes: dict[str, float | int | str] = {"to_etcd": ratio(rates["ours"], rates["etcd"])}
     return [Figure("watch_fanout_per_s", value, "event/s", None, "etcd", median(rates["etcd"]), notes)]
 
@@ -217,7 +213,7 @@ async def _fanout(store: "contextlib.AbstractAsyncContextManager[Running]") -> f
 async def watch_delay_us() -> list[Figure]:
     """From the answer to a put until a lone watcher has its event; negative if the watcher is first."""
     ours = await _watch_delays(stores.orchestra(1))
-    theirs = median(await _watch_delays(stores.etcd(1))) if stores.has_etcd() else None
+    theirs = median(await _watch_delays(stores.etcd(1)))
     return [Figure("watch_delay_us", median(ours), "µs", percentile(ours, 0.99), "etcd", theirs)]
 
 
@@ -245,12 +241,10 @@ async def leader_failover_ms() -> list[Figure]:
     """
     ours = await _failovers(stores.orchestra(3))
     notes: dict[str, float | int | str] = {"n": len(ours)}
-    anchor: float | None = None
-    if stores.has_etcd():
-        theirs = await _failovers(stores.etcd(3))
-        anchor, notes["etcd_p99"] = percentile(theirs, 0.5), round(percentile(theirs, 0.99))
+    theirs = await _failovers(stores.etcd(3))
+    anchor, notes["etcd_p99"] = percentile(theirs, 0.5), round(percentile(theirs, 0.99))
     p50, p99 = percentile(ours, 0.5), percentile(ours, 0.99)
-    return [Figure("leader_failover_ms", p50, "ms", p99, "etcd" if anchor else "", anchor, notes)]
+    return [Figure("leader_failover_ms", p50, "ms", p99, "etcd", anchor, notes)]
 
 
 async def _failovers(store: "contextlib.AbstractAsyncContextManager[Running]") -> list[float]:

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -16,6 +15,8 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
 from orchestra.hosts.local.addresses import free_ports
 from orchestra.pb import etcd_cluster_pb2 as cluster_pb
+from scripts.benchmarks.tools import install
+from scripts.programs import TOOLS
 
 START_SECONDS = 30.0
 POLL_SECONDS = 0.05
@@ -125,8 +126,11 @@ async def orchestra(members: int) -> AsyncIterator[Running]:
 
 
 @contextlib.asynccontextmanager
-async def etcd(members: int, program: str = "etcd") -> AsyncIterator[Running]:
-    """Runs etcd, by default the version on PATH."""
+async def etcd(members: int, program: str = "") -> AsyncIterator[Running]:
+    """Runs etcd: by default version 3.6, which it installs first."""
+    if not program:
+        install("etcd-3.6")
+        program = str(TOOLS / "etcd-3.6")
     ports = free_ports(2 * members)
     names = [f"e{number}" for number in range(members)]
     peers = [f"http://127.0.0.1:{port}" for port in ports[:members]]
@@ -181,8 +185,3 @@ async def _process(command: Sequence[str]) -> AsyncIterator[subprocess.Popen[byt
     finally:
         process.kill()
         process.wait(10)
-
-
-def has_etcd() -> bool:
-    """Whether etcd is on PATH."""
-    return shutil.which("etcd") is not None
