@@ -1,8 +1,11 @@
 """The ReplicaSet and ReplicationController controllers: one reconciler for both kinds."""
 
+from collections import Counter
 from collections.abc import Mapping
 
+from orchestra.aio.slices import give_way, in_slices
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.steps import batches
 from orchestra.control.controllers.contract import (
     DONE,
     ControllerContext,
@@ -63,12 +66,15 @@ class ReplicasReconciler:
         owner = self._owners.get(*key)
         if owner is None:
             return DONE
-        pods = self._dependents.of(owner)
-        # Used only to choose which pods to delete.
-        related = self._related(owner) if len(pods) > replicas.wanted_replicas(owner) else None
         state = self._backoff.of(owner)
-        plan = replicas.plan(ReplicasObserved(owner, pods, related, state.held), self._clock.wall_ns())
-        self._backoff.hold(owner, plan.held)
+        pods = await self._pods_of(owner) + self._dependents.orphans_for(owner)
+        # Used only to choose which pods to delete.
+        related = await self._related(owner) if len(pods) > replicas.wanted_replicas(owner) else None
+        observed, now_ns = ReplicasObserved(owner, pods, related, state.held), self._clock.wall_ns()
+        plan = await in_slices(replicas.planning(observed, now_ns))
+        # A pod that has ended meanwhile is held back in the next reconcile.
+        if self._backoff.of(owner).held == state.held:
+            self._backoff.hold(owner, plan.held)
         changes = await self._control.apply(owner, plan.actions)
         failure = None
         if changes.error is not None and not is_namespace_terminating(changes.error):
@@ -76,7 +82,7 @@ class ReplicasReconciler:
             failure = ReplicaFailure(reason, str(changes.error))
         elif state.round and not plan.complete:
             failure = ReplicaFailure(backoff.REASON, backoff.message_of(state.cause))
-        await self._write_status(owner, plan, changes, failure)
+        await self._write_status(owner, plan, changes, failure, now_ns)
         if changes.error is not None:
             raise changes.error
         if plan.is_burst:
@@ -84,22 +90,41 @@ class ReplicasReconciler:
         available = until(plan.requeue_at_ns, self._clock.wall_ns(), cooldown_ns=cooldown_for(len(pods)))
         return sooner(available, until(self._backoff.next_ns(owner), self._clock.monotonic_ns()))
 
-    def _related(self, owner: ApiObject) -> dict[str, int] | None:
+    async def _pods_of(self, owner: ApiObject) -> list[ApiObject]:
+        """The pods that an owner controls. Many are read in slices, because they may need decoding."""
+        uid = owner.metadata.uid
+        if self._pods.count_in(BY_CONTROLLER, uid) <= replicas.PODS_A_STEP:
+            return self._pods.by_index(BY_CONTROLLER, uid)
+        return [pod async for pod in self._pods.each_in(BY_CONTROLLER, uid)]
+
+    async def _related(self, owner: ApiObject) -> dict[str, int] | None:
         """The active pods of all ReplicaSets of the owner's Deployment, by node; None if it has none."""
         controller = controller_of(owner.metadata)
         if self._kind is not REPLICA_SET or controller is None or controller.kind != DEPLOYMENT.kind:
             return None
-        related: list[ApiObject] = []
+        related = Counter[str]()
         for sibling in self._owners.by_index(BY_CONTROLLER, controller.uid):
-            related += self._pods.by_index(BY_CONTROLLER, sibling.metadata.uid)
-        return replicas.count_by_node([pod for pod in related if is_active(pod)])
+            for number, pods in enumerate(batches(await self._pods_of(sibling), replicas.PODS_A_STEP)):
+                if number:
+                    await give_way()
+                related.update(replicas.count_by_node([pod for pod in pods if is_active(pod)]))
+        return related
 
     async def _write_status(
-        self, owner: ApiObject, plan: ReplicasPlan, changes: PodChanges, failure: ReplicaFailure | None
+        self,
+        owner: ApiObject,
+        plan: ReplicasPlan,
+        changes: PodChanges,
+        failure: ReplicaFailure | None,
+        planned_ns: int,
     ) -> None:
         """Counts what was just created and deleted too: the next reconcile need not write it again."""
-        active = [pod for pod in plan.active if pod.metadata.uid not in changes.deleted] + changes.created
-        terminating = [*plan.terminating, *changes.terminating]
+        deleted = [pod for pod in plan.actions.delete if pod.metadata.uid in changes.deleted]
+        active = plan.counts
+        for pods, times in ((changes.created, 1), (deleted, -1)):
+            if pods:
+                active = active.plus(replicas.counts_of(owner, pods, planned_ns), times)
+        terminating = len(plan.terminating) + len(changes.terminating)
         status = replicas.status(owner, active, terminating, failure, self._clock.wall_ns())
         if status != owner.status:
             await self._writes.write_status(key_of(owner), owner, status)

@@ -11,11 +11,11 @@ from orchestra.base.errors import AlreadyExists, DeadlineExceeded
 from orchestra.control.controllers.job_cleanup import ExpiredJobsReconciler
 from orchestra.control.controllers.jobs import JobsReconciler
 from orchestra.control.controllers.plans import cron_jobs
-from orchestra.control.controllers.writes import OwnWrites
 from orchestra.objects.kinds import CRON_JOB, JOB, POD, Kind
 from orchestra.objects.times import parse_time
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core, meta
+from orchestra.store.objects.series import PodSeries
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.faults import Faults, MasterFaults
 from tests.simulation.cluster.scenes import pods, ready, wants
@@ -188,17 +188,17 @@ def test_neither_a_lost_node_nor_a_suspension_uses_up_a_retry() -> None:
 def test_a_create_that_succeeds_after_its_timeout_makes_no_second_pod(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    real, late = OwnWrites.create, []
+    real, late = PodSeries.create, []
 
     async def arrive(*request: Any) -> None:
         await asyncio.sleep(0.5)
         with suppress(AlreadyExists):
             await real(*request)
 
-    async def create(self: OwnWrites, key: Any, obj: Any) -> Any:
-        if late or not isinstance(obj, core.Pod):
-            return await real(self, key, obj)
-        late.append(asyncio.create_task(arrive(self, key, obj)))
+    async def create(self: PodSeries) -> Any:
+        if late:
+            return await real(self)
+        late.append(asyncio.create_task(arrive(self)))
         raise DeadlineExceeded("no answer")
 
     async def story(world: World) -> None:
@@ -207,5 +207,5 @@ def test_a_create_that_succeeds_after_its_timeout_makes_no_second_pod(
         await world.until(wants(lambda: bool(jobs.end_of(world.state.of(JOB)[0])), "its end"), 30.0)
         late[0].result()
 
-    monkeypatch.setattr(OwnWrites, "create", create)
+    monkeypatch.setattr(PodSeries, "create", create)
     simulate(1, story, nodes=1)

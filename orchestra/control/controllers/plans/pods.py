@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.ownership import Claim, controller_reference
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready as is_ready
 from orchestra.objects.times import ns_of
@@ -59,13 +60,13 @@ def pod_matters(old: core.Pod | None, new: core.Pod | None) -> bool:
         or is_deleting(old) != is_deleting(new)
         or is_finished(old) != is_finished(new)
         or old.metadata.ownerReferences != new.metadata.ownerReferences
-        or old.metadata.labels != new.metadata.labels
+        or labels_of(old) != labels_of(new)
     )
 
 
 def condition(pod: core.Pod, type_: str) -> core.PodCondition | None:
     """The pod's condition of a type, None if it has none."""
-    for found in pod.status.conditions:
+    for found in pod.status.conditions[:]:
         if found.type == type_:
             return found
     return None

@@ -3,12 +3,13 @@
 Source: Kubernetes' pkg/controller/replicaset (manageReplicas, calculateStatus).
 """
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
+from orchestra.base.steps import Steps, batches, finish
 from orchestra.control.controllers.plans import backoff
-from orchestra.control.controllers.plans.ownership import claim
+from orchestra.control.controllers.plans.ownership import Claim, claim
 from orchestra.control.controllers.plans.pods import (
     PodActions,
     available_at_ns,
@@ -27,6 +28,8 @@ from orchestra.pb import core
 
 # Pods created or deleted in one reconcile at most; the next one does the rest.
 BURST_MAX = 500
+# A plan may be paused after this many pods, which take a millisecond or two.
+PODS_A_STEP = 100
 
 REPLICA_FAILURE = "ReplicaFailure"
 # Finished pods are kept for their logs and reasons, up to this many of each owner that wants any pods.
@@ -50,6 +53,19 @@ class ReplicasObserved:
     held: int = 0
 
 
+class PodCounts(NamedTuple):
+    """How many active pods an owner has, and how many of them its status counts under each further name."""
+
+    replicas: int = 0
+    fully_labeled: int = 0
+    ready: int = 0
+    available: int = 0
+
+    def plus(self, other: "PodCounts", times: int = 1) -> "PodCounts":
+        """Adds the other counts, or with -1 subtracts them."""
+        return PodCounts(*[one + times * more for one, more in zip(self, other, strict=True)])
+
+
 @dataclass(frozen=True, slots=True)
 class ReplicasPlan:
     """The actions, and the pods that the status counts (active, terminating), adopted ones included.
@@ -62,6 +78,7 @@ class ReplicasPlan:
     held: int
     complete: bool
     active: tuple[core.Pod, ...]
+    counts: PodCounts
     terminating: tuple[core.Pod, ...]
     requeue_at_ns: int | None
 
@@ -78,45 +95,62 @@ def wanted_replicas(owner: ApiObject) -> int:
 
 def plan(observed: ReplicasObserved, now_ns: int) -> ReplicasPlan:
     """Plans the actions that lead to the wanted number of pods. now_ns: wall time."""
+    return finish(planning(observed, now_ns))
+
+
+def planning(observed: ReplicasObserved, now_ns: int) -> Steps[ReplicasPlan]:
+    """Does what `plan` does, in steps of PODS_A_STEP pods."""
     owner = observed.owner
     deleting = owner.metadata.HasField("deletionTimestamp")
     wanted, min_ready_seconds = wanted_replicas(owner), int(owner.spec.minReadySeconds)
-    claimed = claim(owner, observed.pods, lambda pod: not is_finished(pod))
-    active: list[core.Pod] = []
-    terminating: list[core.Pod] = []
-    finished: list[core.Pod] = []
-    for pod in claimed.owned:
-        if is_finished(pod):
-            if not (is_deleting(pod) or deleting):
+    adopt, release, owned, active, terminating, finished, early = (list[core.Pod]() for _ in range(7))
+    counts, due = PodCounts(), list[int | None]()
+    for number, pods in enumerate(batches(observed.pods, PODS_A_STEP)):
+        if number:
+            yield
+        claimed, first = claim(owner, pods, lambda pod: not is_finished(pod)), len(active)
+        adopt += claimed.adopt
+        release += claimed.release
+        owned += claimed.owned
+        for pod in claimed.owned:
+            if not is_finished(pod):
+                (terminating if is_deleting(pod) else active).append(pod)
+            elif not (is_deleting(pod) or deleting):
                 finished.append(pod)
-        else:
-            (terminating if is_deleting(pod) else active).append(pod)
+        counts = counts.plus(counts_of(owner, active[first:], now_ns))
+        early += ready_in_future(active[first:], min_ready_seconds, now_ns)
+        due.append(next_available_at(active[first:], min_ready_seconds, now_ns))
     missing = 0 if deleting else wanted - len(active)
     held = min(observed.held, max(0, missing))
     # An at-most-one pod is replaced only once it is gone: a terminating one may still run.
     create = min(max(0, missing - held - sum(is_fenced(pod) for pod in terminating)), BURST_MAX)
     return ReplicasPlan(
         PodActions(
-            claimed,
+            Claim(tuple(adopt), tuple(release), tuple(owned)),
             create=(pod_from_template(owner),) * create if create else (),
-            delete=_surplus(observed, active, -missing, now_ns) if missing < 0 else (),
+            delete=(yield from _surplus(observed, active, -missing, now_ns)) if missing < 0 else (),
             remove=_oldest(finished, len(finished) - (FINISHED_MAX if wanted else 0)),
-            reset_ready=ready_in_future(active, min_ready_seconds, now_ns),
+            reset_ready=tuple(early),
         ),
         held=held,
-        complete=missing <= 0 and all(is_ready(pod) for pod in active),
+        complete=missing <= 0 and counts.ready == counts.replicas,
         active=tuple(active),
+        counts=counts,
         terminating=tuple(terminating),
-        requeue_at_ns=next_available_at(active, min_ready_seconds, now_ns),
+        requeue_at_ns=min((at for at in due if at is not None), default=None),
     )
 
 
 def _surplus(
     observed: ReplicasObserved, active: Sequence[core.Pod], count: int, now_ns: int
-) -> tuple[core.Pod, ...]:
+) -> Steps[tuple[core.Pod, ...]]:
     min_ready_seconds = int(observed.owner.spec.minReadySeconds)
-    available = {pod.metadata.uid for pod in active if is_available(pod, min_ready_seconds, now_ns)}
-    return pods_to_delete(active, min(count, BURST_MAX), available, observed.related_by_node)
+    return _choosing(
+        active,
+        min(count, BURST_MAX),
+        lambda pod: is_available(pod, min_ready_seconds, now_ns),
+        observed.related_by_node,
+    )
 
 
 def _oldest(pods: Sequence[core.Pod], count: int) -> tuple[core.Pod, ...]:
@@ -135,14 +169,26 @@ def pods_to_delete(
 
     related_by_node: how many related pods are on each node; None: count `active`.
     """
+    return finish(_choosing(active, count, lambda pod: pod.metadata.uid in available, related_by_node))
+
+
+def _choosing(
+    active: Sequence[core.Pod],
+    count: int,
+    counts_as_available: Callable[[core.Pod], bool],
+    related_by_node: Mapping[str, int] | None,
+) -> Steps[tuple[core.Pod, ...]]:
     if count >= len(active):
         return tuple(active)
     neighbours = count_by_node(active) if related_by_node is None else related_by_node
-
-    def rank(pod: core.Pod) -> tuple[int | str, ...]:
-        return deletion_rank(pod, neighbours.get(pod.spec.nodeName, 0), pod.metadata.uid in available)
-
-    return tuple(sorted(active, key=rank)[:count])
+    ranks: list[tuple[int | str, ...]] = []
+    for pods in batches(active, PODS_A_STEP):
+        if ranks:
+            yield
+        ranks += (
+            deletion_rank(pod, neighbours.get(pod.spec.nodeName, 0), counts_as_available(pod)) for pod in pods
+        )
+    return tuple(active[at] for at in sorted(range(len(active)), key=ranks.__getitem__)[:count])
 
 
 def count_by_node(pods: Sequence[core.Pod]) -> dict[str, int]:
@@ -176,34 +222,35 @@ class ReplicaFailure:
     message: str
 
 
+def counts_of(owner: ApiObject, active: Sequence[core.Pod], now_ns: int) -> PodCounts:
+    """Counts active pods of the owner. now_ns: wall time."""
+    template_labels = tuple(owner.spec.template.metadata.labels.items())
+    min_ready_seconds = int(owner.spec.minReadySeconds)
+    available = ready = [pod for pod in active if is_ready(pod)]
+    if min_ready_seconds > 0:
+        available = [pod for pod in ready if is_available(pod, min_ready_seconds, now_ns)]
+    labelled = [pod for pod in active if _has_labels(pod, template_labels)]
+    return PodCounts(len(active), len(labelled), len(ready), len(available))
+
+
 def status(
-    owner: ApiObject,
-    active: Sequence[core.Pod],
-    terminating: Sequence[core.Pod],
-    failure: ReplicaFailure | None,
-    now_ns: int,
+    owner: ApiObject, active: PodCounts, terminating: int, failure: ReplicaFailure | None, now_ns: int
 ) -> Any:
     """The owner's new status; equal to owner.status when nothing changed. now_ns: wall time."""
     old = owner.status
     new = type(old)()
-    template_labels = dict(owner.spec.template.metadata.labels)
-    min_ready_seconds = int(owner.spec.minReadySeconds)
-    ready = [pod for pod in active if is_ready(pod)]
-    available = ready
-    if min_ready_seconds > 0:
-        available = [pod for pod in ready if is_available(pod, min_ready_seconds, now_ns)]
-    new.replicas = len(active)
+    new.replicas = active.replicas
     counts = {
-        "fullyLabeledReplicas": sum(_has_labels(pod, template_labels) for pod in active),
-        "readyReplicas": len(ready),
-        "availableReplicas": len(available),
+        "fullyLabeledReplicas": active.fully_labeled,
+        "readyReplicas": active.ready,
+        "availableReplicas": active.available,
         "observedGeneration": int(owner.metadata.generation),
     }
     for name, count in counts.items():
         if count:
             setattr(new, name, count)
     if "terminatingReplicas" in new.DESCRIPTOR.fields_by_name:
-        new.terminatingReplicas = len(terminating)
+        new.terminatingReplicas = terminating
     copy_conditions(new, old, failure, now_ns)
     return new
 
@@ -228,6 +275,6 @@ def copy_conditions(new: Any, old: Any, failure: ReplicaFailure | None, now_ns: 
             )
 
 
-def _has_labels(pod: core.Pod, wanted: Mapping[str, str]) -> bool:
+def _has_labels(pod: core.Pod, wanted: Sequence[tuple[str, str]]) -> bool:
     labels = pod.metadata.labels
-    return all(labels.get(key) == value for key, value in wanted.items())
+    return all(key in labels and labels[key] == value for key, value in wanted)

@@ -73,11 +73,14 @@ class PodControl:
     async def _create(self, owner: ApiObject, pods: Sequence[core.Pod], changes: PodChanges) -> None:
         """Creates in batches of 1, 2, 4, …: an error that all pods would meet costs one request."""
         key, start, size = key_of(owner), 0, 1
+        # Equal pods are the same message, and share their admission.
         series = {id(pod): self._objects.series(pod) for pod in {id(pod): pod for pod in pods}.values()}
 
         async def create(pod: core.Pod) -> core.Pod:
             await give_way()
-            return await series[id(pod)].create()
+            created = await series[id(pod)].create()
+            self._writes.expect(key, created)
+            return created
 
         while start < len(pods):
             results = await asyncio.gather(*map(create, pods[start : start + size]), return_exceptions=True)
@@ -86,7 +89,7 @@ class PodControl:
                 if isinstance(result, BaseException):
                     failed = failed or result
                     continue
-                changes.created.append(self._writes.expect(key, result))
+                changes.created.append(result)
                 self._recorder.record(owner, "Normal", "SuccessfulCreate", _done("create", owner, result))
             if failed is not None:
                 if not is_namespace_terminating(failed):

@@ -1,28 +1,26 @@
 """How plans for pods are carried out."""
 
-from collections.abc import Callable
-
 import pytest
 
 from orchestra.base.errors import ApiError, Forbidden, Unavailable
 from orchestra.control.controllers.plans.pods import PodActions, pod_from_template
 from orchestra.objects.kinds import POD
-from orchestra.pb import core
+from orchestra.store.objects.series import PodSeries
 from tests.unit.control.controllers.workloads.parts import Parts
 
 
-def fail_creates(parts: Parts, monkeypatch: pytest.MonkeyPatch, error: ApiError, allowed: int) -> list[int]:
+def fail_creates(monkeypatch: pytest.MonkeyPatch, error: ApiError, allowed: int) -> list[int]:
     """Lets `allowed` creates succeed. Returns a list with an item for each attempt."""
     attempts: list[int] = []
-    create: Callable[..., object] = parts.objects.create
+    create = PodSeries.create
 
-    async def limited(pod: core.Pod) -> object:
+    async def limited(series: PodSeries) -> object:
         attempts.append(len(attempts))
         if len(attempts) > allowed:
             raise error
-        return await create(pod)
+        return await create(series)
 
-    monkeypatch.setattr(parts.objects, "create", limited)
+    monkeypatch.setattr(PodSeries, "create", limited)
     return attempts
 
 
@@ -41,18 +39,18 @@ async def test_creates_fewer_pods_at_once_until_some_have_succeeded(
 ) -> None:
     """Batches of 1, 2, 4, …: an error that 100 pods would meet costs one request, or a batch."""
     pods = (pod_from_template(parts.owner),) * 100
-    attempts = fail_creates(parts, monkeypatch, Unavailable("full"), 0)
+    attempts = fail_creates(monkeypatch, Unavailable("full"), 0)
     changes = await parts.control.apply(parts.owner, PodActions(create=pods))
     assert (len(attempts), changes.created, str(changes.error)) == (1, [], "full")
     monkeypatch.undo()
-    attempts = fail_creates(parts, monkeypatch, Unavailable("full"), 4)
+    attempts = fail_creates(monkeypatch, Unavailable("full"), 4)
     changes = await parts.control.apply(parts.owner, PodActions(create=pods))
     assert (len(attempts), len(changes.created), str(changes.error)) == (7, 4, "full")
     assert "FailedCreate" in parts.events.reasons()
 
 
 async def test_a_terminating_namespace_is_no_event(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
-    fail_creates(parts, monkeypatch, Forbidden("namespace default is being terminated"), 0)
+    fail_creates(monkeypatch, Forbidden("namespace default is being terminated"), 0)
     changes = await parts.control.apply(parts.owner, PodActions(create=(pod_from_template(parts.owner),)))
     assert isinstance(changes.error, Forbidden)
     assert not parts.events.events
